@@ -31,6 +31,7 @@ mod reads;
 mod redirect;
 mod run;
 pub(super) mod slots;
+mod socket;
 mod streamed;
 mod traffic;
 mod transaction;
@@ -47,7 +48,7 @@ use bytes::BytesMut;
 use kv_commands::{Command, Control, Flags, Handler, ListingHandler, Lookup, Read, Shape, unknown};
 use kv_core::Batch;
 use kv_node::api::{Fallback, Feature};
-use listen::{Held, Stream};
+use listen::Stream;
 use push_core::{BlockingCommand, PopSession};
 use resp::{Decoder, Encoder, Protocol, Request};
 
@@ -105,9 +106,7 @@ enum Next {
     Lock,
     /// This node must confirm that its user list is current.
     Prove,
-    /// The client authenticates.
-    SignIn(Command, Control),
-    /// Users are changed.
+    /// The client authenticates, or changes users.
     Users(Command, Control),
     /// Slots are migrated.
     Slots(Control),
@@ -136,22 +135,18 @@ pub(super) struct Connection {
     auth: Auth,
     /// The index of the thread that runs it, which selects its counters.
     thread: usize,
-    stream: Stream,
-    /// The client's use of its memory quota, if there is one.
-    held: Option<Held>,
+    socket: socket::Socket,
+    /// The queue through which lock grants arrive. Most connections never need one.
     pushes: Option<Arc<kv_node::api::push::PushQueue>>,
     protocol: Protocol,
     decoder: Decoder,
     input: BytesMut,
-    backlog: backlog::Backlog,
     /// The bytes of input that are answered.
     done: usize,
     /// The bytes of input whose keys are qualified, if a database other than 0 is selected.
     qualified: usize,
     /// The bytes of input whose reads have had their keys prefetched.
     prefetched: usize,
-    /// The size of the next socket read.
-    read_bytes: usize,
     /// When the last input arrived. One clock reading serves several purposes, because at this rate
     /// readings cost a few percent of the CPU time.
     arrived: Instant,
@@ -194,17 +189,14 @@ impl Connection {
             client,
             auth,
             thread,
-            stream,
-            held,
+            socket: socket::Socket::new(stream, held),
             pushes: None,
             protocol: Protocol::default(),
             decoder: Decoder::new(limits::REQUEST),
             input: BytesMut::new(),
-            backlog: backlog::Backlog::default(),
             done: 0,
             qualified: 0,
             prefetched: 0,
-            read_bytes: limits::READ_BYTES,
             arrived: Instant::now(),
             read_time: Duration::ZERO,
             output: BytesMut::new(),
@@ -271,9 +263,8 @@ impl Connection {
                         return Ok(Exit::Closed);
                     }
                 }
-                Next::Prove => self.confirm_users().await,
-                Next::SignIn(command, control) => self.sign_in(command, control).await,
-                Next::Users(command, control) => self.change_users(command, control).await,
+                Next::Prove => self.auth.confirm_users(&self.frontend).await,
+                Next::Users(command, control) => self.run_user_command(command, control).await,
                 Next::Slots(control) => self.change_slots(control).await,
                 Next::Sleep(pause) => {
                     tokio::time::sleep(pause).await;
@@ -290,7 +281,9 @@ impl Connection {
         if !self.owed.is_empty() {
             return Next::Stream;
         }
-        if let Some(next) = self.check_permissions() {
+        if !self.auth.is_current(&self.frontend)
+            && let Some(next) = self.refresh_permissions()
+        {
             return next;
         }
         let are_reads_cold = self.frontend.handle.database().reads(self.freshness()).are_cold();
@@ -442,7 +435,7 @@ impl Connection {
         let spent = began.elapsed();
         stats.spend(command.index, spent);
         self.took(spent);
-        self.update_mode();
+        self.mode = notices::Mode::of(&self.client, self.protocol);
         match result {
             Ok(Flow::Continue) => None,
             Ok(Flow::Reply(replies)) => {
@@ -454,8 +447,8 @@ impl Connection {
                 self.transaction = None;
                 self.watched = watched::Watched::default();
                 self.client.select(0);
-                self.forget_caller();
-                self.end_pushes();
+                self.auth.reset(&self.frontend, &self.client);
+                self.mode.end_pushes(&self.frontend, &self.client);
                 None
             }
             Ok(Flow::Dump) => Some(Next::Dump),
@@ -484,7 +477,9 @@ impl Connection {
         };
         let error = match rejected {
             Rejected::Error(error) => error,
-            Rejected::Denied(denial) => self.log_denial(*denial, origin),
+            Rejected::Denied(denial) => {
+                self.auth.log_denial(&self.frontend, &self.client, *denial, origin)
+            }
             Rejected::Throttled => OUT_OF_MEMORY,
             Rejected::Hangup => CommandError::fixed("ERR unknown command"),
         };
@@ -498,7 +493,9 @@ impl Connection {
     /// Replies with an error, after the pending replies.
     #[cold]
     fn refuse(&mut self, error: CommandError) {
-        self.spoil_transaction();
+        if let Some(queue) = &mut self.transaction {
+            queue.refused = true;
+        }
         self.frontend.stats.thread(self.thread).errors.add(1);
         if self.pending.is_empty() {
             Encoder::new(&mut self.output, self.protocol).error(error.text());
@@ -510,7 +507,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.end_pushes();
+        self.mode.end_pushes(&self.frontend, &self.client);
         self.frontend.clients.leave(self.client.id);
         // Clients that redirect their invalidations here are told with the next one.
         self.client.mailbox.get().inspect(|it| it.close());
@@ -532,7 +529,7 @@ async fn run_transaction(connection: &mut Connection) {
     let spent = began.elapsed();
     connection.frontend.stats.thread(connection.thread).spend(exec, spent);
     connection.took(spent);
-    connection.update_mode();
+    connection.mode = notices::Mode::of(&connection.client, connection.protocol);
 }
 
 async fn execute_if_large(connection: &mut Connection, write: Batch) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use accounts::commands::Categories;
 use accounts::rules::{Asked, Denied};
+use bytes::BytesMut;
 use kv_commands::arguments::text;
 use kv_commands::hello::{NO_PASSWORD, UNAUTHENTICATED, WRONG_PASSWORD};
 use kv_commands::{Command, Control, Flags, Handler, Role, Spec};
@@ -12,8 +13,10 @@ use kv_core::database::split;
 use kv_node::api::accounts::{Caller, Known, Scope, UserError, users};
 use resp::{Encoder, Request};
 
+use super::notices::Mode;
 use super::transaction::NOT_IN_TRANSACTION;
 use super::{Connection, Next, Rejected, check};
+use crate::clients::Client;
 use crate::commands::{hello, hello_words};
 use crate::denials::{Origin, Reason};
 use crate::error::{CommandError, FromNode as _};
@@ -64,6 +67,52 @@ impl Auth {
     /// New input has arrived, so the user list must be confirmed again.
     pub(super) const fn arrived(&mut self) {
         self.is_proven = false;
+    }
+
+    /// Whether the permissions are current, as far as this node can know.
+    #[inline]
+    pub(super) fn is_current(&self, frontend: &Frontend) -> bool {
+        let permissions = frontend.handle.admission().permissions();
+        permissions.is_present(&self.caller) && (self.is_proven || !permissions.are_in_use())
+    }
+
+    /// Tries to confirm that this node's user list is current.
+    pub(super) async fn confirm_users(&mut self, frontend: &Frontend) {
+        self.is_unconfirmed = !frontend.handle.admission().users_are_fresh().await;
+        self.is_proven = true;
+        self.is_unrestricted = self.caller.is_unrestricted() && !self.is_unconfirmed;
+    }
+
+    /// Changes the connection's user, or applies its changed permissions.
+    fn set_caller(&mut self, client: &Client, caller: Option<Caller>) {
+        if let Some(caller) = caller {
+            // Changing the user, as `RESET` does, must not lift the refusal of a partitioned node.
+            *self = Self { is_unconfirmed: self.is_unconfirmed, ..Self::new(caller) };
+        }
+        self.is_unrestricted = self.caller.is_unrestricted() && !self.is_unconfirmed;
+        *client.caller.lock() = self.caller.clone();
+    }
+
+    /// Resets the connection's authentication.
+    pub(super) fn reset(&mut self, frontend: &Frontend, client: &Client) {
+        let place = self.caller.place();
+        let anonymous = frontend.handle.admission().permissions().anonymous(place);
+        self.set_caller(client, Some(anonymous));
+    }
+
+    /// Adds a denial to `ACL LOG`, and returns its error.
+    pub(super) fn log_denial(
+        &self,
+        frontend: &Frontend,
+        client: &Client,
+        denial: Denial,
+        origin: Origin,
+    ) -> CommandError {
+        if let Some((reason, object)) = denial.reason {
+            let user = self.caller.who().map_or(&[][..], |known| &known.name);
+            frontend.note_denial(client, reason, object, user, origin);
+        }
+        denial.error
     }
 
     /// The error of a node that cannot confirm its user list.
@@ -206,20 +255,8 @@ pub(super) fn admit(
 }
 
 impl Connection {
-    /// Checks that the client's permissions are current, as far as this node can know.
-    #[inline]
-    pub(super) fn check_permissions(&mut self) -> Option<Next> {
-        let permissions = self.frontend.handle.admission().permissions();
-        if permissions.is_present(&self.auth.caller)
-            && (self.auth.is_proven || !permissions.are_in_use())
-        {
-            return None;
-        }
-        self.refresh_permissions()
-    }
-
     #[cold]
-    fn refresh_permissions(&mut self) -> Option<Next> {
+    pub(super) fn refresh_permissions(&mut self) -> Option<Next> {
         // Commands that were already authorized run first.
         if !self.pending.is_empty() {
             return None;
@@ -229,7 +266,7 @@ impl Connection {
         if !permissions.is_present(&self.auth.caller) {
             let was_known = self.auth.caller.who().is_some();
             let is_known = permissions.refresh(&mut self.auth.caller);
-            self.set_caller(None);
+            self.auth.set_caller(&self.client, None);
             if was_known && !is_known {
                 Encoder::new(&mut self.output, self.protocol)
                     .error("NOAUTH Authentication required.");
@@ -244,65 +281,62 @@ impl Connection {
         Some(Next::Prove)
     }
 
-    /// Tries to confirm that this node's user list is current.
-    pub(super) async fn confirm_users(&mut self) {
-        self.auth.is_unconfirmed = !self.frontend.handle.admission().users_are_fresh().await;
-        self.auth.is_proven = true;
-        self.auth.is_unrestricted = self.auth.caller.is_unrestricted() && !self.auth.is_unconfirmed;
-    }
-
-    /// Changes the connection's user, or applies its changed permissions.
-    fn set_caller(&mut self, caller: Option<Caller>) {
-        if let Some(caller) = caller {
-            // Changing the user, as `RESET` does, must not lift the refusal of a partitioned node.
-            self.auth = Auth { is_unconfirmed: self.auth.is_unconfirmed, ..Auth::new(caller) };
+    /// Runs the [`UserCommand`] that the input begins with, and wipes its passwords there.
+    pub(super) async fn run_user_command(&mut self, command: Command, control: Control) {
+        let before = self.done;
+        let mut words = Vec::new();
+        if let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) {
+            words.extend(request.iter().map(<[u8]>::to_vec));
+            self.done += request.consumed();
         }
-        self.auth.is_unrestricted = self.auth.caller.is_unrestricted() && !self.auth.is_unconfirmed;
-        *self.client.caller.lock() = self.auth.caller.clone();
-    }
-
-    /// Resets the connection's authentication.
-    pub(super) fn forget_caller(&mut self) {
-        let place = self.auth.caller.place();
-        let anonymous = self.frontend.handle.admission().permissions().anonymous(place);
-        self.set_caller(Some(anonymous));
-    }
-
-    /// Adds a denial to `ACL LOG`, and returns its error.
-    pub(super) fn log_denial(&self, denial: Denial, origin: Origin) -> CommandError {
-        if let Some((reason, object)) = denial.reason {
-            let user = self.auth.caller.who().map_or(&[][..], |known| &known.name);
-            self.frontend.note_denial(&self.client, reason, object, user, origin);
+        self.input[before..self.done].fill(0);
+        self.count(command);
+        if self.transaction.is_some() {
+            return self.refuse(NOT_IN_TRANSACTION);
         }
-        denial.error
-    }
-
-    /// Runs the `AUTH` or `HELLO` that the input begins with.
-    pub(super) async fn sign_in(&mut self, command: Command, control: Control) {
-        let words = self.take_secret_request(command);
-        let result = if self.transaction.is_some() {
-            Err(NOT_IN_TRANSACTION)
-        } else if control == Control::Hello {
-            self.run_hello(&words).await
-        } else {
-            self.run_auth(&words).await
-        };
+        let Self { frontend, client, protocol, auth, mode, output, .. } = self;
+        let session = Session { frontend, client, protocol };
+        let result = UserCommand { session, auth, mode, output }.run(control, words).await;
         if let Err(error) = result {
             self.refuse(error);
+        }
+    }
+}
+
+/// `AUTH`, `HELLO`, `ACL SETUSER` or `ACL DELUSER`, with the state that it may change.
+struct UserCommand<'a> {
+    session: Session<'a>,
+    auth: &'a mut Auth,
+    mode: &'a mut Mode,
+    output: &'a mut BytesMut,
+}
+
+impl UserCommand<'_> {
+    async fn run(mut self, control: Control, words: Vec<Vec<u8>>) -> Result<(), CommandError> {
+        match control {
+            Control::Hello => self.run_hello(&words).await,
+            Control::Auth => self.run_auth(&words).await,
+            _ => {
+                // A client that changes its own password stays connected.
+                self.session.client.is_changing.store(true, Ordering::Release);
+                let changed = self.run_change(control, words).await;
+                self.session.client.is_changing.store(false, Ordering::Release);
+                changed
+            }
         }
     }
 
     /// Passwords are checked against this node's user list, so that must be current.
     fn check_confirmed(&self) -> Result<(), CommandError> {
         if self.auth.is_unconfirmed {
-            return Err(Auth::unconfirmed_error(&self.frontend));
+            return Err(Auth::unconfirmed_error(self.session.frontend));
         }
         Ok(())
     }
 
     async fn run_auth(&mut self, words: &[Vec<u8>]) -> Result<(), CommandError> {
         self.check_confirmed()?;
-        let users = self.frontend.handle.admission().permissions().users();
+        let users = self.session.frontend.handle.admission().permissions().users();
         let (name, password) = match words {
             [_, password] => {
                 let default = users.get(kv_node::api::accounts::DEFAULT_USER);
@@ -315,12 +349,12 @@ impl Connection {
             _ => return Err(CommandError::SYNTAX),
         };
         self.authenticate(name, password).await?;
-        Encoder::new(&mut self.output, self.protocol).ok();
+        Encoder::new(self.output, *self.session.protocol).ok();
         Ok(())
     }
 
     async fn run_hello(&mut self, words: &[Vec<u8>]) -> Result<(), CommandError> {
-        let hello_words = hello_words(words, self.protocol)?;
+        let hello_words = hello_words(words, *self.session.protocol)?;
         if let Some((name, password)) = hello_words.credentials {
             self.check_confirmed()?;
             self.authenticate(name, password).await?;
@@ -328,31 +362,26 @@ impl Connection {
         if self.auth.caller.who().is_none() {
             return Err(UNAUTHENTICATED);
         }
-        let mut encoder = Encoder::new(&mut self.output, self.protocol);
-        let mut session = Session {
-            frontend: &self.frontend,
-            client: &self.client,
-            protocol: &mut self.protocol,
-        };
-        hello(&mut session, hello_words, &mut encoder);
-        self.update_mode();
+        let mut encoder = Encoder::new(self.output, *self.session.protocol);
+        hello(&mut self.session, hello_words, &mut encoder);
+        *self.mode = Mode::of(self.session.client, *self.session.protocol);
         Ok(())
     }
 
     async fn authenticate(&mut self, name: &[u8], password: &[u8]) -> Result<(), CommandError> {
-        let frontend = Arc::clone(&self.frontend);
-        let source = self.client.peer.ip().to_string();
+        let frontend = self.session.frontend;
+        let source = self.session.client.peer.ip().to_string();
         let place = self.auth.caller.place();
         let permissions = frontend.handle.admission().permissions();
         let signed_in = permissions.sign_in(place, &source, name, password).await;
         match signed_in {
             Ok(Some(caller)) => {
-                self.set_caller(Some(caller));
+                self.auth.set_caller(self.session.client, Some(caller));
                 Ok(())
             }
             Ok(None) => {
                 frontend.note_denial(
-                    &self.client,
+                    self.session.client,
                     Reason::Auth,
                     b"AUTH".to_vec(),
                     name,
@@ -364,34 +393,17 @@ impl Connection {
         }
     }
 
-    /// Runs the `ACL SETUSER` or `ACL DELUSER` that the input begins with.
-    pub(super) async fn change_users(&mut self, command: Command, control: Control) {
-        let words = self.take_secret_request(command);
-        let result = if self.transaction.is_some() {
-            Err(NOT_IN_TRANSACTION)
-        } else {
-            // A client that changes its own password stays connected.
-            self.client.is_changing.store(true, Ordering::Release);
-            let changed = self.run_change(control, words).await;
-            self.client.is_changing.store(false, Ordering::Release);
-            changed
-        };
-        if let Err(error) = result {
-            self.refuse(error);
-        }
-    }
-
     async fn run_change(
         &mut self,
         control: Control,
         mut words: Vec<Vec<u8>>,
     ) -> Result<(), CommandError> {
-        let frontend = Arc::clone(&self.frontend);
+        let frontend = self.session.frontend;
         if control == Control::DeleteUser {
             let names: Vec<&[u8]> = words[2..].iter().map(|name| &name[..]).collect();
             let removed =
                 users::remove(&frontend.handle, &names).await.map_err(|error| of_user(&error))?;
-            Encoder::new(&mut self.output, self.protocol).count(removed);
+            Encoder::new(self.output, *self.session.protocol).count(removed);
             return Ok(());
         }
         let rules = words.split_off(3);
@@ -400,23 +412,10 @@ impl Connection {
         let is_own = self.auth.caller.who().is_some_and(|own| own.name == changed.name);
         if is_own {
             self.auth.caller.knows(&changed);
-            self.set_caller(None);
+            self.auth.set_caller(self.session.client, None);
         }
-        Encoder::new(&mut self.output, self.protocol).ok();
+        Encoder::new(self.output, *self.session.protocol).ok();
         Ok(())
-    }
-
-    /// Takes a request that may have passwords in it out of the input, and wipes it there.
-    fn take_secret_request(&mut self, command: Command) -> Vec<Vec<u8>> {
-        let before = self.done;
-        let mut words = Vec::new();
-        if let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) {
-            words.extend(request.iter().map(<[u8]>::to_vec));
-            self.done += request.consumed();
-        }
-        self.input[before..self.done].fill(0);
-        self.count(command);
-        words
     }
 }
 

@@ -19,6 +19,7 @@ use kv_core::{Kind, Reply, ReplyError, Transaction};
 use kv_node::api::{Database, Feature, Freshness, ReadSet};
 use resp::{Decoder, Encoder, Request};
 
+use super::notices::OwnWrites;
 use super::owed::Owed;
 use super::reads::Applied;
 use super::{Connection, Next, Pending};
@@ -237,7 +238,7 @@ impl Connection {
         let batch = core::mem::take(&mut self.batch);
         let Budget { is_alone, window, repeatable, .. } = core::mem::take(&mut self.budget);
         self.reads_at_leader = false;
-        let own = self.begin_own_writes(&batch);
+        let own = OwnWrites::begin(&self.frontend, &self.client, self.mode, &batch);
         let outcome = if batch.is_empty() {
             Ok(Vec::new())
         } else if is_alone {
@@ -248,7 +249,7 @@ impl Connection {
             outcome.map_err(CommandError::of_execute)
         };
         self.budget.window = window.after(outcome.as_deref().unwrap_or_default());
-        self.end_own_writes(own, outcome.as_deref().unwrap_or_default());
+        own.end(&self.frontend, &self.client, outcome.as_deref().unwrap_or_default());
         let stats = self.frontend.stats.thread(self.thread);
         let spent = began.elapsed();
         self.took(spent);

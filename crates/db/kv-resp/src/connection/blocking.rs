@@ -121,14 +121,14 @@ impl Connection {
             in_doubt: None,
             overtime: Overtime::default(),
         };
-        let first = match self.probe_while_connected(&mut wait).await? {
+        let first = match wait.probe_while_connected(self).await? {
             Some(Ok(step)) => wait.take(step).await,
             Some(Err(error)) => Err(error),
             None => return Ok(false),
         };
         let outcome = match first {
             Ok(Some(reply)) => Ok(Some(reply)),
-            first => match self.wait(&mut wait, first.err(), deadline).await? {
+            first => match wait.while_connected(self, first.err(), deadline).await? {
                 Some(outcome) => outcome,
                 None => return Ok(false),
             },
@@ -146,43 +146,46 @@ impl Connection {
         }
         Ok(true)
     }
+}
 
+impl Wait {
     /// Runs the first probe, which may wait for a leader. `None` if the client has disconnected.
-    async fn probe_while_connected(&mut self, wait: &mut Wait) -> io::Result<Option<Probed>> {
-        let mut probe = pin!(wait.probe());
+    async fn probe_while_connected(
+        &mut self,
+        connection: &mut Connection,
+    ) -> io::Result<Option<Probed>> {
+        let mut probe = pin!(self.probe());
         match timeout(HALF_CLOSE_GRACE, probe.as_mut()).await {
             Ok(probed) => Ok(Some(probed)),
-            Err(_) => self.block_on(probe).await,
+            Err(_) => connection.block_on(probe).await,
         }
     }
 
     /// `None` if the client has disconnected.
-    async fn wait(
+    async fn while_connected(
         &mut self,
-        wait: &mut Wait,
+        connection: &mut Connection,
         failure: Option<CommandError>,
         deadline: Option<Instant>,
     ) -> io::Result<Option<Attempt>> {
-        let (spec, request) = (wait.command.spec, wait.request.clone());
-        let mut waited = pin!(wait.until_served(failure, deadline));
-        let mut outcome = self.block_on(waited.as_mut()).await?;
-        let was_blocked = self.client.pushes.lock().unblock.take().is_some();
+        let (spec, request) = (self.command.spec, self.request.clone());
+        let mut waited = pin!(self.until_served(failure, deadline));
+        let mut outcome = connection.block_on(waited.as_mut()).await?;
+        let was_blocked = connection.client.pushes.lock().unblock.take().is_some();
         // The write that woke the client has used up the tracking of its key.
-        if self.mode.is_tracking
+        if connection.mode.is_tracking
             && let Some(Ok(Some(_))) = outcome
             && let Ok(Some(request)) = Decoder::new(limits::REQUEST).decode(&request)
         {
-            revoke(&self.frontend, &self.client, spec, &request);
+            revoke(&connection.frontend, &connection.client, spec, &request);
         }
         // The node is closing the connection. A pop in flight still gets its reply.
-        if outcome.is_none() && was_blocked && self.client.is_stopped() {
+        if outcome.is_none() && was_blocked && connection.client.is_stopped() {
             outcome = Some(waited.await);
         }
-        Ok(outcome.filter(|it| *it != Ok(None) || !self.client.is_stopped()))
+        Ok(outcome.filter(|it| *it != Ok(None) || !connection.client.is_stopped()))
     }
-}
 
-impl Wait {
     /// Waits until the command is served or fails; `None` if it times out or is unblocked.
     async fn until_served(
         &mut self,

@@ -21,6 +21,7 @@ use kv_node::api::{Database, Feature, Freshness, ReadSet, Staging};
 use resp::{Encoder, Request};
 
 use super::batch::placement;
+use super::notices::OwnWrites;
 use super::once::KeptTerms;
 use super::overflow::Forecast;
 use super::owed::Owed;
@@ -434,12 +435,12 @@ async fn run(
         let replies = database.reads(Freshness::Linearizable).query(batch).await;
         return Ok(replies.map_err(CommandError::of_query)?.0.pop());
     }
-    let own = connection.begin_own_writes(&batch);
+    let own = OwnWrites::begin(&connection.frontend, &connection.client, connection.mode, &batch);
     let replies = match terms.is_empty() {
         true => database.execute(batch).await.map_err(CommandError::of_execute),
         false => connection.frontend.execute_alone(batch).await,
     };
-    connection.end_own_writes(own, replies.as_deref().unwrap_or_default());
+    own.end(&connection.frontend, &connection.client, replies.as_deref().unwrap_or_default());
     Ok(replies?.pop())
 }
 

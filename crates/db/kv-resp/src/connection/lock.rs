@@ -3,15 +3,17 @@
 use core::pin::pin;
 use core::time::Duration;
 use std::io;
+use std::sync::Arc;
 
 use accounts::commands::Access;
 use kv_commands::arguments::unsigned;
 use kv_node::api::accounts::{Bounds, Caller, Permissions};
-use kv_node::api::push::Awaited;
-use resp::Encoder;
+use kv_node::api::push::{Awaited, PushQueue};
+use resp::{Encoder, Request};
 
 use super::Connection;
 use crate::error::{CommandError, FromNode as _};
+use crate::limits::PUSH_QUEUE;
 
 /// The number of arguments in the command's longest form.
 const ARGUMENTS_MAX: usize = 5;
@@ -24,11 +26,28 @@ struct Wanted {
     wait: Duration,
 }
 
+impl Wanted {
+    fn parse(request: &Request<'_>) -> Result<Self, CommandError> {
+        if request.len() > ARGUMENTS_MAX {
+            return Err(CommandError::SYNTAX);
+        }
+        let millis = |text| unsigned(text).map(Duration::from_millis);
+        Ok(Self {
+            name: request[1].to_vec(),
+            owner: request[2].to_vec(),
+            ttl: millis(&request[3])?,
+            wait: request.get(4).map_or(Ok(Duration::ZERO), millis)?,
+        })
+    }
+}
+
 impl Connection {
     /// Runs the `KONTIKI.LOCK` that the input begins with. False if the client has disconnected
     /// meanwhile: its place in the queue expires soon.
     pub(super) async fn take_lock(&mut self) -> io::Result<bool> {
-        let wanted = match self.wanted_lock() {
+        let request = self.decoder.decode(&self.input[self.done..]).ok().flatten();
+        self.done += request.map_or(0, |it| it.consumed());
+        let wanted = match request.as_ref().map_or(Err(CommandError::SYNTAX), Wanted::parse) {
             Ok(wanted) => wanted,
             Err(error) => {
                 self.refuse(error);
@@ -39,13 +58,9 @@ impl Connection {
         let Wanted { name, owner, ttl, wait } = &wanted;
         let caller = self.auth.caller();
         let check = || check_permission(handle.admission().permissions(), caller.clone(), name);
-        let mut taken = pin!(handle.database().acquire_lock_while(
-            (name, owner),
-            *ttl,
-            *wait,
-            self.pushes(),
-            check
-        ));
+        let queue = Arc::clone(self.pushes.get_or_insert_with(|| PushQueue::new(PUSH_QUEUE)));
+        let mut taken =
+            pin!(handle.database().acquire_lock_while((name, owner), *ttl, *wait, queue, check));
         let ended = tokio::select! {
             ended = self.block_on(taken.as_mut()) => ended?,
             // The owner keeps its place in the queue if it retries at another node.
@@ -68,23 +83,6 @@ impl Connection {
             Err(error) => self.refuse(error),
         }
         Ok(true)
-    }
-
-    fn wanted_lock(&mut self) -> Result<Wanted, CommandError> {
-        let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
-            return Err(CommandError::SYNTAX);
-        };
-        self.done += request.consumed();
-        if request.len() > ARGUMENTS_MAX {
-            return Err(CommandError::SYNTAX);
-        }
-        let millis = |text| unsigned(text).map(Duration::from_millis);
-        Ok(Wanted {
-            name: request[1].to_vec(),
-            owner: request[2].to_vec(),
-            ttl: millis(&request[3])?,
-            wait: request.get(4).map_or(Ok(Duration::ZERO), millis)?,
-        })
     }
 }
 

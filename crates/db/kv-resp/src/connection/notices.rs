@@ -36,6 +36,17 @@ pub(super) struct Mode {
 }
 
 impl Mode {
+    /// A client's current mode.
+    pub(super) fn of(client: &Client, protocol: Protocol) -> Self {
+        let pushes = client.pushes.lock();
+        Self {
+            is_restricted: protocol == Protocol::Resp2 && pushes.is_subscribed(),
+            is_tracking: pushes.tracking.is_some(),
+            is_no_loop: pushes.tracking.as_ref().is_some_and(|it| it.no_loop),
+            deferred: pushes.deferred.len(),
+        }
+    }
+
     /// Checks a request against the mode, and tracks the keys that it reads. `None` if deferred
     /// commands must complete first.
     #[inline]
@@ -65,6 +76,22 @@ impl Mode {
         }
         Ok(Some(command))
     }
+
+    /// Ends the client's subscriptions, tracking and monitoring.
+    pub(super) fn end_pushes(&mut self, frontend: &Frontend, client: &Client) {
+        let (id, broker) = (client.id, frontend.handle.database().broker());
+        let ended = core::mem::take(&mut *client.pushes.lock());
+        for (kind, names) in Kind::ALL.into_iter().zip(&ended.subscriptions) {
+            names.keys().for_each(|name| broker.unsubscribe(kind, name, id));
+        }
+        if ended.tracking.is_some() {
+            broker.stop_tracking(id);
+        }
+        if ended.is_monitor {
+            frontend.monitors.set(id, None);
+        }
+        *self = Self::default();
+    }
 }
 
 /// Registers the keys of a read, before it runs. A script registers those of its calls.
@@ -86,53 +113,28 @@ pub(super) fn revoke(frontend: &Frontend, client: &Client, spec: &Spec, request:
     }
 }
 
-impl Connection {
-    /// Updates [`Mode`] after commands that may have changed it.
-    pub(super) fn update_mode(&mut self) {
-        let pushes = self.client.pushes.lock();
-        self.mode = Mode {
-            is_restricted: self.protocol == Protocol::Resp2 && pushes.is_subscribed(),
-            is_tracking: pushes.tracking.is_some(),
-            is_no_loop: pushes.tracking.as_ref().is_some_and(|it| it.no_loop),
-            deferred: pushes.deferred.len(),
-        };
-    }
+/// A batch that is announced to the broker, because its client tracks with `NOLOOP`.
+pub(super) struct OwnWrites(Option<Batch>);
 
-    /// With `NOLOOP`, announces a batch, and returns a copy for [`Self::end_own_writes`].
+impl OwnWrites {
     #[inline]
-    pub(super) fn begin_own_writes(&self, batch: &Batch) -> Option<Batch> {
-        (self.mode.is_no_loop && !batch.is_read_only()).then(|| {
-            let broker = self.frontend.handle.database().broker();
-            broker.begin_writes(self.client.id, batch);
+    pub(super) fn begin(frontend: &Frontend, client: &Client, mode: Mode, batch: &Batch) -> Self {
+        Self((mode.is_no_loop && !batch.is_read_only()).then(|| {
+            frontend.handle.database().broker().begin_writes(client.id, batch);
             batch.clone()
-        })
+        }))
     }
 
-    /// Reports the replies of an announced batch; none if it failed.
+    /// Reports the batch's replies; none if it failed.
     #[inline]
-    pub(super) fn end_own_writes(&self, batch: Option<Batch>, replies: &[Reply]) {
-        if let Some(batch) = batch {
-            let broker = self.frontend.handle.database().broker();
-            broker.end_writes(self.client.id, &batch, replies);
+    pub(super) fn end(self, frontend: &Frontend, client: &Client, replies: &[Reply]) {
+        if let Some(batch) = self.0 {
+            frontend.handle.database().broker().end_writes(client.id, &batch, replies);
         }
     }
+}
 
-    /// Ends the client's subscriptions, tracking and monitoring.
-    pub(super) fn end_pushes(&mut self) {
-        let (id, broker) = (self.client.id, self.frontend.handle.database().broker());
-        let ended = core::mem::take(&mut *self.client.pushes.lock());
-        for (kind, names) in Kind::ALL.into_iter().zip(&ended.subscriptions) {
-            names.keys().for_each(|name| broker.unsubscribe(kind, name, id));
-        }
-        if ended.tracking.is_some() {
-            broker.stop_tracking(id);
-        }
-        if ended.is_monitor {
-            self.frontend.monitors.set(id, None);
-        }
-        self.mode = Mode::default();
-    }
-
+impl Connection {
     /// Waits for input as [`Self::fill`] does, and sends notices meanwhile.
     pub(super) async fn receive(&mut self) -> io::Result<usize> {
         let Some(mailbox) = self.client.mailbox.get().cloned() else {
@@ -224,7 +226,7 @@ impl Connection {
             }
         }
         copy_through(written.len(), &mut self.output);
-        self.update_mode();
+        self.mode = Mode::of(&self.client, self.protocol);
     }
 }
 

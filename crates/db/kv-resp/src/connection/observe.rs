@@ -11,9 +11,11 @@ use kv_commands::{CommandTable, Flags, Lookup, Role, Spec};
 use kv_core::limits::VALUE_BYTES_MAX;
 use resp::{Decoder, Request, encode_request};
 
-use super::{Connection, admit};
+use super::{Auth, Connection, admit};
+use crate::clients::Client;
 use crate::diagnostics::Timing;
 use crate::limits;
+use crate::session::Frontend;
 
 /// The bytes of a large string that the slow log shows.
 const SHOWN_BYTES: usize = 100;
@@ -32,10 +34,10 @@ impl Connection {
     #[inline]
     pub(super) fn mark(&mut self) {
         if self.frontend.monitors.is_active() {
-            self.show();
+            Consumed::since(self, self.marks.shown).show(self.database());
         }
-        if self.mode.is_tracking {
-            self.end_caching();
+        if self.mode.is_tracking && self.transaction.is_none() {
+            Consumed::since(self, self.marks.shown).end_caching();
         }
         if self.mute.is_skipping() && self.marks.shown < self.done {
             self.mute.count_request();
@@ -51,12 +53,36 @@ impl Connection {
         }
     }
 
+    /// Reports the time that the current segment took. Its commands share it equally.
+    #[inline]
+    pub(super) fn took(&self, spent: Duration) {
+        if self.frontend.timings.is_notable(spent) {
+            Consumed::since(self, self.marks.segment).record(spent);
+        }
+    }
+}
+
+/// Requests that have been consumed, and their sender.
+struct Consumed<'a> {
+    frontend: &'a Frontend,
+    client: &'a Client,
+    auth: &'a Auth,
+    input: &'a [u8],
+}
+
+impl<'a> Consumed<'a> {
     #[cold]
-    fn show(&self) {
+    fn since(connection: &'a Connection, offset: usize) -> Self {
+        let Connection { frontend, client, auth, input, done, .. } = connection;
+        Self { frontend, client, auth, input: input.get(offset..*done).unwrap_or_default() }
+    }
+
+    #[cold]
+    fn show(&self, database: u8) {
         let now = self.frontend.handle.database().time_of_day();
-        self.for_each_since(self.marks.shown, |spec, request| {
+        self.for_each(|spec, request| {
             if !spec.flags.has(Flags::ADMIN) {
-                let source = (self.database(), self.client.peer);
+                let source = (database, self.client.peer);
                 self.frontend.monitors.show(now, source, spec, request);
             }
         });
@@ -65,39 +91,29 @@ impl Connection {
     /// Ends the effect of `CLIENT CACHING` once the next command or transaction has been consumed.
     #[cold]
     fn end_caching(&self) {
-        if self.transaction.is_none()
-            && let Some(tracking) = &mut self.client.pushes.lock().tracking
+        if let Some(tracking) = &mut self.client.pushes.lock().tracking
             && tracking.is_inverted
-            && let Some(consumed) = self.input.get(self.marks.shown..self.done)
-            && !consumed.trim_ascii().is_empty()
+            && !self.input.trim_ascii().is_empty()
         {
             // A refused command ends it too, although it is not visited.
             tracking.is_inverted = false;
-            self.for_each_since(self.marks.shown, |spec, _| {
+            self.for_each(|spec, _| {
                 tracking.is_inverted = spec.flags.has(Flags::KEEPS_CACHING);
             });
-        }
-    }
-
-    /// Reports the time that the current segment took. Its commands share it equally.
-    #[inline]
-    pub(super) fn took(&self, spent: Duration) {
-        if self.frontend.timings.is_notable(spent) {
-            self.record(spent);
         }
     }
 
     #[cold]
     fn record(&self, spent: Duration) {
         let mut count = 0;
-        self.for_each_since(self.marks.segment, |_, _| count += 1);
+        self.for_each(|_, _| count += 1);
         let spent = spent / count.max(1);
         if !self.frontend.timings.is_notable(spent) {
             return;
         }
         let now = self.frontend.handle.database().time_of_day();
         let name = self.client.labels.lock().name.clone();
-        self.for_each_since(self.marks.segment, |spec, request| {
+        self.for_each(|spec, request| {
             let timing = Timing {
                 now,
                 spent,
@@ -109,15 +125,14 @@ impl Connection {
         });
     }
 
-    /// Visits the consumed requests from an offset on, except those that were not admitted or may
-    /// contain a password.
-    fn for_each_since(&self, offset: usize, mut visit: impl FnMut(&Spec, &Request<'_>)) {
+    /// Visits the requests, except those that were not admitted or may contain a password.
+    fn for_each(&self, mut visit: impl FnMut(&Spec, &Request<'_>)) {
         let mut decoder = Decoder::new(limits::REQUEST);
-        let mut rest = self.input.get(offset..self.done).unwrap_or_default();
+        let mut rest = self.input;
         while let Ok(Some(request)) = decoder.decode(rest) {
             rest = &rest[request.consumed()..];
             if !request.is_empty()
-                && let Ok(command) = admit(&self.frontend, &self.auth, &request)
+                && let Ok(command) = admit(self.frontend, self.auth, &request)
                 && !is_secret(&self.frontend.commands, command.spec, &request)
             {
                 visit(command.spec, &request);
@@ -131,7 +146,7 @@ fn note_accesses(connection: &mut Connection) {
     let mut written = core::mem::take(&mut connection.written);
     let Connection { frontend, client, marks, .. } = &*connection;
     let database = frontend.handle.database();
-    connection.for_each_since(marks.shown, |spec, request| {
+    Consumed::since(connection, marks.shown).for_each(|spec, request| {
         let (spec, request) = without_tokens(&frontend.commands, spec, request);
         frontend.touch(client, spec, &request);
         if database.broker().has_caches() {

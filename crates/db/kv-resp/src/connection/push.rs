@@ -1,22 +1,14 @@
-//! The connection's push queue, and waiting in a blocking command.
+//! Waiting in a blocking command.
 
 use core::future::poll_fn;
 use core::pin::Pin;
 use std::io;
 use std::sync::Arc;
 
-use kv_node::api::push::PushQueue;
-
 use super::Connection;
 use crate::limits;
 
 impl Connection {
-    /// The queue through which effects reach this connection. Most never need one.
-    pub(super) fn pushes(&mut self) -> Arc<PushQueue> {
-        let create = || PushQueue::new(limits::PUSH_QUEUE);
-        Arc::clone(self.pushes.get_or_insert_with(create))
-    }
-
     /// Sends the earlier replies, and waits for a blocking command. `None` if the client
     /// disconnects first. Requests that arrive meanwhile are buffered, up to a limit.
     pub(super) async fn block_on<F: Future>(

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use engine::{KeyHash, ReadView};
-use kv_commands::{Command, Context, Flags, Handler, Lookup, Read, Source, Spec};
+use kv_commands::{Command, CommandTable, Context, Flags, Handler, Lookup, Read, Source, Spec};
 use kv_core::ClusterTime;
 use kv_core::opcode::{Found, Records};
 use kv_node::api::shards::Order;
@@ -54,7 +54,12 @@ impl Connection {
     pub(super) fn read_locally(&mut self, freshness: Freshness) -> Result<bool, Fallback> {
         let frontend = Arc::clone(&self.frontend);
         let mut guard = frontend.handle.database().reads(freshness).guard()?;
-        guard.prefetch(&self.upcoming_keys());
+        guard.prefetch(&upcoming_keys(
+            &frontend.commands,
+            &self.input,
+            self.done,
+            &mut self.prefetched,
+        ));
         // Only `step` redirects, and reads from several views may be reordered.
         let is_single =
             !guard.is_atomic() && (frontend.redirects || frontend.order == Order::Strict);
@@ -96,36 +101,6 @@ impl Connection {
                 self.answer_reads(|_, _, _, _, _| Some(Err(CommandError::of_read(error))));
             }
         }
-    }
-
-    /// The keys of the reads that the input begins with, unless an earlier call has returned them.
-    ///
-    /// Decoding these requests twice costs less than waiting for one key's cache misses at a time.
-    fn upcoming_keys(&mut self) -> Vec<KeyHash> {
-        let (mut at, mut keys) = (self.done, Vec::new());
-        if at < self.prefetched || self.input.len() - at < limits::PREFETCH_BYTES_MIN {
-            return keys;
-        }
-        keys.reserve_exact(limits::READS_PER_VIEW_MAX);
-        let mut decoder = Decoder::new(limits::REQUEST);
-        for _ in 0..limits::READS_PER_VIEW_MAX {
-            let request = decoder.decode(&self.input[at..]).ok().flatten();
-            let Some(request) = request.filter(|it| !it.is_empty()) else {
-                break;
-            };
-            let spec = match self.frontend.commands.lookup(&request) {
-                Lookup::Known(Command { spec, .. }) if spec.accepts(request.len()) => spec,
-                _ => break,
-            };
-            let room = limits::READS_PER_VIEW_MAX - keys.len();
-            if room == 0 || !matches!(spec.handler, Handler::Read(_)) {
-                break;
-            }
-            keys.extend(spec.keys_of(&request).take(room).map(KeyHash::of));
-            at += request.consumed();
-        }
-        self.prefetched = at;
-        keys
     }
 
     /// Answers the reads that the input begins with, until `answer` declines one. Returns true if
@@ -212,6 +187,41 @@ impl Connection {
         self.took(now - began);
         is_late
     }
+}
+
+/// The keys of the reads at an offset of the input, unless an earlier call has returned them.
+///
+/// Decoding these requests twice costs less than waiting for one key's cache misses at a time.
+fn upcoming_keys(
+    table: &CommandTable,
+    input: &[u8],
+    mut at: usize,
+    prefetched: &mut usize,
+) -> Vec<KeyHash> {
+    let mut keys = Vec::new();
+    if at < *prefetched || input.len() - at < limits::PREFETCH_BYTES_MIN {
+        return keys;
+    }
+    keys.reserve_exact(limits::READS_PER_VIEW_MAX);
+    let mut decoder = Decoder::new(limits::REQUEST);
+    for _ in 0..limits::READS_PER_VIEW_MAX {
+        let request = decoder.decode(&input[at..]).ok().flatten();
+        let Some(request) = request.filter(|it| !it.is_empty()) else {
+            break;
+        };
+        let spec = match table.lookup(&request) {
+            Lookup::Known(Command { spec, .. }) if spec.accepts(request.len()) => spec,
+            _ => break,
+        };
+        let room = limits::READS_PER_VIEW_MAX - keys.len();
+        if room == 0 || !matches!(spec.handler, Handler::Read(_)) {
+            break;
+        }
+        keys.extend(spec.keys_of(&request).take(room).map(KeyHash::of));
+        at += request.consumed();
+    }
+    *prefetched = at;
+    keys
 }
 
 /// The offset in the input up to which reads can run now.

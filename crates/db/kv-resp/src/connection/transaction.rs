@@ -27,7 +27,7 @@ pub(super) struct Queue {
     pub(super) bytes: usize,
     pub(super) count: usize,
     /// A command was refused when it was queued: nothing will run.
-    refused: bool,
+    pub(super) refused: bool,
     /// The database of the last queued `SELECT`. The client's own changes only when that runs.
     pub(super) selected: Option<u8>,
 }
@@ -115,19 +115,13 @@ impl Connection {
         self.output.extend_from_slice(b"+QUEUED\r\n");
     }
 
-    /// Marks the transaction as failed, because a command could not be queued.
-    pub(super) fn spoil_transaction(&mut self) {
-        if let Some(queue) = &mut self.transaction {
-            queue.refused = true;
-        }
-    }
-
     /// Runs a command about transactions that the input begins with.
     pub(super) fn control(&mut self, command: Command, control: Control) -> Option<Next> {
         match control {
-            Control::Auth | Control::Hello => return Some(Next::SignIn(command, control)),
             Control::Script => return Some(Next::Scripts(command)),
-            Control::SetUser | Control::DeleteUser => return Some(Next::Users(command, control)),
+            Control::Auth | Control::Hello | Control::SetUser | Control::DeleteUser => {
+                return Some(Next::Users(command, control));
+            }
             Control::MigrateSlots | Control::CancelMigrations | Control::Migration => {
                 return Some(Next::Slots(control));
             }
@@ -202,7 +196,12 @@ impl Connection {
                     admitted.as_ref().is_ok_and(|it| it.spec.role == Role::Tracking);
                 if let Err(Rejected::Denied(denial)) = admitted {
                     is_denied = true;
-                    self.log_denial(*denial, Origin::Transaction);
+                    self.auth.log_denial(
+                        &self.frontend,
+                        &self.client,
+                        *denial,
+                        Origin::Transaction,
+                    );
                 }
             });
         }

@@ -1,0 +1,118 @@
+//! A client's socket: its memory quota, the size of its reads, and backpressure on its writes.
+
+use core::future::Future as _;
+use core::pin::Pin;
+use core::task::{Context, Poll, ready};
+use std::io;
+
+use bytes::{Buf as _, BytesMut};
+use kv_node::api::accounts::UNAUTHENTICATED_REQUEST_BYTES_MAX;
+use listen::{Held, QuotaExceeded, Stream};
+use resp::Decoder;
+use tokio::io::AsyncWrite as _;
+use tokio::time::{Sleep, sleep};
+
+use super::backlog::Backlog;
+use super::mute::Mute;
+use crate::clients::Client;
+use crate::limits;
+
+/// A client's socket, with its flow control.
+pub(super) struct Socket {
+    pub(super) stream: Stream,
+    /// The client's use of its memory quota, if there is one.
+    held: Option<Held>,
+    pub(super) backlog: Backlog,
+    /// The size of the next read.
+    pub(super) read_bytes: usize,
+}
+
+impl Socket {
+    pub(super) fn new(stream: Stream, held: Option<Held>) -> Self {
+        Self { stream, held, backlog: Backlog::default(), read_bytes: limits::READ_BYTES }
+    }
+
+    /// Charges the backlog and these buffered bytes to the client's quota.
+    pub(super) fn hold(&mut self, bytes: usize) -> Result<(), QuotaExceeded> {
+        self.held.as_mut().map_or(Ok(()), |held| held.set(self.backlog.bytes() + bytes))
+    }
+
+    /// Bytes that the next read asks for; `None` if the pending request needs authentication first.
+    pub(super) fn read_size(
+        &self,
+        is_authenticated: bool,
+        decoder: &Decoder,
+        input: &[u8],
+    ) -> Option<usize> {
+        let missing = decoder.bytes_missing(input);
+        if is_authenticated {
+            return Some(missing.clamp(self.read_bytes, limits::READ_AHEAD_BYTES_MAX));
+        }
+        let is_small = input.len() + missing <= UNAUTHENTICATED_REQUEST_BYTES_MAX;
+        is_small.then_some(limits::UNAUTHENTICATED_READ_BYTES)
+    }
+}
+
+/// One flush of the output.
+pub(super) struct Sender<'a> {
+    pub(super) socket: &'a mut Socket,
+    pub(super) output: &'a mut BytesMut,
+    pub(super) mute: &'a mut Mute,
+    pub(super) client: &'a Client,
+    pub(super) is_authenticated: bool,
+    pub(super) request_bytes: usize,
+    /// The timer that runs while the socket takes nothing.
+    pub(super) stall: Option<Pin<Box<Sleep>>>,
+}
+
+impl Sender<'_> {
+    /// Writes the output.
+    #[inline]
+    pub(super) fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.output.is_empty() {
+            match Pin::new(&mut self.socket.stream).poll_write(context, self.output)? {
+                Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                Poll::Ready(sent) => {
+                    self.output.advance(sent);
+                    self.mute.keep(self.output.len());
+                }
+                Poll::Pending => return self.poll_stalled(context).map(Err),
+            }
+            self.stall = None;
+        }
+        if self.socket.stream.is_encrypted()
+            && Pin::new(&mut self.socket.stream).poll_flush(context)?.is_pending()
+        {
+            return self.poll_stalled(context).map(Err);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Reads requests into the backlog while the socket is full. Ready if the connection must close.
+    #[cold]
+    fn poll_stalled(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
+        if self.client.poll_stopped(context.waker()).is_ready() {
+            return Poll::Ready(io::ErrorKind::WriteZero.into());
+        }
+        if !self.is_authenticated {
+            return Poll::Pending;
+        }
+        let timer = self.stall.get_or_insert_with(|| Box::pin(sleep(limits::BACKLOG_DELAY)));
+        ready!(timer.as_mut().poll(context));
+        let reason = loop {
+            ready!(self.socket.backlog.poll_read(context, &mut self.socket.stream));
+            if self.socket.backlog.bytes() > limits::BACKLOG_BYTES_MAX {
+                break format!("more than {} MiB are waiting", limits::BACKLOG_BYTES_MAX >> 20);
+            }
+            if let Err(error) = self.socket.hold(self.request_bytes + self.output.len()) {
+                break error.to_string();
+            }
+        };
+        // An error reply would not be read, and could fall into the middle of another.
+        let peer = self.client.peer;
+        tracing::warn!(
+            "closing Redis client {peer}, which sends requests but reads no replies: {reason}"
+        );
+        Poll::Ready(io::Error::other(reason))
+    }
+}
