@@ -237,15 +237,6 @@ impl Configuration {
             && self.wanted.groups().all(is_home))
     }
 
-    /// Whether a group owns slots, is assigned some, or takes part in a migration.
-    pub(crate) fn needs_nodes(&self, id: GroupId) -> bool {
-        let takes_part = self.groups.get(&id).is_some_and(|it| it.takes_part);
-        let mut handovers = self.handovers.iter();
-        takes_part
-            || handovers.any(|it| it.from == id || it.to == id)
-            || self.held.groups().any(|it| it == id)
-    }
-
     /// The configuration after a node is removed: groups with a replica on it end. `None` if
     /// nothing changes.
     ///
@@ -253,12 +244,12 @@ impl Configuration {
     ///
     /// When one of those groups is still needed.
     pub fn without(&self, node: NodeId) -> Result<Option<Self>, ChangeError> {
-        let mut next = self.next();
+        let mut next = successor(self);
         // Otherwise it might get replicas just before its removal.
         let mut is_changed = next.newcomers.remove(&node) && next.drained.insert(node);
         let others = next.groups.iter_mut().filter(|(id, _)| **id != HOME);
         for (id, group) in others.filter(|(_, group)| group.hosts().any(|it| it == node)) {
-            if self.needs_nodes(*id) {
+            if needs_nodes(self, *id) {
                 return Err(ChangeError::Needed { node, group: *id });
             }
             for nodes in [&mut group.nodes, &mut group.founders, &mut group.before] {
@@ -301,11 +292,11 @@ impl Configuration {
             None if self.groups.len() >= GROUPS_KNOWN_MAX => return Err(ChangeError::TooMany),
             _ => {}
         }
-        let mut next = self.next();
+        let mut next = successor(self);
         next.drained.retain(|node| !nodes.contains(node));
         let known = next.groups.entry(group);
         known.or_insert_with(|| Group::new(nodes)).takes_part = true;
-        next.spread();
+        spread(&mut next);
         Ok(next)
     }
 
@@ -323,8 +314,8 @@ impl Configuration {
         let mut groups = (0..count).map(|nth| GroupId::new(first.get().saturating_add(nth.into())));
         let joined = groups.try_fold(self.clone(), |it, group| join(&it, group))?;
         // Balance once, so that each new group gets contiguous slots.
-        let mut next = Self { groups: joined.groups, drained: joined.drained, ..self.next() };
-        next.spread();
+        let mut next = Self { groups: joined.groups, drained: joined.drained, ..successor(self) };
+        spread(&mut next);
         Ok(next)
     }
 
@@ -344,7 +335,7 @@ impl Configuration {
             HOME => return Err(ChangeError::Everywhere),
             _ => {}
         }
-        let mut next = self.next();
+        let mut next = successor(self);
         let known = next.groups.get_mut(&group);
         let known = known.ok_or(ChangeError::Unknown { group })?;
         if known.nodes.is_empty() {
@@ -383,15 +374,15 @@ impl Configuration {
     ///
     /// When the group is not active, or is the last active one.
     pub fn leave(&self, group: GroupId) -> Result<Self, ChangeError> {
-        self.check(group)?;
-        if self.taking_part().count() == 1 {
+        check_active(&self.groups, group)?;
+        if active(&self.groups).count() == 1 {
             return Err(ChangeError::Last { group });
         }
-        let mut next = self.next();
+        let mut next = successor(self);
         if let Some(left) = next.groups.get_mut(&group) {
             left.takes_part = false;
         }
-        next.spread();
+        spread(&mut next);
         Ok(next)
     }
 
@@ -401,8 +392,8 @@ impl Configuration {
     ///
     /// When the group is not active.
     pub fn assign(&self, slots: &SlotSet, group: GroupId) -> Result<Self, ChangeError> {
-        self.check(group)?;
-        let mut next = self.next();
+        check_active(&self.groups, group)?;
+        let mut next = successor(self);
         next.wanted.set(slots.iter().map(|slot| (slot, group)));
         Ok(next)
     }
@@ -410,41 +401,18 @@ impl Configuration {
     /// Equalizes the groups' slot counts to within one.
     #[must_use]
     pub fn balance(&self) -> Self {
-        let mut next = self.next();
+        let mut next = successor(self);
         (next.by_load, next.sizing) = (false, None);
-        next.spread();
+        spread(&mut next);
         next
     }
 
     /// Enables rebalancing by load: see [`Self::relieve`].
     #[must_use]
     pub fn balance_by_load(&self) -> Self {
-        let mut next = self.next();
+        let mut next = successor(self);
         (next.by_load, next.sizing) = (true, None);
         next
-    }
-
-    fn check(&self, group: GroupId) -> Result<(), ChangeError> {
-        if group == CONTROLLER {
-            return Err(ChangeError::Controller);
-        }
-        let takes_part = self.groups.get(&group).is_some_and(|it| it.takes_part);
-        takes_part.then_some(()).ok_or(ChangeError::Unknown { group })
-    }
-
-    pub(crate) fn taking_part(&self) -> impl Iterator<Item = GroupId> {
-        let groups = self.groups.iter();
-        groups.filter(|(_, group)| group.takes_part).map(|(id, _)| *id)
-    }
-
-    pub(crate) fn next(&self) -> Self {
-        Self { number: self.number + 1, ..self.clone() }
-    }
-
-    fn spread(&mut self) {
-        let groups: Vec<_> = self.taking_part().collect();
-        let owners: Vec<_> = self.wanted.iter().collect();
-        self.wanted = Owners::new(&balanced(&owners, &groups));
     }
 
     /// Starts migrating at most `count_max` slots of `from` to one of their assigned groups, and
@@ -502,7 +470,7 @@ impl Configuration {
     #[must_use]
     pub fn end_handover(&self, id: u64) -> Option<Self> {
         let mut next = self.clone();
-        let ended = next.take_handover(id)?;
+        let ended = take_migration(&mut next.handovers, id)?;
         next.held.set(ended.slots.iter().map(|slot| (slot, ended.to)));
         Some(next)
     }
@@ -511,7 +479,7 @@ impl Configuration {
     #[must_use]
     pub fn give_up_handover(&self, id: u64) -> Option<Self> {
         let mut next = self.clone();
-        let given_up = next.take_handover(id)?;
+        let given_up = take_migration(&mut next.handovers, id)?;
         (!given_up.passes).then_some(next)
     }
 
@@ -520,13 +488,8 @@ impl Configuration {
     #[must_use]
     pub fn undo_handover(&self, id: u64) -> Option<Self> {
         let mut next = self.clone();
-        next.take_handover(id)?;
+        take_migration(&mut next.handovers, id)?;
         Some(next)
-    }
-
-    fn take_handover(&mut self, id: u64) -> Option<SlotMigration> {
-        let at = self.handovers.iter().position(|it| it.id == id)?;
-        Some(self.handovers.remove(at))
     }
 
     /// The configuration once all passing migrations have completed; `None` if there are none. A
@@ -564,7 +527,7 @@ impl Configuration {
         if self.is_settled() {
             return None;
         }
-        let mut next = self.next();
+        let mut next = successor(self);
         next.handovers.retain(|it| it.passes);
         next.wanted = next.expected().unwrap_or_else(|| next.clone()).held;
         for (id, group) in &mut next.groups {
@@ -572,4 +535,42 @@ impl Configuration {
         }
         Some(next)
     }
+}
+
+pub(crate) fn active(groups: &BTreeMap<GroupId, Group>) -> impl Iterator<Item = GroupId> {
+    groups.iter().filter(|(_, group)| group.takes_part).map(|(id, _)| *id)
+}
+
+fn check_active(groups: &BTreeMap<GroupId, Group>, group: GroupId) -> Result<(), ChangeError> {
+    if group == CONTROLLER {
+        return Err(ChangeError::Controller);
+    }
+    let takes_part = groups.get(&group).is_some_and(|it| it.takes_part);
+    takes_part.then_some(()).ok_or(ChangeError::Unknown { group })
+}
+
+/// Whether a group owns slots, is assigned some, or takes part in a migration.
+pub(crate) fn needs_nodes(present: &Configuration, id: GroupId) -> bool {
+    let takes_part = present.groups.get(&id).is_some_and(|it| it.takes_part);
+    let mut handovers = present.handovers.iter();
+    takes_part
+        || handovers.any(|it| it.from == id || it.to == id)
+        || present.held.groups().any(|it| it == id)
+}
+
+/// A copy with the next number, as the start of an administrative change.
+pub(crate) fn successor(present: &Configuration) -> Configuration {
+    Configuration { number: present.number + 1, ..present.clone() }
+}
+
+/// Assigns equal shares of the slots to the active groups.
+fn spread(next: &mut Configuration) {
+    let groups: Vec<_> = active(&next.groups).collect();
+    let owners: Vec<_> = next.wanted.iter().collect();
+    next.wanted = Owners::new(&balanced(&owners, &groups));
+}
+
+fn take_migration(migrations: &mut Vec<SlotMigration>, id: u64) -> Option<SlotMigration> {
+    let at = migrations.iter().position(|it| it.id == id)?;
+    Some(migrations.remove(at))
 }

@@ -7,7 +7,8 @@ use bytes::{Buf, BufMut, BytesMut};
 use kv_core::{DecodeError, SLOT_COUNT};
 use stdx::GroupId;
 
-use crate::configuration::Configuration;
+use crate::configuration::{Configuration, active, successor};
+use crate::owners::Owners;
 use crate::sizing::Sizing;
 
 /// The hottest slots are counted individually; the others share one counter.
@@ -193,76 +194,79 @@ impl Configuration {
             return None;
         }
         let loads = loads.of_slots(self)?;
-        let mut carried = self.carried(&loads)?;
+        let mut carried = group_loads(self, &loads)?;
         let fair = carried.values().sum::<u64>() / carried.len() as u64;
         let most = |carried: &BTreeMap<GroupId, u64>| carried.values().copied().max();
         let before = most(&carried)?;
         if before < fair + fair / 4 {
             return None;
         }
-        let mut next = self.next();
-        next.level(&loads, &mut carried, fair + fair / 20);
+        let mut next = successor(self);
+        level(&mut next, &loads, &mut carried, fair + fair / 20);
         let gained = before.saturating_sub(most(&carried)?);
         (gained >= fair / 5).then_some(next)
     }
+}
 
-    /// The load of each active group. `None` if slots are assigned to an inactive one.
-    pub(crate) fn carried(&self, loads: &[u64]) -> Option<BTreeMap<GroupId, u64>> {
-        let mut carried: BTreeMap<GroupId, u64> = self.taking_part().map(|id| (id, 0)).collect();
-        for slot in 0..SLOT_COUNT {
-            *carried.get_mut(&self.wanted(slot))? += loads[usize::from(slot)];
-        }
-        Some(carried)
+/// The load of each active group. `None` if slots are assigned to an inactive one.
+pub(crate) fn group_loads(
+    present: &Configuration,
+    loads: &[u64],
+) -> Option<BTreeMap<GroupId, u64>> {
+    let mut carried: BTreeMap<GroupId, u64> = active(&present.groups).map(|id| (id, 0)).collect();
+    for slot in 0..SLOT_COUNT {
+        *carried.get_mut(&present.wanted(slot))? += loads[usize::from(slot)];
     }
+    Some(carried)
+}
 
-    /// Moves slots from groups above `enough` to the least loaded one, while that narrows the gap.
-    pub(crate) fn level(
-        &mut self,
-        loads: &[u64],
-        carried: &mut BTreeMap<GroupId, u64>,
-        enough: u64,
-    ) {
-        // A slot with less than half the average load is not worth moving.
-        let mut least = loads.iter().sum::<u64>() / u64::from(SLOT_COUNT) / 2;
-        if self.sizing.is_some() {
-            // Unless all such slots would fill a quarter of a group, however hot a few others are.
-            least = least.min(WHOLE / 4 / u64::from(SLOT_COUNT));
-        }
-        let mut slots: Vec<u16> = (0..SLOT_COUNT).collect();
-        slots.retain(|slot| loads[usize::from(*slot)] > least);
-        slots.sort_by_key(|slot| core::cmp::Reverse((loads[usize::from(*slot)], *slot)));
-        let mut moves = Vec::new();
-        for slot in slots {
-            let (from, load) = (self.wanted(slot), loads[usize::from(slot)]);
-            let given = carried.get(&from).copied().unwrap_or(0);
-            let least = carried.iter_mut().min_by_key(|(id, has)| (**has, **id));
-            let Some((to, has)) = least.filter(|(_, has)| given > enough && **has + load < given)
-            else {
-                continue;
-            };
-            *has += load;
-            moves.push((slot, *to));
-            carried.insert(from, given - load);
-        }
-        self.wanted.set(moves);
+/// Moves slots from groups above `enough` to the least loaded one, while that narrows the gap.
+pub(crate) fn level(
+    next: &mut Configuration,
+    loads: &[u64],
+    carried: &mut BTreeMap<GroupId, u64>,
+    enough: u64,
+) {
+    // A slot with less than half the average load is not worth moving.
+    let mut least = loads.iter().sum::<u64>() / u64::from(SLOT_COUNT) / 2;
+    if next.sizing.is_some() {
+        // Unless all such slots would fill a quarter of a group, however hot a few others are.
+        least = least.min(WHOLE / 4 / u64::from(SLOT_COUNT));
     }
+    let mut slots: Vec<u16> = (0..SLOT_COUNT).collect();
+    slots.retain(|slot| loads[usize::from(*slot)] > least);
+    slots.sort_by_key(|slot| core::cmp::Reverse((loads[usize::from(*slot)], *slot)));
+    let mut moves = Vec::new();
+    for slot in slots {
+        let (from, load) = (next.wanted(slot), loads[usize::from(slot)]);
+        let given = carried.get(&from).copied().unwrap_or(0);
+        let least = carried.iter_mut().min_by_key(|(id, has)| (**has, **id));
+        let Some((to, has)) = least.filter(|(_, has)| given > enough && **has + load < given)
+        else {
+            continue;
+        };
+        *has += load;
+        moves.push((slot, *to));
+        carried.insert(from, given - load);
+    }
+    next.wanted.set(moves);
+}
 
-    /// Gives equal weight to a group's slots that are cold compared with `part`: their differences
-    /// are noise.
-    pub(crate) fn even_out(&self, loads: &mut [u64], part: u64) {
-        let is_plain = |load: u64| load < part / 64;
-        let mut plain: BTreeMap<GroupId, (u64, u64)> = BTreeMap::new();
-        for (group, load) in self.wanted.iter().zip(&*loads) {
-            if is_plain(*load) {
-                let (sum, count) = plain.entry(group).or_default();
-                (*sum, *count) = (*sum + load, *count + 1);
-            }
+/// Gives equal weight to a group's slots that are cold compared with `part`: their differences
+/// are noise.
+pub(crate) fn even_out(owners: &Owners, loads: &mut [u64], part: u64) {
+    let is_plain = |load: u64| load < part / 64;
+    let mut plain: BTreeMap<GroupId, (u64, u64)> = BTreeMap::new();
+    for (group, load) in owners.iter().zip(&*loads) {
+        if is_plain(*load) {
+            let (sum, count) = plain.entry(group).or_default();
+            (*sum, *count) = (*sum + load, *count + 1);
         }
-        for (group, load) in self.wanted.iter().zip(loads) {
-            if is_plain(*load) {
-                let (sum, count) = plain[&group];
-                *load = sum / count;
-            }
+    }
+    for (group, load) in owners.iter().zip(loads) {
+        if is_plain(*load) {
+            let (sum, count) = plain[&group];
+            *load = sum / count;
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stdx::{GroupId, NodeId};
 
-use crate::configuration::{Configuration, HOME};
+use crate::configuration::{Configuration, HOME, needs_nodes};
 use crate::error::ChangeError;
 use crate::flow::{Cost, Flow, RANKS};
 
@@ -103,53 +103,6 @@ impl Configuration {
         self.groups.get(&HOME).map_or(&[], |home| &home.nodes)
     }
 
-    /// The members that may get replicas automatically.
-    fn candidates(&self) -> Vec<NodeId> {
-        let members = self.members().iter().copied();
-        members.filter(|it| !self.drained.contains(it)).collect()
-    }
-
-    fn few_nodes(&self, group: GroupId, replicas: usize, nodes: usize) -> ChangeError {
-        ChangeError::FewNodes {
-            group,
-            replicas,
-            nodes,
-            drained: self.drained.iter().copied().collect(),
-        }
-    }
-
-    /// The groups that need replicas, except the first, with their current replica counts.
-    fn demands(&self) -> BTreeMap<GroupId, Demand> {
-        let groups = self.groups.iter();
-        let needed = groups.filter(|(id, _)| **id != HOME && self.needs_nodes(**id));
-        let demands = needed.map(|(id, group)| {
-            let (nodes, replicas) = (group.nodes.clone(), group.nodes.len());
-            (*id, Demand { nodes, replicas })
-        });
-        demands.collect()
-    }
-
-    fn place_all(
-        &self,
-        demands: &BTreeMap<GroupId, Demand>,
-        nodes: &[NodeId],
-        node_zones: &NodeZones,
-        objective: Objective<'_>,
-    ) -> Result<Self, ChangeError> {
-        if let Some((group, demand)) = demands.iter().find(|(_, it)| it.replicas > nodes.len()) {
-            return Err(self.few_nodes(*group, demand.replicas, nodes.len()));
-        }
-        let mut next = self.clone();
-        for (group, nodes) in choose(demands, (nodes, &self.unfit), node_zones, objective) {
-            if next.groups[&group].nodes != nodes {
-                next = next.place(group, nodes)?;
-                // One change, however many groups move.
-                next.number = self.number + 1;
-            }
-        }
-        Ok(next)
-    }
-
     /// The preferred leader of each active group: its node with the fewest leaderships so far. The
     /// first group counts for the first node, although any node may lead it.
     #[must_use]
@@ -188,12 +141,13 @@ impl Configuration {
     /// replicas is not ready: a group must not give up a live node and keep a dead one.
     #[must_use]
     pub fn fill(&self, node_zones: &NodeZones, ready: &BTreeSet<NodeId>) -> Option<Self> {
-        let (demands, empty) = (self.demands(), &self.newcomers & ready);
+        let (demands, empty) = (Placer(self).demands(), &self.newcomers & ready);
         let mut hosts = demands.values().flat_map(|it| &it.nodes);
         if empty.is_empty() || !self.is_at_rest() || !hosts.all(|it| ready.contains(it)) {
             return None;
         }
-        let next = self.place_all(&demands, self.members(), node_zones, Objective::Fill(&empty));
+        let next =
+            Placer(self).place_all(&demands, self.members(), node_zones, Objective::Fill(&empty));
         Some(Self { newcomers: &self.newcomers - &empty, ..next.ok()? })
     }
 
@@ -209,7 +163,7 @@ impl Configuration {
         node_zones: &NodeZones,
         replicas: Option<usize>,
     ) -> Result<Self, ChangeError> {
-        let mut demands = self.demands();
+        let mut demands = Placer(self).demands();
         for demand in demands.values_mut() {
             demand.replicas = replicas.unwrap_or(demand.replicas);
         }
@@ -217,7 +171,7 @@ impl Configuration {
             // These get their share once they are ready.
             newcomers: &self.newcomers & &self.unfit,
             drained: BTreeSet::new(),
-            ..self.place_all(&demands, self.members(), node_zones, Objective::Even)?
+            ..Placer(self).place_all(&demands, self.members(), node_zones, Objective::Even)?
         };
         Ok(match replicas {
             Some(_) => next.without_replica_targets(),
@@ -241,7 +195,7 @@ impl Configuration {
         node_zones: &NodeZones,
         replicas: Option<usize>,
     ) -> Result<Self, ChangeError> {
-        self.drain_with(node, node_zones, |present, _| replicas.unwrap_or(present))
+        Placer(self).drain_with(node, node_zones, |present, _| replicas.unwrap_or(present))
     }
 
     /// Like [`Self::drain`], but groups shrink to the nodes that are left.
@@ -250,7 +204,7 @@ impl Configuration {
     ///
     /// When the node is not a member, or is the only one.
     pub fn evacuate(&self, node: NodeId, node_zones: &NodeZones) -> Result<Self, ChangeError> {
-        self.drain_with(node, node_zones, |present, nodes| present.min(nodes).max(1))
+        Placer(self).drain_with(node, node_zones, |present, nodes| present.min(nodes).max(1))
     }
 
     /// Makes a change in which the `unfit` nodes get a new replica only if its group would have too
@@ -290,7 +244,7 @@ impl Configuration {
     ///
     /// When the node is not a member.
     pub fn refill(&self, node: NodeId) -> Result<Self, ChangeError> {
-        self.check_member(node)?;
+        Placer(self).check_member(node)?;
         let mut next = self.clone();
         next.drained.remove(&node);
         next.newcomers.insert(node);
@@ -302,7 +256,7 @@ impl Configuration {
     pub fn replicas_wanted(&self, group: GroupId) -> usize {
         let present = self.groups.get(&group).map_or(0, |it| it.nodes.len());
         let target = self.replica_targets.get(&group);
-        let target = target.filter(|_| self.needs_nodes(group));
+        let target = target.filter(|_| needs_nodes(self, group));
         target.copied().unwrap_or(present)
     }
 
@@ -316,7 +270,7 @@ impl Configuration {
     /// Whether any group is below its target replica count.
     #[must_use]
     pub fn lacks_replicas(&self) -> bool {
-        self.replica_targets.keys().any(|id| self.needs_nodes(*id))
+        self.replica_targets.keys().any(|id| needs_nodes(self, *id))
     }
 
     /// Adds replicas on `ready` nodes to the groups that lack some. `None` if none can be added.
@@ -328,11 +282,11 @@ impl Configuration {
     ) -> Option<Self> {
         let mut next = self.clone();
         let targets = self.replica_targets.iter();
-        for (&id, &target) in targets.filter(|(id, _)| self.needs_nodes(**id)) {
+        for (&id, &target) in targets.filter(|(id, _)| needs_nodes(self, **id)) {
             let group = self.groups.get(&id)?;
-            let mut spare = self.candidates();
+            let mut spare = Placer(self).candidates();
             spare.retain(|node| ready.contains(node) && group.hosts().all(|it| it != *node));
-            let nodes = next.add_nodes(group.nodes.clone(), spare, target, node_zones);
+            let nodes = Placer(&next).add_nodes(group.nodes.clone(), spare, target, node_zones);
             let count = nodes.len();
             if count == group.nodes.len() {
                 continue;
@@ -342,33 +296,6 @@ impl Configuration {
             next.replica_targets.extend((count < target).then_some((id, target)));
         }
         (next.number != self.number).then_some(next)
-    }
-
-    fn check_member(&self, node: NodeId) -> Result<(), ChangeError> {
-        let is_member = self.members().contains(&node);
-        is_member.then_some(()).ok_or(ChangeError::NoMember { node })
-    }
-
-    /// `replicas` maps a group's replica count and the number of nodes left to its new count.
-    fn drain_with(
-        &self,
-        node: NodeId,
-        node_zones: &NodeZones,
-        replicas: impl Fn(usize, usize) -> usize,
-    ) -> Result<Self, ChangeError> {
-        self.check_member(node)?;
-        let mut others = self.candidates();
-        others.retain(|it| *it != node);
-        let mut demands = self.demands();
-        for demand in demands.values_mut().filter(|it| it.nodes.contains(&node)) {
-            demand.replicas = replicas(demand.replicas, others.len());
-        }
-        let mut next = self.place_all(&demands, &others, node_zones, Objective::Still)?;
-        let targets = demands.keys().map(|id| (*id, self.replicas_wanted(*id)));
-        next.replica_targets.extend(targets.filter(|(_, target)| *target > others.len()));
-        next.newcomers.remove(&node);
-        next.drained.insert(node);
-        Ok(next)
     }
 
     /// Like [`Self::join`], on the least loaded nodes, in distinct zones if possible. A returning
@@ -388,8 +315,87 @@ impl Configuration {
             Some(known) => return self.join(group, known.nodes.clone()),
             None => {}
         }
-        let nodes = self.nodes_for(group, node_zones, replicas, |_| true)?;
+        let nodes = Placer(self).nodes_for(group, node_zones, replicas, |_| true)?;
         self.join(group, nodes)
+    }
+}
+
+/// Chooses the nodes of replicas, starting from a configuration.
+pub(crate) struct Placer<'a>(pub(crate) &'a Configuration);
+
+impl Placer<'_> {
+    /// The members that may get replicas automatically.
+    fn candidates(&self) -> Vec<NodeId> {
+        let members = self.0.members().iter().copied();
+        members.filter(|it| !self.0.drained.contains(it)).collect()
+    }
+
+    fn few_nodes(&self, group: GroupId, replicas: usize, nodes: usize) -> ChangeError {
+        ChangeError::FewNodes {
+            group,
+            replicas,
+            nodes,
+            drained: self.0.drained.iter().copied().collect(),
+        }
+    }
+
+    /// The groups that need replicas, except the first, with their current replica counts.
+    fn demands(&self) -> BTreeMap<GroupId, Demand> {
+        let groups = self.0.groups.iter();
+        let needed = groups.filter(|(id, _)| **id != HOME && needs_nodes(self.0, **id));
+        let demands = needed.map(|(id, group)| {
+            let (nodes, replicas) = (group.nodes.clone(), group.nodes.len());
+            (*id, Demand { nodes, replicas })
+        });
+        demands.collect()
+    }
+
+    fn place_all(
+        &self,
+        demands: &BTreeMap<GroupId, Demand>,
+        nodes: &[NodeId],
+        node_zones: &NodeZones,
+        objective: Objective<'_>,
+    ) -> Result<Configuration, ChangeError> {
+        if let Some((group, demand)) = demands.iter().find(|(_, it)| it.replicas > nodes.len()) {
+            return Err(self.few_nodes(*group, demand.replicas, nodes.len()));
+        }
+        let mut next = self.0.clone();
+        for (group, nodes) in choose(demands, (nodes, &self.0.unfit), node_zones, objective) {
+            if next.groups[&group].nodes != nodes {
+                next = next.place(group, nodes)?;
+                // One change, however many groups move.
+                next.number = self.0.number + 1;
+            }
+        }
+        Ok(next)
+    }
+
+    fn check_member(&self, node: NodeId) -> Result<(), ChangeError> {
+        let is_member = self.0.members().contains(&node);
+        is_member.then_some(()).ok_or(ChangeError::NoMember { node })
+    }
+
+    /// `replicas` maps a group's replica count and the number of nodes left to its new count.
+    fn drain_with(
+        &self,
+        node: NodeId,
+        node_zones: &NodeZones,
+        replicas: impl Fn(usize, usize) -> usize,
+    ) -> Result<Configuration, ChangeError> {
+        self.check_member(node)?;
+        let mut others = self.candidates();
+        others.retain(|it| *it != node);
+        let mut demands = self.demands();
+        for demand in demands.values_mut().filter(|it| it.nodes.contains(&node)) {
+            demand.replicas = replicas(demand.replicas, others.len());
+        }
+        let mut next = self.place_all(&demands, &others, node_zones, Objective::Still)?;
+        let targets = demands.keys().map(|id| (*id, self.0.replicas_wanted(*id)));
+        next.replica_targets.extend(targets.filter(|(_, target)| *target > others.len()));
+        next.newcomers.remove(&node);
+        next.drained.insert(node);
+        Ok(next)
     }
 
     /// The nodes of a new group: the least loaded candidates, in distinct zones if possible.
@@ -426,7 +432,7 @@ impl Configuration {
                 let zones = chosen.iter().filter_map(|it| node_zones.get(it));
                 zones.filter(|zone| Some(*zone) == node_zones.get(node)).count()
             };
-            let is_unfit = |node: &NodeId| self.unfit.contains(node);
+            let is_unfit = |node: &NodeId| self.0.unfit.contains(node);
             left.sort_by_key(|&(load, node)| (is_unfit(&node), neighbours(&node), load, node));
             chosen.push(left.remove(0).1);
         }

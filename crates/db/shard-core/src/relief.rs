@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use stdx::GroupId;
 
-use crate::configuration::Configuration;
+use crate::configuration::{Configuration, active};
 use crate::load::Loads;
 
 /// Sizes are ignored after this many moves in a row did not have the expected result. One is not
@@ -39,10 +39,10 @@ impl Relief {
 
     fn decide(&mut self, present: &Configuration, loads: &Loads) -> Option<Configuration> {
         let size = |id| loads.bytes.get(&id).copied().unwrap_or(0);
-        let groups = present.taking_part().count();
-        let total = present.taking_part().map(size).sum::<u64>();
+        let groups = active(&present.groups).count();
+        let total = active(&present.groups).map(size).sum::<u64>();
         // A group without a leader reports no size.
-        let is_complete = present.taking_part().all(|id| loads.bytes.contains_key(&id));
+        let is_complete = active(&present.groups).all(|id| loads.bytes.contains_key(&id));
         let ((known, bytes), is_exact) = (self.basis, is_complete && self.calm_looks > 1);
         if groups != known || is_exact && (total / 2 > bytes || total < bytes / 2) {
             *self = Self { basis: (groups, total), calm_looks: self.calm_looks, ..Self::default() };

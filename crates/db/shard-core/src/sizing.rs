@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 
 use stdx::{GroupId, NodeId};
 
-use crate::configuration::{Configuration, HOME};
+use crate::configuration::{Configuration, HOME, active, successor};
 use crate::error::ChangeError;
-use crate::load::{Loads, WHOLE};
-use crate::places::NodeZones;
+use crate::load::{Loads, WHOLE, even_out, group_loads, level};
+use crate::places::{NodeZones, Placer};
 
 /// Consecutive observations that must agree before a group is added.
 const OBSERVATIONS_TO_GROW: u32 = 3;
@@ -117,8 +117,8 @@ impl Autoscaler {
         let before = self.wish.take();
         let sizing = present.sizing?;
         let next = present.resize(loads, node_zones, ready)?;
-        let count = present.count();
-        let is_more = next.count() > count;
+        let count = active_count(present);
+        let is_more = active_count(&next) > count;
         let looks = before.filter(|(more, _)| *more == is_more);
         let looks = looks.map_or(0, |(_, looks)| looks) + 1;
         let enough = if is_more { OBSERVATIONS_TO_GROW } else { OBSERVATIONS_TO_SHRINK };
@@ -145,11 +145,6 @@ impl Configuration {
         self.is_settled() && self.handovers.is_empty() && groups.all(|it| it.before.is_empty())
     }
 
-    /// The number of active groups.
-    fn count(&self) -> u32 {
-        u32::try_from(self.taking_part().count()).unwrap_or(u32::MAX)
-    }
-
     /// Adds a group if all are full, or removes one if the others have room for its load. `None` if
     /// no change is needed, something is still moving, or a group's size is unknown.
     ///
@@ -162,86 +157,91 @@ impl Configuration {
         ready: &BTreeSet<NodeId>,
     ) -> Option<Self> {
         let sizing = self.sizing?;
-        let mut groups = self.taking_part();
+        let mut groups = active(&self.groups);
         if !self.is_at_rest() || !groups.all(|id| loads.bytes.contains_key(&id)) {
             return None;
         }
         let weights = loads.parts_of_full(self, &sizing);
-        let carried = self.carried(&weights)?;
-        let (count, total) = (self.count(), carried.values().sum::<u64>());
+        let carried = group_loads(self, &weights)?;
+        let (count, total) = (active_count(self), carried.values().sum::<u64>());
         let without_one = total / u64::from(count.saturating_sub(1).max(1));
         if count < sizing.least {
-            self.grow(weights, node_zones, ready)
+            grow(self, weights, node_zones, ready)
         } else if count < sizing.most && carried.values().all(|it| *it >= WHOLE) {
-            let next = self.grow(weights.clone(), node_zones, ready)?;
+            let next = grow(self, weights.clone(), node_zones, ready)?;
             // If a slot or two carry most of the load, a new group would only leave their old one
             // idle.
-            let carried = next.carried(&weights)?;
+            let carried = group_loads(&next, &weights)?;
             (*carried.values().min()? >= WHOLE / 4).then_some(next)
         } else if count > sizing.most || (count > sizing.least && without_one < WHOLE / 2) {
-            self.shrink(&weights, loads)
+            shrink(self, &weights, loads)
         } else {
             None
         }
     }
+}
 
-    /// Adds a group and assigns it its share of the load.
-    fn grow(
-        &self,
-        mut weights: Vec<u64>,
-        node_zones: &NodeZones,
-        ready: &BTreeSet<NodeId>,
-    ) -> Option<Self> {
-        let (group, nodes) = self.next_group(node_zones, ready)?;
-        let mut next = self.join(group, nodes).ok()?;
-        next.wanted.clone_from(&self.wanted);
-        let fair = weights.iter().sum::<u64>() / u64::from(next.count());
-        self.even_out(&mut weights, fair);
-        let mut carried = next.carried(&weights)?;
-        next.level(&weights, &mut carried, fair);
-        Some(next)
-    }
+/// The number of active groups.
+fn active_count(present: &Configuration) -> u32 {
+    u32::try_from(active(&present.groups).count()).unwrap_or(u32::MAX)
+}
 
-    /// The next group to add: a former one whose nodes are all available, or else a new one.
-    fn next_group(
-        &self,
-        node_zones: &NodeZones,
-        ready: &BTreeSet<NodeId>,
-    ) -> Option<(GroupId, Vec<NodeId>)> {
-        let ready = ready - &self.drained;
-        let is_ready = |nodes: &[NodeId]| nodes.iter().all(|node| ready.contains(node));
-        let mut left = self.groups.iter().filter(|(id, group)| {
-            **id != HOME && !group.takes_part && !group.nodes.is_empty() && is_ready(&group.nodes)
-        });
-        if let Some((id, group)) = left.next() {
-            return Some((*id, group.nodes.clone()));
-        }
-        let mut free = (HOME.get() + 1..).map(GroupId::new);
-        let group = free.find(|id| !self.groups.contains_key(id))?;
-        let nodes = self.nodes_for(group, node_zones, None, |node| ready.contains(&node));
-        Some((group, nodes.ok()?))
-    }
+/// Adds a group and assigns it its share of the load.
+fn grow(
+    present: &Configuration,
+    mut weights: Vec<u64>,
+    node_zones: &NodeZones,
+    ready: &BTreeSet<NodeId>,
+) -> Option<Configuration> {
+    let (group, nodes) = next_group(present, node_zones, ready)?;
+    let mut next = present.join(group, nodes).ok()?;
+    next.wanted.clone_from(&present.wanted);
+    let fair = weights.iter().sum::<u64>() / u64::from(active_count(&next));
+    even_out(&present.wanted, &mut weights, fair);
+    let mut carried = group_loads(&next, &weights)?;
+    level(&mut next, &weights, &mut carried, fair);
+    Some(next)
+}
 
-    /// Removes the group with the least data. Only its slots move.
-    fn shrink(&self, weights: &[u64], loads: &Loads) -> Option<Self> {
-        // The first group stays on all nodes, with or without slots.
-        let others = self.taking_part().filter(|id| *id != HOME);
-        let leaves = others.min_by_key(|id| (loads.bytes.get(id), core::cmp::Reverse(*id)))?;
-        let mut next = self.next();
-        next.groups.get_mut(&leaves)?.takes_part = false;
-        let mut carried = self.carried(weights)?;
-        carried.remove(&leaves)?;
-        let fair = weights.iter().sum::<u64>() / carried.len() as u64;
-        let mut moves = Vec::new();
-        // Fill one group after the other, to keep slots contiguous.
-        for slot in self.wanted_of(leaves).iter() {
-            let has_room = carried.iter().find(|(_, has)| **has < fair);
-            let least = || carried.iter().min_by_key(|(_, has)| **has);
-            let to = *has_room.or_else(least)?.0;
-            *carried.get_mut(&to)? += weights[usize::from(slot)];
-            moves.push((slot, to));
-        }
-        next.wanted.set(moves);
-        Some(next)
+/// The next group to add: a former one whose nodes are all available, or else a new one.
+fn next_group(
+    present: &Configuration,
+    node_zones: &NodeZones,
+    ready: &BTreeSet<NodeId>,
+) -> Option<(GroupId, Vec<NodeId>)> {
+    let ready = ready - &present.drained;
+    let is_ready = |nodes: &[NodeId]| nodes.iter().all(|node| ready.contains(node));
+    let mut left = present.groups.iter().filter(|(id, group)| {
+        **id != HOME && !group.takes_part && !group.nodes.is_empty() && is_ready(&group.nodes)
+    });
+    if let Some((id, group)) = left.next() {
+        return Some((*id, group.nodes.clone()));
     }
+    let mut free = (HOME.get() + 1..).map(GroupId::new);
+    let group = free.find(|id| !present.groups.contains_key(id))?;
+    let nodes = Placer(present).nodes_for(group, node_zones, None, |node| ready.contains(&node));
+    Some((group, nodes.ok()?))
+}
+
+/// Removes the group with the least data. Only its slots move.
+fn shrink(present: &Configuration, weights: &[u64], loads: &Loads) -> Option<Configuration> {
+    // The first group stays on all nodes, with or without slots.
+    let others = active(&present.groups).filter(|id| *id != HOME);
+    let leaves = others.min_by_key(|id| (loads.bytes.get(id), core::cmp::Reverse(*id)))?;
+    let mut next = successor(present);
+    next.groups.get_mut(&leaves)?.takes_part = false;
+    let mut carried = group_loads(present, weights)?;
+    carried.remove(&leaves)?;
+    let fair = weights.iter().sum::<u64>() / carried.len() as u64;
+    let mut moves = Vec::new();
+    // Fill one group after the other, to keep slots contiguous.
+    for slot in present.wanted_of(leaves).iter() {
+        let has_room = carried.iter().find(|(_, has)| **has < fair);
+        let least = || carried.iter().min_by_key(|(_, has)| **has);
+        let to = *has_room.or_else(least)?.0;
+        *carried.get_mut(&to)? += weights[usize::from(slot)];
+        moves.push((slot, to));
+    }
+    next.wanted.set(moves);
+    Some(next)
 }
