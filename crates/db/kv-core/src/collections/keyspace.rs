@@ -74,10 +74,7 @@ impl Map {
 pub struct Keyspace<'k> {
     pages: Pages<'k>,
     lookahead: Option<Box<Lookahead>>,
-    /// The keys that were opened or written, in the order of their first use.
-    entries: SmallVec<[Entry; 1]>,
-    /// Their positions by key, once there are too many for a linear search.
-    index: BTreeMap<Vec<u8>, usize>,
+    entries: Entries,
     events: SmallVec<[Event; 1]>,
     /// For each command of a run that wrote the key, the number of events before its own.
     run_writes: Vec<usize>,
@@ -101,6 +98,14 @@ type Event = (u8, &'static str, Key);
 
 /// Up to this many open keys are searched linearly.
 const UNINDEXED_MAX: usize = 8;
+
+/// The keys that were opened or written, in the order of their first use.
+#[derive(Default)]
+struct Entries {
+    list: SmallVec<[Entry; 1]>,
+    /// Their positions by key, once there are too many for a linear search.
+    index: BTreeMap<Vec<u8>, usize>,
+}
 
 struct Entry {
     key: Key,
@@ -151,8 +156,7 @@ impl<'k> Keyspace<'k> {
         Self {
             pages: Pages::new(records),
             lookahead: None,
-            entries: SmallVec::new(),
-            index: BTreeMap::new(),
+            entries: Entries::default(),
             events: SmallVec::new(),
             run_writes: Vec::new(),
             run_events: 0,
@@ -198,7 +202,7 @@ impl<'k> Keyspace<'k> {
     /// The type of a key's value, if it exists.
     pub fn kind(&mut self, key: &[u8]) -> Result<Option<Kind>, Failure> {
         let at = self.load(key)?;
-        Ok(match &self.entries[at].value {
+        Ok(match &self.entries.list[at].value {
             Value::Absent => None,
             Value::String(_) => Some(Kind::String),
             Value::Collection(head) => Some(head.kind.data_type()),
@@ -208,7 +212,7 @@ impl<'k> Keyspace<'k> {
     /// Opens a collection, if the key exists. Fails with `WRONGTYPE` if it has another type.
     pub fn open(&mut self, key: &[u8], kind: Kind) -> Result<Option<Collection>, Failure> {
         let at = self.load(key)?;
-        match &self.entries[at].value {
+        match &self.entries.list[at].value {
             Value::Absent => Ok(None),
             Value::Collection(head) if head.kind == kind => Ok(Some(Collection(at))),
             _ => Err(Failure::WRONG_TYPE),
@@ -243,14 +247,14 @@ impl<'k> Keyspace<'k> {
     /// Replaces `target` by a copy of `source` and its deadline. Takes time linear in its size.
     pub fn copy(&mut self, source: &[u8], target: &[u8]) -> Done {
         let from = self.load(source)?;
-        let Entry { expires_ms, .. } = self.entries[from];
-        let mut value = self.entries[from].value.clone();
+        let Entry { expires_ms, .. } = self.entries.list[from];
+        let mut value = self.entries.list[from].value.clone();
         if let Value::Collection(head) = &mut value {
             self.is_copying = true;
             self.pages.duplicate(head, &qualify(self.database, target))?;
         }
         let at = self.replace(target, value)?;
-        self.entries[at].expires_ms = expires_ms;
+        self.entries.list[at].expires_ms = expires_ms;
         Ok(())
     }
 
@@ -261,19 +265,19 @@ impl<'k> Keyspace<'k> {
             return self.delete(source).map(drop);
         }
         let from = self.load(source)?;
-        let entry = &mut self.entries[from];
+        let entry = &mut self.entries.list[from];
         entry.is_dirty = true;
         let value = core::mem::replace(&mut entry.value, Value::Absent);
         let expires_ms = core::mem::take(&mut entry.expires_ms);
         let at = self.replace(target, value)?;
-        self.entries[at].expires_ms = expires_ms;
+        self.entries.list[at].expires_ms = expires_ms;
         Ok(())
     }
 
     /// Exchanges the values and deadlines of two different keys of one hash slot.
     pub(crate) fn swap(&mut self, first: &[u8], second: &[u8]) -> Done {
         let positions = [self.load(first)?, self.load(second)?];
-        if let Ok([a, b]) = self.entries.get_disjoint_mut(positions) {
+        if let Ok([a, b]) = self.entries.list.get_disjoint_mut(positions) {
             core::mem::swap(&mut a.value, &mut b.value);
             core::mem::swap(&mut a.expires_ms, &mut b.expires_ms);
             (a.is_dirty, b.is_dirty) = (true, true);
@@ -284,7 +288,7 @@ impl<'k> Keyspace<'k> {
     /// A key's deadline on the monotonic clock of [`Self::time`]; 0 if it has none.
     pub fn deadline(&mut self, key: &[u8]) -> Result<u64, Failure> {
         let at = self.load(key)?;
-        Ok(self.entries[at].expires_ms)
+        Ok(self.entries.list[at].expires_ms)
     }
 
     /// Sets the deadline of an existing key; 0 removes it. One that has passed deletes the key.
@@ -293,8 +297,8 @@ impl<'k> Keyspace<'k> {
             return self.delete(key).map(drop);
         }
         let at = self.load(key)?;
-        self.entries[at].expires_ms = expires_ms;
-        self.entries[at].is_dirty = true;
+        self.entries.list[at].expires_ms = expires_ms;
+        self.entries.list[at].is_dirty = true;
         Ok(())
     }
 
@@ -324,7 +328,7 @@ impl<'k> Keyspace<'k> {
         }
         let expires_ms = self.deadline(key)?;
         let at = self.replace(key, Value::String(value))?;
-        self.entries[at].expires_ms = expires_ms;
+        self.entries.list[at].expires_ms = expires_ms;
         Ok(())
     }
 
@@ -341,7 +345,7 @@ impl<'k> Keyspace<'k> {
             return write_large(self, key, length, parts);
         }
         let qualified = qualify(self.database, key);
-        if self.position(&qualified).is_none()
+        if self.entries.position(&qualified).is_none()
             && let Some((stored, value)) = self.pages.user_record(&qualified)?
             && stored.kind == Kind::String
         {
@@ -363,12 +367,12 @@ impl<'k> Keyspace<'k> {
     /// A collection's header, which is empty at first. Its type defines the content.
     #[must_use]
     pub fn header(&self, collection: Collection) -> &[u8] {
-        self.head(collection).map_or(&[], |head| &head.header)
+        self.entries.head(collection).map_or(&[], |head| &head.header)
     }
 
     /// Replaces the header. Every write rewrites it, so keep it to a few dozen bytes.
     pub fn set_header(&mut self, collection: Collection, header: &[u8]) -> Done {
-        self.head_mut(collection)?.header = SmallVec::from_slice(header);
+        self.entries.head_mut(collection)?.header = SmallVec::from_slice(header);
         Ok(())
     }
 
@@ -376,7 +380,7 @@ impl<'k> Keyspace<'k> {
     /// or soon if that has passed. This replaces an earlier alarm; 0 cancels it.
     pub fn set_alarm(&mut self, collection: Collection, at_ms: u64) -> Done {
         if self.alarm(collection) != at_ms {
-            self.head_mut(collection)?.alarm_ms = at_ms;
+            self.entries.head_mut(collection)?.alarm_ms = at_ms;
         }
         Ok(())
     }
@@ -384,13 +388,13 @@ impl<'k> Keyspace<'k> {
     /// The time of a collection's alarm; 0 if it has none.
     #[must_use]
     pub fn alarm(&self, collection: Collection) -> u64 {
-        self.head(collection).map_or(0, |head| head.alarm_ms)
+        self.entries.head(collection).map_or(0, |head| head.alarm_ms)
     }
 
     /// The number of elements. Takes constant time.
     #[must_use]
     pub fn len(&self, map: Map) -> u64 {
-        self.head(map.0).map_or(0, |head| head.len(map.1))
+        self.entries.head(map.0).map_or(0, |head| head.len(map.1))
     }
 
     /// The value of a key.
@@ -414,7 +418,7 @@ impl<'k> Keyspace<'k> {
     /// Inserts or replaces the element with this key. Returns true if it is new.
     pub fn put(&mut self, map: Map, key: &[u8], value: &[u8]) -> Result<bool, Failure> {
         check_size(key, value)?;
-        self.entries[map.0.0].is_dirty = true;
+        self.entries.list[map.0.0].is_dirty = true;
         self.tree(map)?.put(key, value, true)
     }
 
@@ -422,14 +426,14 @@ impl<'k> Keyspace<'k> {
     pub(super) fn add(&mut self, map: Map, key: &[u8]) -> Result<bool, Failure> {
         check_size(key, &[])?;
         let is_new = self.tree(map)?.put(key, &[], false)?;
-        self.entries[map.0.0].is_dirty |= is_new;
+        self.entries.list[map.0.0].is_dirty |= is_new;
         Ok(is_new)
     }
 
     /// Removes the element with this key. Returns true if it existed.
     pub fn remove(&mut self, map: Map, key: &[u8]) -> Result<bool, Failure> {
         let existed = self.tree(map)?.remove(key)?;
-        self.entries[map.0.0].is_dirty |= existed;
+        self.entries.list[map.0.0].is_dirty |= existed;
         Ok(existed)
     }
 
@@ -478,30 +482,14 @@ impl<'k> Keyspace<'k> {
 
     fn splice(&mut self, map: Map, ranks: Range<u64>, element: Option<(&[u8], &[u8])>) -> Done {
         element.map_or(Ok(()), |(key, value)| check_size(key, value))?;
-        self.entries[map.0.0].is_dirty = true;
+        self.entries.list[map.0.0].is_dirty = true;
         self.tree(map)?.splice(ranks, element)
     }
 
     pub(super) fn tree(&mut self, Map(collection, map): Map) -> Result<Tree<'_, 'k>, Failure> {
-        let (entry, ahead) = (&mut self.entries[collection.0], self.lookahead.as_deref_mut());
+        let (entry, ahead) = (&mut self.entries.list[collection.0], self.lookahead.as_deref_mut());
         match &mut entry.value {
             Value::Collection(head) => Ok(Tree::new(&mut self.pages, ahead, &entry.key, head, map)),
-            _ => Err(Failure::NO_SUCH_KEY),
-        }
-    }
-
-    fn head(&self, collection: Collection) -> Option<&Head> {
-        match &self.entries[collection.0].value {
-            Value::Collection(head) => Some(head),
-            _ => None,
-        }
-    }
-
-    fn head_mut(&mut self, collection: Collection) -> Result<&mut Head, Failure> {
-        let entry = &mut self.entries[collection.0];
-        entry.is_dirty = true;
-        match &mut entry.value {
-            Value::Collection(head) => Ok(head),
             _ => Err(Failure::NO_SUCH_KEY),
         }
     }
@@ -516,7 +504,7 @@ impl<'k> Keyspace<'k> {
             return Err(Failure::Reply(ReplyError::WrongType));
         }
         let at = self.load(key)?;
-        let entry = &mut self.entries[at];
+        let entry = &mut self.entries.list[at];
         (entry.expires_ms, entry.is_dirty) = (0, true);
         if let Value::Collection(old) = core::mem::replace(&mut entry.value, value) {
             self.pages.discard_all(&old)?;
@@ -524,29 +512,47 @@ impl<'k> Keyspace<'k> {
         Ok(at)
     }
 
+    #[inline]
+    fn load(&mut self, key: &[u8]) -> Result<usize, Failure> {
+        // Every command of a run opens the same key.
+        match self.entries.list.first() {
+            Some(first) if self.database == 0 && *first.key == *key => Ok(0),
+            _ => self.entries.load(&mut self.pages, self.database, key),
+        }
+    }
+}
+
+impl Entries {
+    fn head(&self, collection: Collection) -> Option<&Head> {
+        match &self.list[collection.0].value {
+            Value::Collection(head) => Some(head),
+            _ => None,
+        }
+    }
+
+    fn head_mut(&mut self, collection: Collection) -> Result<&mut Head, Failure> {
+        let entry = &mut self.list[collection.0];
+        entry.is_dirty = true;
+        match &mut entry.value {
+            Value::Collection(head) => Ok(head),
+            _ => Err(Failure::NO_SUCH_KEY),
+        }
+    }
+
     fn position(&self, key: &[u8]) -> Option<usize> {
-        let mut first = self.entries.iter().take(UNINDEXED_MAX);
+        let mut first = self.list.iter().take(UNINDEXED_MAX);
         let found = first.position(|entry| *entry.key == *key);
         found.or_else(|| self.index.get(key).copied())
     }
 
-    #[inline]
-    fn load(&mut self, key: &[u8]) -> Result<usize, Failure> {
-        // Every command of a run opens the same key.
-        match self.entries.first() {
-            Some(first) if self.database == 0 && *first.key == *key => Ok(0),
-            _ => self.load_other(key),
-        }
-    }
-
     #[inline(never)]
-    fn load_other(&mut self, key: &[u8]) -> Result<usize, Failure> {
-        let qualified = qualify(self.database, key);
+    fn load(&mut self, pages: &mut Pages<'_>, database: u8, key: &[u8]) -> Result<usize, Failure> {
+        let qualified = qualify(database, key);
         let key = &qualified[..];
         if let Some(at) = self.position(key) {
             return Ok(at);
         }
-        let (stored, value) = match self.pages.user_record(key)? {
+        let (stored, value) = match pages.user_record(key)? {
             None => (None, Value::Absent),
             Some((meta, value)) if meta.kind == Kind::String => {
                 (Some(meta), Value::String(value.into_owned()))
@@ -556,11 +562,11 @@ impl<'k> Keyspace<'k> {
                 (Some(meta), Value::Collection(head))
             }
         };
-        let at = self.entries.len();
+        let at = self.list.len();
         if at >= UNINDEXED_MAX {
             self.index.insert(key.to_vec(), at);
         }
-        self.entries.push(Entry {
+        self.list.push(Entry {
             key: qualified,
             stored,
             stored_alarm_ms: match &value {
@@ -573,6 +579,14 @@ impl<'k> Keyspace<'k> {
             is_dirty: false,
         });
         Ok(at)
+    }
+
+    /// What the command adds to the total length of strings.
+    fn string_growth(&self, patch: Option<&StringPatch>) -> usize {
+        let strings = self.list.iter().map(|it| (it.stored_length, it.value.string_length()));
+        let lengths = strings.chain(patch.map(|it| (it.stored_length, it.length)));
+        let (old, new) = lengths.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+        usize::saturating_sub(new, old)
     }
 }
 

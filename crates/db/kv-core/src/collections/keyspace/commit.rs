@@ -37,12 +37,17 @@ struct KeyWrite {
 
 impl<'k> Keyspace<'k> {
     pub(crate) fn commit(mut self) -> Result<Writes, Failure> {
-        let created_bytes = self.created_bytes();
+        let mut created_bytes =
+            self.entries.string_growth(self.patch.as_deref()) + self.charged_bytes;
+        if self.is_copying {
+            let nodes = self.pages.buffer.dirty().filter_map(|it| it.node.as_ref());
+            created_bytes += nodes.map(|node| node.view().0.len()).sum::<usize>();
+        }
         if created_bytes > 0 && created_bytes > self.pages.records.allowance() {
             return Err(Failure::CREATES_TOO_MUCH);
         }
         let (mut keys, is_run) = (SmallVec::<[_; 1]>::new(), !self.run_writes.is_empty());
-        for entry in self.entries.iter_mut().filter(|it| it.is_dirty || is_run) {
+        for entry in self.entries.list.iter_mut().filter(|it| it.is_dirty || is_run) {
             let (record, alarm_ms) = match &mut entry.value {
                 Value::Absent => (None, 0),
                 Value::String(value) => (Some((Kind::String, core::mem::take(value))), 0),
@@ -94,27 +99,13 @@ impl<'k> Keyspace<'k> {
         }
     }
 
-    /// What the command adds to the total length of strings, and the pages that it has copied.
-    fn created_bytes(&self) -> usize {
-        let strings = self.entries.iter();
-        let strings = strings.map(|it| (it.stored_length, it.value.string_length()));
-        let lengths = strings.chain(self.patch.iter().map(|it| (it.stored_length, it.length)));
-        let (old, new) = lengths.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
-        let mut bytes = usize::saturating_sub(new, old) + self.charged_bytes;
-        if self.is_copying {
-            let nodes = self.pages.buffer.dirty().filter_map(|it| it.node.as_ref());
-            bytes += nodes.map(|node| node.view().0.len()).sum::<usize>();
-        }
-        bytes
-    }
-
     /// Ends a command of a run, so that another can follow before the commit. Returns false if it
     /// did more than change the content of one stored collection, and so needs its own commit.
     pub(in crate::collections) fn continue_run(&mut self) -> bool {
-        if !self.pages.continue_run() || self.patch.is_some() || self.entries.len() > 1 {
+        if !self.pages.continue_run() || self.patch.is_some() || self.entries.list.len() > 1 {
             return false;
         }
-        if let Some(entry) = self.entries.first_mut().filter(|entry| entry.is_dirty) {
+        if let Some(entry) = self.entries.list.first_mut().filter(|entry| entry.is_dirty) {
             let Value::Collection(head) = &entry.value else {
                 return false;
             };
@@ -131,7 +122,7 @@ impl<'k> Keyspace<'k> {
 
     /// Clears the alarm of a collection, whose record the caller has removed.
     pub(in crate::collections) fn silence(&mut self, collection: super::Collection) {
-        let entry = &mut self.entries[collection.0];
+        let entry = &mut self.entries.list[collection.0];
         if let Value::Collection(head) = &mut entry.value {
             (head.alarm_ms, entry.stored_alarm_ms, entry.is_dirty) = (0, 0, true);
         }

@@ -17,7 +17,7 @@ impl Keyspace<'_> {
         expect: impl FnOnce(&mut Self, Collection, &mut Lookahead),
     ) -> bool {
         let collection = self.load(key).ok().map(Collection);
-        let is_large = |it: &Collection| self.head(*it).is_some_and(Lookahead::pays_for);
+        let is_large = |it: &Collection| self.entries.head(*it).is_some_and(Lookahead::pays_for);
         let Some(collection) = collection.filter(is_large) else {
             return false;
         };
@@ -26,7 +26,7 @@ impl Keyspace<'_> {
         if lookahead.is_empty() {
             return false;
         }
-        if let Value::Collection(head) = &self.entries[collection.0].value {
+        if let Value::Collection(head) = &self.entries.list[collection.0].value {
             lookahead.search(&mut self.pages, head);
         }
         self.lookahead = Some(lookahead);
@@ -63,7 +63,7 @@ impl Keyspace<'_> {
         tree.seek_rank(rank, false, &mut path)?;
         let found = tree.element(&path, read)?;
         between(self, found)?;
-        self.entries[map.0.0].is_dirty = true;
+        self.entries.list[map.0.0].is_dirty = true;
         match path.leaves_siblings() {
             true => self.tree(map)?.edit(&path, None),
             false => self.tree(map)?.splice_range(rank..rank + 1, None),
@@ -98,7 +98,7 @@ impl Keyspace<'_> {
         value: &[u8],
     ) -> Done {
         check_size(key, value)?;
-        self.entries[map.0.0].is_dirty = true;
+        self.entries.list[map.0.0].is_dirty = true;
         self.tree(map)?.edit(path, Some((key, value)))
     }
 }

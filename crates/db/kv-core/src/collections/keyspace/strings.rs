@@ -94,8 +94,8 @@ pub(crate) fn with_content<'k, T>(
     read: impl FnOnce(Option<Content<'_, 'k>>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let key = &qualify(keyspace.database, key)[..];
-    if let Some(at) = keyspace.position(key) {
-        if let Value::String(value) = &keyspace.entries[at].value {
+    if let Some(at) = keyspace.entries.position(key) {
+        if let Value::String(value) = &keyspace.entries.list[at].value {
             return read(Some(Content::Plain(value)));
         }
     } else {
@@ -180,7 +180,7 @@ pub(crate) fn set_large(
     }
     let expires_ms = keyspace.deadline(key)?;
     let at = keyspace.replace(key, Value::Collection(Head::new(Kind::LargeString)))?;
-    keyspace.entries[at].expires_ms = expires_ms;
+    keyspace.entries.list[at].expires_ms = expires_ms;
     let collection = Collection(at);
     keyspace.set_header(collection, &encode(value.len()))?;
     // A collection without elements would be deleted.
