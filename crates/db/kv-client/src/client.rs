@@ -150,10 +150,16 @@ pub struct Listing {
 /// A client. Cheap to clone; clones share connections.
 #[derive(Clone, Debug)]
 pub struct Client {
-    channels: Channels,
+    rpc: Rpc,
     sessions: Sessions,
     /// The lock that must be held for every write.
     fence: Option<pb::Fence>,
+}
+
+/// Sends requests to the nodes, with timeouts, retries and failover.
+#[derive(Clone, Debug)]
+struct Rpc {
+    channels: Channels,
     timeout: Duration,
     attempt_timeout: Duration,
     /// The authorization header.
@@ -167,20 +173,21 @@ impl Client {
     ///
     /// If there is no address, or one is invalid.
     pub fn new(options: &Options) -> Result<Self, AddressError> {
-        Ok(Self {
+        let rpc = Rpc {
             channels: Channels::new(&options.addresses, options.connections, options.tls.clone())?,
-            sessions: Sessions::new(),
-            fence: None,
             timeout: options.timeout.min(TIMEOUT_MAX),
             attempt_timeout: options.attempt_timeout.min(TIMEOUT_MAX),
             authorization: options.credentials.as_ref().map(Credentials::header),
-        })
+        };
+        Ok(Self { rpc, sessions: Sessions::new(), fence: None })
     }
 
     /// A clone whose calls have another timeout. It shares the connections.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
-        Self { timeout: timeout.min(TIMEOUT_MAX), ..self.clone() }
+        let mut client = self.clone();
+        client.rpc.timeout = timeout.min(TIMEOUT_MAX);
+        client
     }
 
     /// Stores a value.
@@ -306,7 +313,8 @@ impl Client {
             consistency: consistency.into(),
             max_staleness_ms: 0,
         };
-        self.read(request, |mut client, request| async move { client.get(request).await })
+        self.rpc
+            .read(request, |mut client, request| async move { client.get(request).await })
             .await
             .map(|response| response.value)
     }
@@ -327,14 +335,15 @@ impl Client {
             consistency: Consistency::BoundedStale.into(),
             max_staleness_ms: u64::try_from(max_staleness.as_millis()).unwrap_or(u64::MAX),
         };
-        let nearest = self.channels.nearest();
-        let attempt = self.attempt_timeout.min(self.timeout);
+        let nearest = self.rpc.channels.nearest();
+        let attempt = self.rpc.attempt_timeout.min(self.rpc.timeout);
         let mut client = kv_client(nearest.channel);
-        let call = client.get(self.request(&request, attempt));
+        let call = client.get(self.rpc.request(&request, attempt));
         if let Ok(Ok(response)) = timeout_at(Instant::now() + attempt, call).await {
             return Ok(response.into_inner().value);
         }
-        self.read(request, |mut client, request| async move { client.get(request).await })
+        self.rpc
+            .read(request, |mut client, request| async move { client.get(request).await })
             .await
             .map(|response| response.value)
     }
@@ -353,7 +362,8 @@ impl Client {
             consistency: listing.consistency.into(),
             max_staleness_ms: 0,
         };
-        self.read(request, |mut client, request| async move { client.list(request).await })
+        self.rpc
+            .read(request, |mut client, request| async move { client.list(request).await })
             .await
             .map(|response| Page {
                 entries: response
@@ -368,18 +378,18 @@ impl Client {
 
     /// The status of each configured node, with its address.
     pub async fn status_of_all(&self) -> Vec<(String, Result<StatusResponse, Failed>)> {
-        let (mut found, timeout) = (Vec::new(), self.attempt_timeout.min(self.timeout));
-        for target in self.channels.all() {
+        let (mut found, timeout) = (Vec::new(), self.rpc.attempt_timeout.min(self.rpc.timeout));
+        for target in self.rpc.channels.all() {
             let deadline = Instant::now() + timeout;
             let mut client = AdminClient::new(target.channel.clone());
             let call = timeout_at(
                 deadline,
-                client.status(self.request(&admin_pb::StatusRequest {}, timeout)),
+                client.status(self.rpc.request(&admin_pb::StatusRequest {}, timeout)),
             );
             let result = match call.await {
                 Ok(Ok(response)) => Ok(response.into_inner()),
                 Ok(Err(status)) => {
-                    let diagnosis = self.channels.search().explain(&target, &status).await;
+                    let diagnosis = self.rpc.channels.search().explain(&target, &status).await;
                     Err(diagnosis.unwrap_or_else(|| Failed::at(&target.address, &status)))
                 }
                 Err(_) => Err(Failed::new(&Status::deadline_exceeded("no answer"))),
@@ -476,7 +486,7 @@ impl Client {
         let key = request.first_key();
         let session = self.sessions.take(&key);
         *request.once() = Some(session.name());
-        let sent = self.send(request, Repeat::Always, call).await;
+        let sent = self.rpc.send(request, Repeat::Always, call).await;
         // The session's next write lets the cluster discard this write's saved reply, and a
         // duplicate that arrived after that would be executed. So if one may be in flight, the
         // session is not reused and is left to expire.
@@ -501,9 +511,11 @@ impl Client {
         repeat: Repeat,
         call: impl Fn(Channel, Request<Q>) -> F,
     ) -> Outcome<R> {
-        self.send(request, repeat, call).await.outcome
+        self.rpc.send(request, repeat, call).await.outcome
     }
+}
 
+impl Rpc {
     /// Retries until the outcome is known, can no longer be determined, or the call times out.
     async fn send<Q: Message + Clone, R, F: Future<Output = Answer<R>>>(
         &self,

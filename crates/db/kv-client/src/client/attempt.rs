@@ -11,9 +11,9 @@ use tonic::{Request, Status};
 
 use super::channels::Target;
 use super::diagnosis::Search;
-use super::{Client, Failed};
+use super::{Failed, Rpc};
 
-impl Client {
+impl Rpc {
     /// The timeout of an attempt doubles whenever two nodes have timed out: the request or its
     /// reply may need longer for the transfer.
     pub(super) fn attempt_timeout_after(&self, timeouts: usize) -> Duration {

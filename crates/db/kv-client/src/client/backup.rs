@@ -37,7 +37,7 @@ impl Client {
     pub async fn backup(&self, stale: bool) -> Result<Backup, Failed> {
         let mut failure = None;
         for target in self.sources().await {
-            let request = self.sign(BackupRequest { stale });
+            let request = self.rpc.sign(BackupRequest { stale });
             match begin(&target, request).await {
                 Ok(backup) => return Ok(backup),
                 // The first refusal says why: the nodes that do not answer come last.
@@ -54,7 +54,7 @@ impl Client {
     /// then unreachable nodes.
     async fn sources(&self) -> Vec<Target> {
         let statuses = self.status_of_all().await;
-        let mut ranked: Vec<_> = self.channels.all().into_iter().collect();
+        let mut ranked: Vec<_> = self.rpc.channels.all().into_iter().collect();
         ranked.sort_by_key(|target| {
             let status = statuses.iter().find(|(address, _)| *address == target.address);
             match status {

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use super::{Answer, BACKOFF, Client, Failed, TIMEOUT_MAX, in_time};
+use super::{Answer, BACKOFF, Client, Failed, Rpc, TIMEOUT_MAX, in_time};
 use crate::lock::{Call, Lock, LockOptions, LockService};
 
 impl Client {
@@ -71,10 +71,11 @@ impl Client {
         name: impl Into<Bytes>,
     ) -> Result<Option<pb::InspectResponse>, Failed> {
         let name = name.into();
-        let request = || (pb::InspectRequest { name: name.clone() }, self.attempt_timeout);
-        let found = self.call_lock(self.timeout, request, |mut client, request| async move {
-            client.inspect(request).await
-        });
+        let request = || (pb::InspectRequest { name: name.clone() }, self.rpc.attempt_timeout);
+        let found =
+            self.rpc.call_lock(self.rpc.timeout, request, |mut client, request| async move {
+                client.inspect(request).await
+            });
         Ok(Some(found.await?).filter(|found| found.token != 0))
     }
 
@@ -87,7 +88,7 @@ impl Client {
     ) -> Result<Option<u64>, Failed> {
         // A frozen node cannot be told from one that waits for the lock.
         if !wait.is_zero() {
-            self.skip_silent_nodes().await;
+            self.rpc.skip_silent_nodes().await;
         }
         let wait = wait.min(TIMEOUT_MAX);
         let until = Instant::now() + wait;
@@ -100,10 +101,10 @@ impl Client {
                 wait_ms: millis(wait),
             };
             // The server replies shortly before the call's deadline.
-            (request, wait + wait / 16 + self.attempt_timeout)
+            (request, wait + wait / 16 + self.rpc.attempt_timeout)
         };
-        let time_limit = wait + self.timeout;
-        let taken = self.call_lock(time_limit, request, |mut client, request| async move {
+        let time_limit = wait + self.rpc.timeout;
+        let taken = self.rpc.call_lock(time_limit, request, |mut client, request| async move {
             client.acquire(request).await
         });
         Ok(Some(taken.await?.token).filter(|token| *token != 0))
@@ -117,23 +118,23 @@ impl Client {
     ) -> Result<(), Failed> {
         let request = || {
             let request = pb::RenewRequest { name: name.clone(), token, ttl_ms: millis(ttl) };
-            (request, self.attempt_timeout)
+            (request, self.rpc.attempt_timeout)
         };
         let renew = || {
-            self.call_lock(self.timeout, &request, |mut client, request| async move {
+            self.rpc.call_lock(self.rpc.timeout, &request, |mut client, request| async move {
                 client.renew(request).await
             })
         };
         // The lock may expire before an attempt at a frozen node times out, so ask another meanwhile.
-        let first = self.channels.preferred();
+        let first = self.rpc.channels.preferred();
         let hedged = async {
             sleep(ttl / 4).await;
-            self.channels.avoid(&first);
+            self.rpc.channels.avoid(&first);
             renew().await
         };
         let renewed = tokio::select! {
             renewed = renew() => renewed,
-            renewed = hedged, if self.channels.count() > 1 => renewed,
+            renewed = hedged, if self.rpc.channels.count() > 1 => renewed,
         };
         renewed.map(|pb::RenewResponse {}| ())
     }
@@ -165,14 +166,17 @@ impl Client {
     async fn release(&self, name: Bytes, who: Who) -> Result<bool, Failed> {
         let request = || {
             let request = pb::ReleaseRequest { name: name.clone(), who: Some(who.clone()) };
-            (request, self.attempt_timeout)
+            (request, self.rpc.attempt_timeout)
         };
-        let released = self.call_lock(self.timeout, request, |mut client, request| async move {
-            client.release(request).await
-        });
+        let released =
+            self.rpc.call_lock(self.rpc.timeout, request, |mut client, request| async move {
+                client.release(request).await
+            });
         released.await.map(|response| response.released)
     }
+}
 
+impl Rpc {
     /// Retries until there is an answer or `time_limit` has passed. `request` also returns the
     /// timeout of an attempt.
     async fn call_lock<Q: Clone, R, F: Future<Output = Answer<R>>>(

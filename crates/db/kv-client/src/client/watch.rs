@@ -117,11 +117,11 @@ impl Watch {
         // Waiting for changes does not count towards the timeout.
         let mut since = self.call.is_none().then(Instant::now);
         let mut backoff = BACKOFF;
-        let mut search = self.client.channels.search();
+        let mut search = self.client.rpc.channels.search();
         loop {
             let (target, status) = match self.call.as_mut() {
                 None => {
-                    let target = self.client.channels.preferred();
+                    let target = self.client.rpc.channels.preferred();
                     match self.begin(&target).await {
                         Ok(stream) => {
                             self.call = Some((target, stream));
@@ -150,7 +150,9 @@ impl Watch {
             let reason = reason::of_status(&status);
             self.is_outage |= self.is_running && (reason == "NO_LEADER" || reason == "BEHIND");
             let hopeless = match status.code() {
-                Code::OutOfRange => self.gone.add(status.message()) >= self.client.channels.count(),
+                Code::OutOfRange => {
+                    self.gone.add(status.message()) >= self.client.rpc.channels.count()
+                }
                 Code::InvalidArgument
                 | Code::Internal
                 | Code::Unimplemented
@@ -159,14 +161,15 @@ impl Watch {
                 _ => false,
             };
             let failing_for = since.get_or_insert_with(Instant::now).elapsed();
-            let is_late = !self.is_outage && failing_for + backoff.delay() > self.client.timeout;
+            let is_late =
+                !self.is_outage && failing_for + backoff.delay() > self.client.rpc.timeout;
             let client = &self.client;
             if let Some(failed) =
-                client.give_up(&mut search, &target, &status, hopeless, is_late).await
+                client.rpc.give_up(&mut search, &target, &status, hopeless, is_late).await
             {
                 return Err(failed);
             }
-            self.client.move_on(&target, &status, &mut backoff).await;
+            self.client.rpc.move_on(&target, &status, &mut backoff).await;
         }
     }
 
@@ -193,7 +196,7 @@ impl Watch {
 
     async fn begin(&mut self, target: &Target) -> Result<Streaming<WatchResponse>, Status> {
         let others = self.places.iter().filter(|(group, _)| **group != HOME);
-        let request = self.client.sign(WatchRequest {
+        let request = self.client.rpc.sign(WatchRequest {
             prefix: self.prefix.clone(),
             from_revision: self.places.get(&HOME).map_or(0, |place| place.from),
             several_groups: true,
@@ -206,7 +209,7 @@ impl Watch {
                 .collect(),
         });
         let mut client = kv_client(target.channel.clone());
-        let begun = timeout(self.client.attempt_timeout, client.watch(request)).await;
+        let begun = timeout(self.client.rpc.attempt_timeout, client.watch(request)).await;
         let response = begun.map_err(|_| Status::deadline_exceeded("timed out"))??;
         for place in self.places.values_mut() {
             place.skip = place.known;
