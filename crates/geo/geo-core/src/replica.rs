@@ -318,7 +318,7 @@ impl Replica {
                 continue;
             }
             if let Some(table) = table.take() {
-                self.take_table(*table, &mut seen);
+                load::take_table(self, *table, &mut seen);
                 continue;
             }
             if self.merged.is_multiple_of(TOGETHER) {
@@ -355,7 +355,14 @@ impl Replica {
             if let Some(update) = self.coming.pop_front() {
                 (self.correction, self.correction_ms) = (update.correction, update.correction.ms);
                 (self.horizon, self.gaps) = (update.horizon, update.gaps);
-                self.finish(update.down);
+                // A later part of the update may have newer parts of this region's accounts.
+                let is_all = update.down.known.is_some();
+                if let Some(known) = update.down.known {
+                    self.known = known;
+                    self.is_ready = true;
+                }
+                self.confirmed |= update.down.confirmed && is_all;
+                self.taken = update.down.number;
             }
         }
         !self.coming.is_empty()
@@ -373,17 +380,6 @@ impl Replica {
     #[must_use]
     pub const fn has_old_peer(&self) -> bool {
         self.has_old_peer
-    }
-
-    fn finish(&mut self, down: Down) {
-        // A later part of the update may have newer parts of this region's accounts.
-        let is_all = down.known.is_some();
-        if let Some(known) = down.known {
-            self.known = known;
-            self.is_ready = true;
-        }
-        self.confirmed |= down.confirmed && is_all;
-        self.taken = down.number;
     }
 
     /// Corrects all timestamps, and continues under a new origin.
@@ -485,7 +481,7 @@ impl Replica {
         let truth = self.overruled.value(Space::Count, &name).map_or(stored, |it| part_in(it));
         let mine = self.counts.get(&name).copied().unwrap_or(truth);
         let part = mine.checked_add(by).ok_or(Overflow)?;
-        let total = self.sum(counter) - i128::from(stored) + i128::from(part);
+        let total = counter_sum(&self.table, counter) - i128::from(stored) + i128::from(part);
         let total = i64::try_from(total).map_err(|_| Overflow)?;
         self.counts.insert(name.clone(), part);
         let key = Key { space: Space::Count, name };
@@ -503,18 +499,9 @@ impl Replica {
     /// A counter's value: the sum of all writers' parts.
     #[must_use]
     pub fn count(&self, counter: &[u8]) -> i64 {
-        let sum = self.sum(counter);
+        let sum = counter_sum(&self.table, counter);
         // Several regions can pass the limit together, though none does alone.
         i64::try_from(sum).unwrap_or(if sum > 0 { i64::MAX } else { i64::MIN })
-    }
-
-    fn sum(&self, counter: &[u8]) -> i128 {
-        let prefix = joined(counter, b"");
-        let rows = self.table.rows(Space::Count, &prefix, None);
-        let keys = rows.filter_map(|it| Some((&it.name[prefix.len()..], it.stamp.time, it.value?)));
-        let parts = CounterPart::collect(keys);
-        let amounts = parts.iter().filter_map(CounterPart::amount);
-        amounts.map(i128::from).sum()
     }
 
     /// The distinct names of the counters, sets or accounts in a space that follow `after`. The
@@ -559,6 +546,15 @@ impl Replica {
         let members = self.member_rows(set, after);
         members.map(|(name, row)| (Bytes::copy_from_slice(name), &row.unpack().entry)).collect()
     }
+}
+
+fn counter_sum(table: &Table, counter: &[u8]) -> i128 {
+    let prefix = joined(counter, b"");
+    let rows = table.rows(Space::Count, &prefix, None);
+    let keys = rows.filter_map(|it| Some((&it.name[prefix.len()..], it.stamp.time, it.value?)));
+    let parts = CounterPart::collect(keys);
+    let amounts = parts.iter().filter_map(CounterPart::amount);
+    amounts.map(i128::from).sum()
 }
 
 /// The key of a set's member.

@@ -21,7 +21,7 @@ use crate::codec::{Malformed, Reader, Writer};
 use crate::message::NAME_BYTES_MAX;
 use crate::meta::is_forgotten_region;
 use crate::planted::planted;
-use crate::replica::{Replica, joined};
+use crate::replica::{Identity, Replica, joined};
 use crate::shift::Shift;
 use crate::stamp::{Stamp, Time};
 use crate::table::Table;
@@ -130,13 +130,27 @@ impl Part {
         let given: i128 = self.given.values().map(|&amount| i128::from(amount)).sum();
         i128::from(self.earned) - i128::from(self.spent) - given
     }
+
+    /// The part that a replica writes.
+    fn own(replica: &Replica, account: &[u8]) -> Self {
+        let own = Parts::latest(replica, account).parts.remove(&*own_holder(&replica.identity));
+        own.unwrap_or_default()
+    }
+
+    /// Stamps a write of this as the replica's own part.
+    fn write(self, replica: &mut Replica, wall_ms: u64, account: &[u8]) -> Change {
+        let key = part_key(account, &own_holder(&replica.identity));
+        let value = self.encode();
+        replica.accounts.parts.insert(key.name.clone(), self);
+        replica.write(wall_ms, key, Some(value), Time::ZERO)
+    }
 }
 
 impl Replica {
     /// An account's balance.
     #[must_use]
     pub fn balance(&self, account: &[u8]) -> Balance {
-        let parts = self.parts(account);
+        let parts = Parts::latest(self, account);
         Balance { total: parts.total(), here: parts.available(&self.identity.region) }
     }
 
@@ -146,7 +160,7 @@ impl Replica {
     ///
     /// If the balance would overflow.
     pub fn can_earn(&self, account: &[u8], amount: u64) -> Result<(), AccountError> {
-        let part = self.own_part(account);
+        let part = Part::own(self, account);
         let total = self.balance(account).total;
         let fits = |sum: u64| sum.checked_add(amount).is_some();
         if fits(total) && fits(part.earned) { Ok(()) } else { Err(AccountError::Overflow) }
@@ -163,11 +177,11 @@ impl Replica {
         account: &[u8],
         amount: u64,
     ) -> Result<Change, AccountError> {
-        let mut part = self.own_part(account);
+        let mut part = Part::own(self, account);
         let total = self.balance(account).total;
         total.checked_add(amount).ok_or(AccountError::Overflow)?;
         part.earned = part.earned.checked_add(amount).ok_or(AccountError::Overflow)?;
-        Ok(self.write_part(wall_ms, account, part))
+        Ok(part.write(self, wall_ms, account))
     }
 
     /// Stamps a payment from this region's share.
@@ -184,7 +198,7 @@ impl Replica {
         if !self.confirmed {
             return Err(AccountError::Unconfirmed);
         }
-        let mut part = self.own_part(account);
+        let mut part = Part::own(self, account);
         let balance = self.balance(account);
         if balance.total < amount {
             return Err(AccountError::TooLittle(balance.total));
@@ -193,7 +207,7 @@ impl Replica {
             return Err(AccountError::Elsewhere(balance.here));
         }
         part.spent = part.spent.checked_add(amount).ok_or(AccountError::Overflow)?;
-        Ok(self.write_part(wall_ms, account, part))
+        Ok(part.write(self, wall_ms, account))
     }
 
     /// Stamps a request for coins from other regions.
@@ -226,8 +240,8 @@ impl Replica {
         if !self.confirmed || is_forgotten_region(&self.table, region.as_bytes()) {
             return None;
         }
-        let mut part = self.own_part(&account);
-        let parts = self.parts(&account);
+        let mut part = Part::own(self, &account);
+        let parts = Parts::latest(self, &account);
         let mine = parts.available(&self.identity.region);
         let others = parts.regions().into_iter().filter(|other| *other != region);
         let all: u128 = others.map(|other| u128::from(parts.available(other))).sum();
@@ -244,36 +258,7 @@ impl Replica {
         let share = u64::try_from(share).unwrap_or(u64::MAX).min(mine);
         let given = part.given.entry(region.into()).or_default();
         *given = given.checked_add(share)?;
-        Some(self.write_part(wall_ms, &account, part))
-    }
-
-    fn own_holder(&self) -> String {
-        holder(&self.identity.region, self.identity.writer)
-    }
-
-    fn own_part(&self, account: &[u8]) -> Part {
-        let own = self.parts(account).parts.remove(&*self.own_holder());
-        own.unwrap_or_default()
-    }
-
-    fn write_part(&mut self, wall_ms: u64, account: &[u8], part: Part) -> Change {
-        let key = part_key(account, &self.own_holder());
-        let value = part.encode();
-        self.accounts.parts.insert(key.name.clone(), part);
-        self.write(wall_ms, key, Some(value), Time::ZERO)
-    }
-
-    /// The parts of an account, including own writes that are not durable yet.
-    fn parts(&self, account: &[u8]) -> Parts {
-        let mut parts = Parts::read(&self.table, account);
-        for holder in [self.identity.region.clone(), self.own_holder().into()] {
-            let name = part_key(account, &holder).name;
-            let truth = || Part::decode(self.overruled.value(Space::Account, &name)?).ok();
-            if let Some(part) = self.accounts.parts.get(&name).cloned().or_else(truth) {
-                parts.parts.insert(holder, part);
-            }
-        }
-        parts
+        Some(part.write(self, wall_ms, &account))
     }
 }
 
@@ -325,6 +310,23 @@ impl Parts {
         let holders = self.parts.keys().chain(grantees);
         holders.map(|holder| region_of(holder)).collect()
     }
+
+    /// The parts of an account, including own writes that are not durable yet.
+    fn latest(replica: &Replica, account: &[u8]) -> Self {
+        let mut parts = Self::read(&replica.table, account);
+        for holder in [replica.identity.region.clone(), own_holder(&replica.identity).into()] {
+            let name = part_key(account, &holder).name;
+            let truth = || Part::decode(replica.overruled.value(Space::Account, &name)?).ok();
+            if let Some(part) = replica.accounts.parts.get(&name).cloned().or_else(truth) {
+                parts.parts.insert(holder, part);
+            }
+        }
+        parts
+    }
+}
+
+fn own_holder(identity: &Identity) -> String {
+    holder(&identity.region, identity.writer)
 }
 
 /// The name of one writer's part of a region's share.
