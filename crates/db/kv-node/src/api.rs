@@ -39,6 +39,8 @@ pub use leased_reads::LeasedReads;
 pub use local_reads::LocalReads;
 pub use monitor::{GroupStatus, Monitor, NodeReport};
 #[doc(hidden)]
+pub use pipeline::Pipeline;
+#[doc(hidden)]
 pub use reads::{Fallback, PipelineGuard, QueryError, Reads};
 #[doc(hidden)]
 pub use reply_stream::ReplyStream;
@@ -60,7 +62,7 @@ struct Parts {
 impl Handle {
     pub(crate) fn new(home: ReplicaHandle) -> Self {
         Self(Arc::new(Parts {
-            database: Database::new(&home),
+            database: Database::from(&home),
             admin: Admin { home: home.clone() },
             monitor: Monitor { home: home.clone() },
             admission: Admission { home },
@@ -150,7 +152,7 @@ pub mod process {
 pub mod push {
     pub use crate::eviction::state::Eviction;
     pub use crate::node::push::{PushLimits, PushQueue};
-    pub use crate::push::{Awaited, Cluster, Kind, Mailbox, Message, Notice, Waiting};
+    pub use crate::push::{Awaited, Cluster, Kind, Mailbox, Message, Notice, Outages, Waiting};
 }
 
 #[doc(hidden)]

@@ -29,6 +29,8 @@ pub use api::Cluster;
 pub use broker::Broker;
 pub use mailbox::Mailbox;
 #[doc(hidden)]
+pub use outage::Outages;
+#[doc(hidden)]
 pub use push_core::Awaited;
 pub use push_core::{Kind, Message, Wanted};
 pub use waiting::Waiting;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kv_core::Claimant;
 
 use crate::api::database::Database;
-use crate::node::locks::LockError;
+use crate::node::locks::{LockCalls, LockError};
 use crate::node::push::PushQueue;
 
 impl Database {
@@ -37,7 +37,7 @@ impl Database {
             }
         };
         let refusal = tokio::select! {
-            acquired = self.acquire_lock_with((name, owner), ttl, wait, pushes) => {
+            acquired = LockCalls(self).acquire((name, owner), ttl, wait, pushes) => {
                 // Users and locks share a log, so a revocation that precedes the grant is applied.
                 permissions.applied(self.view().system());
                 match check() {

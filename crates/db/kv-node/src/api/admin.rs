@@ -193,7 +193,7 @@ impl Admin {
         }
         let mut batch = Batch::new();
         batch.push(&Command::Restore(Restore { id, step }));
-        let mut replies = Database::new(&self.home).execute(batch).await?;
+        let mut replies = Database::from(&self.home).execute(batch).await?;
         Ok(replies.pop().unwrap_or(Reply::Nil))
     }
 }

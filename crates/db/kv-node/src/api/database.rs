@@ -34,11 +34,13 @@ pub struct Database {
     pub(super) router: Router,
 }
 
-impl Database {
-    pub(crate) fn new(home: &ReplicaHandle) -> Self {
+impl From<&ReplicaHandle> for Database {
+    fn from(home: &ReplicaHandle) -> Self {
         Self { home: home.clone(), router: Router::new(home) }
     }
+}
 
+impl Database {
     /// Runs encoded commands and returns one reply per command once they are durable on a quorum
     /// and applied. A node that is not the leader forwards them. In a sharded cluster, commands
     /// that share no key may overlap: see [`Self::execute_ordered`].
@@ -237,19 +239,7 @@ impl Database {
     pub async fn answer_applied(&self, read: &Command<'_>) -> Result<Option<Reply>, EngineError> {
         let mut batch = Batch::new();
         batch.push(read);
-        Ok(self.answer_batch(&batch).await?.and_then(|mut replies| replies.pop()))
-    }
-
-    pub(super) async fn answer_batch(
-        &self,
-        batch: &Batch,
-    ) -> Result<Option<Vec<Reply>>, EngineError> {
-        let _prepared = self.home.run_preparation(self.home.preparation(batch)).await?;
-        let replies = self.complete_view().map(|view| view.answer_batch(batch));
-        match replies.transpose()? {
-            Some(replies) => self.home.finish(replies).await.map(Some),
-            None => Ok(None),
-        }
+        Ok(answer_batch(self, &batch).await?.and_then(|mut replies| replies.pop()))
     }
 
     /// Runs a read whose reply may have millions of keys on a blocking thread, so that merging,
@@ -354,5 +344,17 @@ impl Database {
         if let Some(trace) = &self.home.node().trace {
             trace.tell([Record::Read(key.clone())]);
         }
+    }
+}
+
+pub(super) async fn answer_batch(
+    database: &Database,
+    batch: &Batch,
+) -> Result<Option<Vec<Reply>>, EngineError> {
+    let _prepared = database.home.run_preparation(database.home.preparation(batch)).await?;
+    let replies = database.complete_view().map(|view| view.answer_batch(batch));
+    match replies.transpose()? {
+        Some(replies) => database.home.finish(replies).await.map(Some),
+        None => Ok(None),
     }
 }

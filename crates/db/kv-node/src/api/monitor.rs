@@ -131,7 +131,7 @@ impl Monitor {
         let shared = &*self.home.replica;
         let snapshot = shared.published.snapshot();
         let leader = shared.published.leadership().leader;
-        let stats = self.all_stats();
+        let stats = all_stats(&self.home);
         let own = shared.node.identity.node;
         let clocks = self.home.clock_errors();
         // The snapshot may be 20 ms older than this. An applied entry is committed and in the log.
@@ -187,8 +187,7 @@ impl Monitor {
             lease_policy: snapshot.membership.lease,
             preferred_zones: snapshot.membership.zones.preferred.clone(),
             commit_zones: snapshot.membership.zones.commit,
-            trouble: self
-                .disk_trouble(snapshot.role)
+            trouble: disk_trouble(&self.home, snapshot.role)
                 .or_else(|| self.lost_data_trouble())
                 .or_else(|| shared.node.enrolment.trouble())
                 .or_else(|| self.missing_zones(&snapshot))
@@ -228,54 +227,6 @@ impl Monitor {
             pairs.for_each(|(sum, count)| *sum += count);
         }
         Ok(sums)
-    }
-
-    /// The sizes and counters of all engines on this node.
-    fn all_stats(&self) -> EngineStats {
-        let mut stats = self.home.replica.engine.stats();
-        let replicas = self.home.node().replicas.all();
-        let others = replicas.iter().filter(|it| it.group != self.home.replica.group);
-        for other in others.map(|other| other.engine.stats()) {
-            stats.keys += other.keys;
-            stats.expiring_keys += other.expiring_keys;
-            stats.expired_keys += other.expired_keys;
-            stats.data_bytes += other.data_bytes;
-            stats.resident_bytes += other.resident_bytes;
-            stats.disk_bytes += other.disk_bytes;
-        }
-        stats
-    }
-
-    /// Describes the consequences of a full disk, for `kontiki status`.
-    fn disk_trouble(&self, role: Role) -> Option<Box<str>> {
-        let full_disk = &self.home.node().full_disk;
-        if !full_disk.is_full() {
-            return self.peer_disk_trouble();
-        }
-        let own = self.home.node().identity.node.get();
-        let dir = self.home.node().config.data_dir.display();
-        let meaning = match role {
-            Role::Leader if full_disk.is_alone() => {
-                "it refuses writes, and no other node can take them"
-            }
-            Role::Leader => "it is transferring leadership",
-            _ if full_disk.is_found_by(Finder::Log) => {
-                "it can't write its log and falls behind; the leader answers its reads"
-            }
-            _ => "it avoids becoming the leader",
-        };
-        let text = format!("the disk of node {own} is full: {meaning}; free some space in {dir}");
-        Some(text.into())
-    }
-
-    fn peer_disk_trouble(&self) -> Option<Box<str>> {
-        let replicas = self.home.node().replicas.all();
-        let mut led = replicas.iter().filter(|it| it.published.is_leading());
-        let group = led.find(|it| it.needs_full_peer())?.group.get();
-        let text = format!(
-            "group {group} accepts only deletions: no majority of its nodes has free disk space"
-        );
-        Some(text.into())
     }
 
     fn lost_data_trouble(&self) -> Option<Box<str>> {
@@ -486,6 +437,54 @@ impl Monitor {
     pub fn applied_bytes(&self) -> u64 {
         self.home.node().applied_bytes.load(Ordering::Relaxed)
     }
+}
+
+/// The sizes and counters of all engines on this node.
+fn all_stats(home: &ReplicaHandle) -> EngineStats {
+    let mut stats = home.replica.engine.stats();
+    let replicas = home.node().replicas.all();
+    let others = replicas.iter().filter(|it| it.group != home.replica.group);
+    for other in others.map(|other| other.engine.stats()) {
+        stats.keys += other.keys;
+        stats.expiring_keys += other.expiring_keys;
+        stats.expired_keys += other.expired_keys;
+        stats.data_bytes += other.data_bytes;
+        stats.resident_bytes += other.resident_bytes;
+        stats.disk_bytes += other.disk_bytes;
+    }
+    stats
+}
+
+/// Describes the consequences of a full disk, for `kontiki status`.
+fn disk_trouble(home: &ReplicaHandle, role: Role) -> Option<Box<str>> {
+    let full_disk = &home.node().full_disk;
+    if !full_disk.is_full() {
+        return peer_disk_trouble(home);
+    }
+    let own = home.node().identity.node.get();
+    let dir = home.node().config.data_dir.display();
+    let meaning = match role {
+        Role::Leader if full_disk.is_alone() => {
+            "it refuses writes, and no other node can take them"
+        }
+        Role::Leader => "it is transferring leadership",
+        _ if full_disk.is_found_by(Finder::Log) => {
+            "it can't write its log and falls behind; the leader answers its reads"
+        }
+        _ => "it avoids becoming the leader",
+    };
+    let text = format!("the disk of node {own} is full: {meaning}; free some space in {dir}");
+    Some(text.into())
+}
+
+fn peer_disk_trouble(home: &ReplicaHandle) -> Option<Box<str>> {
+    let replicas = home.node().replicas.all();
+    let mut led = replicas.iter().filter(|it| it.published.is_leading());
+    let group = led.find(|it| it.needs_full_peer())?.group.get();
+    let text = format!(
+        "group {group} accepts only deletions: no majority of its nodes has free disk space"
+    );
+    Some(text.into())
 }
 
 /// Names a local replica that failed its last verification.

@@ -11,17 +11,20 @@ type Outcome = Result<Vec<Reply>, ExecuteError>;
 
 const REFUSED: Reply = Reply::Error(ReplyError::DiskFull);
 
-impl Database {
-    /// As [`Self::execute_ordered`], but a full disk refuses only the commands that add data.
+/// Runs a client's pipelined commands.
+#[derive(Clone, Copy, Debug)]
+pub struct Pipeline<'a>(pub &'a Database);
+
+impl<'a> Pipeline<'a> {
+    /// As [`Database::execute_ordered`], but a full disk refuses only the commands that add data.
     ///
     /// # Errors
     ///
-    /// As [`Self::execute`].
-    #[doc(hidden)]
-    pub async fn execute_pipeline(&self, batch: Batch, order: Order) -> Outcome {
-        let may_be_refused = batch.len() > 1 && self.home.node().full_disk.is_any_full();
+    /// As [`Database::execute`].
+    pub async fn execute(self, batch: Batch, order: Order) -> Outcome {
+        let may_be_refused = batch.len() > 1 && self.0.home.node().full_disk.is_any_full();
         let kept = may_be_refused.then(|| batch.clone());
-        let outcome = self.execute_ordered(batch, order).await;
+        let outcome = self.0.execute_ordered(batch, order).await;
         match kept {
             Some(batch) => self.retry_without_additions(batch, outcome, order).await,
             None => outcome,
@@ -29,11 +32,11 @@ impl Database {
     }
 
     fn retry_without_additions(
-        &self,
+        self,
         batch: Batch,
         outcome: Outcome,
         order: Order,
-    ) -> Boxed<'_, Outcome> {
+    ) -> Boxed<'a, Outcome> {
         Box::pin(async move {
             let mut replies = match &outcome {
                 Ok(replies) if replies.contains(&REFUSED) => replies.clone(),
@@ -44,7 +47,7 @@ impl Database {
             if again.is_empty() {
                 return outcome;
             }
-            let answers = match self.execute_ordered(again, order).await {
+            let answers = match self.0.execute_ordered(again, order).await {
                 Ok(answers) => answers,
                 Err(ExecuteError::Unknown) => {
                     vec![Reply::Error(ReplyError::Undecided); positions.len()]

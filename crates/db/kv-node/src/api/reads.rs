@@ -12,10 +12,12 @@ use kv_core::{Batch, Reply};
 use shard_core::Order;
 use thiserror::Error;
 
+use crate::api::database::answer_batch;
 use crate::api::{Database, LeasedReads, Staging};
 use crate::error::{ExecuteError, ReadError};
 use crate::ids::HOME_GROUP;
 use crate::node::cold::{Fetching, is_cold};
+use crate::node::handle::ReplicaHandle;
 use crate::node::replica::Replica;
 
 /// Reads of one freshness. In a sharded cluster all of them are linearizable.
@@ -42,17 +44,17 @@ impl Database {
         if self.is_sharded() {
             return None;
         }
-        Some(self.view()).filter(|view| self.is_complete(view))
+        Some(self.view()).filter(|view| is_complete(&self.home, view))
     }
+}
 
-    /// Whether a view of the home group serves every key. If not, [`Self::execute`] routes.
-    #[inline]
-    fn is_complete(&self, view: &ReadView<'_>) -> bool {
-        view.slots().is_none() || {
-            // The Raft thread may have given up slots, and not have published that yet.
-            self.home.node().shards.home_applied(view);
-            !self.home.node().shards.is_routed()
-        }
+/// Whether a view of the home group serves every key. If not, [`Database::execute`] routes.
+#[inline]
+fn is_complete(home: &ReplicaHandle, view: &ReadView<'_>) -> bool {
+    view.slots().is_none() || {
+        // The Raft thread may have given up slots, and not have published that yet.
+        home.node().shards.home_applied(view);
+        !home.node().shards.is_routed()
     }
 }
 
@@ -164,7 +166,7 @@ impl<'a> Reads<'a> {
         if self.database.is_sharded() {
             return Ok(None);
         }
-        Ok(Some(self.home_view(reads).await?).filter(|view| self.database.is_complete(view)))
+        Ok(Some(self.home_view(reads).await?).filter(|view| is_complete(&self.database.home, view)))
     }
 
     /// As [`Self::view`], for state that never leaves the home group.
@@ -204,7 +206,7 @@ impl<'a> Reads<'a> {
             return Ok((self.database.execute(batch).await?, false));
         }
         let is_local = self.view(|| ReadSet::of(&batch)).await?.is_some();
-        if is_local && let Some(replies) = self.database.answer_batch(&batch).await? {
+        if is_local && let Some(replies) = answer_batch(self.database, &batch).await? {
             return Ok((replies, true));
         }
         // Routing may be needed no longer, but the log cannot answer every read.

@@ -23,7 +23,7 @@ pub(crate) async fn run(home: ReplicaHandle) {
     loop {
         let limit = *limits.borrow_and_update();
         state.fit_table();
-        let host = Host { home: home.clone(), database: Database::new(&home) };
+        let host = Host { home: home.clone(), database: Database::from(&home) };
         let mut evictor = Evictor::new(host, limit, stdx::random_id());
         while limit.bytes > 0 && state.limit() == limit {
             let pause = evictor.round().await.unwrap_or_else(|error| {

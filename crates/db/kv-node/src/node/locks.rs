@@ -60,12 +60,61 @@ impl Database {
         wait: Duration,
     ) -> Result<Option<u64>, LockError> {
         let pushes = PushQueue::new(PushLimits::CALL);
-        self.acquire_lock_with((name, owner), ttl, wait, pushes).await
+        LockCalls(self).acquire((name, owner), ttl, wait, pushes).await
     }
 
-    /// As [`Self::acquire_lock`], woken through the client's own push queue.
-    pub(crate) async fn acquire_lock_with(
+    /// Restarts a lock's time to live.
+    ///
+    /// # Errors
+    ///
+    /// [`ReplyError::Fenced`] if the fencing token is stale.
+    pub async fn renew_lock(&self, fence: Fence<'_>, ttl: Duration) -> Result<(), LockError> {
+        check_name(fence.name)?;
+        let ttl_ms = check_ttl(ttl)?;
+        let renew = LockCommand::Renew { fence, ttl_ms };
+        LockCalls(self).run(renew).await.map(drop)
+    }
+
+    /// Releases a lock or leaves its queue. Returns whether the lock was held.
+    ///
+    /// # Errors
+    ///
+    /// When the release failed or its outcome is unknown. The lock still expires.
+    pub async fn release_lock(&self, name: &[u8], who: Claimant<'_>) -> Result<bool, LockError> {
+        check_name(name)?;
+        if let Claimant::Owner(owner) = who {
+            check_owner(owner)?;
+        }
+        let release = LockCommand::Release { name, who };
+        Ok(LockCalls(self).run(release).await? == Reply::Integer(1))
+    }
+
+    /// The holder of a lock, and its remaining time to live.
+    ///
+    /// # Errors
+    ///
+    /// When it can't be read now.
+    pub async fn look_at_lock(
         &self,
+        name: &[u8],
+    ) -> Result<Option<(HeldLock, Duration)>, ReadError> {
+        let reads = self.reads(Freshness::Linearizable);
+        let found = reads.home_view(|| ReadSet::Everything).await?.lock(name);
+        Ok(found.map(|lock| {
+            let left_ms = lock.ends_ms.saturating_sub(self.home.replica.time.now_ms());
+            (lock, Duration::from_millis(left_ms))
+        }))
+    }
+}
+
+/// Sends lock commands, retries them, and waits for grants.
+#[derive(Clone, Copy)]
+pub(crate) struct LockCalls<'a>(pub(crate) &'a Database);
+
+impl LockCalls<'_> {
+    /// As [`Database::acquire_lock`], woken through the client's own push queue.
+    pub(crate) async fn acquire(
+        self,
         (name, owner): (&[u8], &[u8]),
         ttl: Duration,
         wait: Duration,
@@ -78,14 +127,14 @@ impl Database {
         let grant = Passed { name: name.into(), owner: owner.into() };
         // Left over from an earlier wait of the same connection.
         drop(pushes.take());
-        let registration = self.home.replica.waiters.on_grant(grant, pushes);
+        let registration = self.0.home.replica.waiters.on_grant(grant, pushes);
         let mut is_repeat = false;
         loop {
             // If this node was paused, the owner may hold the lock through a retry and have
             // extended it. Acquiring it again would restart the shorter time to live.
             if core::mem::replace(&mut is_repeat, true)
-                && self.read_barrier().await.is_ok()
-                && let Turn::Holds(token) = self.view().turn(name, owner)
+                && self.0.read_barrier().await.is_ok()
+                && let Turn::Holds(token) = self.0.view().turn(name, owner)
             {
                 return Ok(Some(token));
             }
@@ -94,7 +143,7 @@ impl Database {
             let left = until.since(clock::now());
             let acquire =
                 LockCommand::Acquire { name, owner, ttl_ms, wait_ms: millis(left.min(PLACE_KEPT)) };
-            match self.run_on_lock(acquire).await {
+            match self.run(acquire).await {
                 Ok(Reply::Version(token)) => return Ok(Some(token)),
                 Ok(Reply::Nil) => return Ok(None),
                 Ok(_) => {}
@@ -117,7 +166,7 @@ impl Database {
     }
 
     /// Waits for a push. Returns the token, or `None` if the owner has to ask the leader again.
-    async fn granted(&self, pushes: &PushQueue, name: &[u8], owner: &[u8]) -> Option<u64> {
+    async fn granted(self, pushes: &PushQueue, name: &[u8], owner: &[u8]) -> Option<u64> {
         let taken = loop {
             match pushes.take().ok()? {
                 taken if taken.is_empty() => pushes.ready().await,
@@ -126,66 +175,20 @@ impl Database {
         };
         // After a reset this replica may still lag behind the owner's last request.
         taken.iter().find(|it| matches!(it, Push::LockGranted(_)))?;
-        let turn = self.view().turn(name, owner);
+        let turn = self.0.view().turn(name, owner);
         match turn {
             Turn::Holds(token) => Some(token),
             Turn::Waits(_) | Turn::Out => None,
         }
     }
 
-    /// Restarts a lock's time to live.
-    ///
-    /// # Errors
-    ///
-    /// [`ReplyError::Fenced`] if the fencing token is stale.
-    pub async fn renew_lock(&self, fence: Fence<'_>, ttl: Duration) -> Result<(), LockError> {
-        check_name(fence.name)?;
-        let ttl_ms = check_ttl(ttl)?;
-        let renew = LockCommand::Renew { fence, ttl_ms };
-        self.run_on_lock(renew).await.map(drop)
-    }
-
-    /// Releases a lock or leaves its queue. Returns whether the lock was held.
-    ///
-    /// # Errors
-    ///
-    /// When the release failed or its outcome is unknown. The lock still expires.
-    pub async fn release_lock(&self, name: &[u8], who: Claimant<'_>) -> Result<bool, LockError> {
-        check_name(name)?;
-        if let Claimant::Owner(owner) = who {
-            check_owner(owner)?;
-        }
-        let release = LockCommand::Release { name, who };
-        Ok(self.run_on_lock(release).await? == Reply::Integer(1))
-    }
-
-    /// The holder of a lock, and its remaining time to live.
-    ///
-    /// # Errors
-    ///
-    /// When it can't be read now.
-    pub async fn look_at_lock(
-        &self,
-        name: &[u8],
-    ) -> Result<Option<(HeldLock, Duration)>, ReadError> {
-        let reads = self.reads(Freshness::Linearizable);
-        let found = reads.home_view(|| ReadSet::Everything).await?.lock(name);
-        Ok(self.with_time_left(found))
-    }
-
-    fn with_time_left(&self, found: Option<HeldLock>) -> Option<(HeldLock, Duration)> {
-        let lock = found?;
-        let left_ms = lock.ends_ms.saturating_sub(self.home.replica.time.now_ms());
-        Some((lock, Duration::from_millis(left_ms)))
-    }
-
     /// Runs a lock command. All are idempotent, so an unknown outcome is retried.
-    async fn run_on_lock(&self, command: LockCommand<'_>) -> Result<Reply, LockError> {
-        let until = clock::now().after(self.home.node().config.execute_timeout);
+    async fn run(self, command: LockCommand<'_>) -> Result<Reply, LockError> {
+        let until = clock::now().after(self.0.home.node().config.execute_timeout);
         let mut batch = Batch::new();
         batch.push(&Command::Lock(command));
         loop {
-            match self.execute(batch.clone()).await {
+            match self.0.execute(batch.clone()).await {
                 Ok(replies) => {
                     return match replies.into_iter().next() {
                         Some(Reply::Error(error)) => Err(error.into()),

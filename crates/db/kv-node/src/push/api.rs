@@ -72,7 +72,7 @@ impl<'a> Cluster<'a> {
     pub async fn select_clients(self, request: Bytes) -> (u64, Vec<u8>) {
         let (mut count, mut lines) = (0, Vec::new());
         if self.0.supports(Feature::Level11) {
-            for response in self.0.ask_peers(&Request::Clients(request)) {
+            for response in self.ask_peers(&Request::Clients(request)) {
                 let response = response.await.unwrap_or_default();
                 count += response.counts.iter().sum::<u64>();
                 lines.extend(response.names.concat());
@@ -113,10 +113,17 @@ impl<'a> Cluster<'a> {
         let Some(Reply::Version(_)) = self.0.execute(batch).await?.pop() else {
             return Err(ExecuteError::Overloaded);
         };
-        let responses = self.0.ask_peers(&Request::Sync);
+        let responses = self.ask_peers(&Request::Sync);
         feed::sync(&self.0.home).await.map_err(execute_error)?;
         sum(Vec::new(), responses).await;
         Ok(())
+    }
+
+    fn ask_peers(self, request: &Request) -> Vec<oneshot::Receiver<Response>> {
+        if !self.0.supports(Feature::Collections) {
+            return Vec::new();
+        }
+        self.0.home.node().push.broadcast(request)
     }
 }
 
@@ -145,7 +152,7 @@ impl Database {
 
     /// As [`Self::publish`] for at most about a megabyte, which is sent before this returns.
     pub fn publish_now(&self, piece: Vec<Message>) -> impl Future<Output = Vec<u64>> + use<> {
-        let responses = self.ask_peers(&Request::Publish(piece.clone()));
+        let responses = Cluster(self).ask_peers(&Request::Publish(piece.clone()));
         let local = piece.into_iter().map(|it| self.broker().deliver(it, None));
         sum(local.collect(), responses)
     }
@@ -153,7 +160,7 @@ impl Database {
     /// The channels or patterns that match a pattern and have a subscriber on any node.
     pub async fn subscribed_names(&self, kind: Kind, pattern: Bytes) -> BTreeSet<Bytes> {
         let mut names = BTreeSet::from_iter(self.broker().names(kind, &pattern));
-        for response in self.ask_peers(&Request::Names(kind, pattern)) {
+        for response in Cluster(self).ask_peers(&Request::Names(kind, pattern)) {
             names.extend(response.await.unwrap_or_default().names);
         }
         names
@@ -162,7 +169,7 @@ impl Database {
     /// The subscribers of each name, on all nodes. The names must fit a batch.
     pub async fn subscriber_counts(&self, kind: Kind, names: Vec<Bytes>) -> Vec<u64> {
         let local = self.broker().counts(kind, &names);
-        sum(local, self.ask_peers(&Request::Count(kind, names))).await
+        sum(local, Cluster(self).ask_peers(&Request::Count(kind, names))).await
     }
 
     /// Queues a client behind those that wait for the same keys. Call it before reading the keys:
@@ -205,13 +212,6 @@ impl Database {
     /// When some group cannot be reached in time.
     pub async fn until_following(&self) -> Result<(), ReadError> {
         feed::until_following(&self.home).await
-    }
-
-    fn ask_peers(&self, request: &Request) -> Vec<oneshot::Receiver<Response>> {
-        if !self.supports(Feature::Collections) {
-            return Vec::new();
-        }
-        self.home.node().push.broadcast(request)
     }
 }
 

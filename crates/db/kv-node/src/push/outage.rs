@@ -72,25 +72,26 @@ fn faults(home: &ReplicaHandle) -> Vec<Fault> {
     faults
 }
 
-impl Database {
-    /// Follows this node's outage. Internal.
-    #[doc(hidden)]
+/// This node's outages, as waiting clients see them.
+#[derive(Clone, Copy, Debug)]
+pub struct Outages<'a>(pub &'a Database);
+
+impl Outages<'_> {
+    /// Follows this node's outage.
     #[must_use]
-    pub fn watch_outage(&self) -> watch::Receiver<Outage> {
-        self.home.node().push.outage.subscribe()
+    pub fn watch(self) -> watch::Receiver<Outage> {
+        self.0.home.node().push.outage.subscribe()
     }
 
-    /// Returns once a client that waits for this must leave the node. Internal.
-    #[doc(hidden)]
-    pub async fn until_outage(&self, awaited: Awaited) {
-        // The sender lives as long as `self`.
-        drop(self.watch_outage().wait_for(|it| it.ends(awaited)).await);
+    /// Returns once a client that waits for this must leave the node.
+    pub async fn until(self, awaited: Awaited) {
+        // The sender lives as long as the database.
+        drop(self.watch().wait_for(|it| it.ends(awaited)).await);
     }
 
-    /// What a client that is blocked on this key waits for. Internal.
-    #[doc(hidden)]
+    /// What a client that is blocked on this key waits for.
     #[must_use]
-    pub fn awaited_at(&self, key: &[u8]) -> Awaited {
-        Awaited::Group(self.group_of(key).unwrap_or(HOME_GROUP))
+    pub fn awaited_at(self, key: &[u8]) -> Awaited {
+        Awaited::Group(self.0.group_of(key).unwrap_or(HOME_GROUP))
     }
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use kv_node::api::push::{Awaited, Kind, Message};
+use kv_node::api::push::{Awaited, Kind, Message, Outages};
 use kv_node::api::shards::Place;
 use resp::{Encoder, Request};
 use stdx::NodeId;
@@ -63,7 +63,7 @@ impl<'a> View<'a> {
         // During an election this node stands in: its writes wait for the new leader.
         let leader = leader.map(|(id, _)| id).filter(|id| live.contains(id));
         let at = replicas.iter().position(|it| Some(it.node) == leader);
-        let is_isolated = handle.database().watch_outage().borrow().ends(Awaited::Cluster);
+        let is_isolated = Outages(handle.database()).watch().borrow().ends(Awaited::Cluster);
         let nodes = replicas.iter().map(|it| it.node);
         let down = nodes.filter(|it| is_isolated || !live.contains(it)).collect();
         Self { session, master: replicas.remove(at.unwrap_or(0)), replicas, down }

@@ -16,7 +16,7 @@ use kv_commands::{
 use kv_core::collections::{Call, is_whole};
 use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::{Kind, Reply, ReplyError, Transaction};
-use kv_node::api::{Database, Feature, Freshness, ReadSet};
+use kv_node::api::{Database, Feature, Freshness, Pipeline, ReadSet};
 use resp::{Decoder, Encoder, Request};
 
 use super::notices::OwnWrites;
@@ -245,7 +245,7 @@ impl Connection {
             Box::pin(self.frontend.execute_alone(batch)).await
         } else {
             let database = self.frontend.handle.database();
-            let outcome = database.execute_pipeline(batch, self.frontend.order).await;
+            let outcome = Pipeline(database).execute(batch, self.frontend.order).await;
             outcome.map_err(CommandError::of_execute)
         };
         self.budget.window = window.after(outcome.as_deref().unwrap_or_default());

@@ -14,7 +14,7 @@ use kv_commands::{Command, Shape, write_reply};
 use kv_core::{Batch, Reply, ReplyError};
 use kv_node::api::Freshness;
 use kv_node::api::accounts::Caller;
-use kv_node::api::push::Waiting;
+use kv_node::api::push::{Outages, Waiting};
 use push_core::{BlockingCommand, Outage, Overtime, PopSession};
 use resp::{Decoder, Encoder};
 use tokio::sync::oneshot;
@@ -200,7 +200,7 @@ impl Wait {
         let (sender, mut unblocked) = oneshot::channel();
         self.client.pushes.lock().unblock = Some(sender);
         let mut failing_since = failure.is_some().then(Instant::now);
-        let mut outages = self.frontend.handle.database().watch_outage();
+        let mut outages = Outages(self.frontend.handle.database()).watch();
         let (mut backoff, mut check_at) = (Duration::ZERO, deadline);
         loop {
             let (may_end, mut has_timed_out) = (self.in_doubt.is_none(), false);
@@ -277,7 +277,7 @@ impl Wait {
     /// Whether this node cannot serve the first key, and therefore none: it has priority.
     fn must_leave(&self, outage: &Outage) -> bool {
         let (database, first) = (self.frontend.handle.database(), self.blocking.keys().first());
-        first.is_some_and(|key| outage.ends(database.awaited_at(key)))
+        first.is_some_and(|key| outage.ends(Outages(database).awaited_at(key)))
     }
 
     async fn attempt(&mut self) -> Attempt {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use accounts::commands::Access;
 use kv_commands::arguments::unsigned;
 use kv_node::api::accounts::{Bounds, Caller, Permissions};
-use kv_node::api::push::{Awaited, PushQueue};
+use kv_node::api::push::{Awaited, Outages, PushQueue};
 use resp::{Encoder, Request};
 
 use super::Connection;
@@ -64,7 +64,7 @@ impl Connection {
         let ended = tokio::select! {
             ended = self.block_on(taken.as_mut()) => ended?,
             // The owner keeps its place in the queue if it retries at another node.
-            () = handle.database().until_outage(Awaited::Cluster), if !wait.is_zero() => None,
+            () = Outages(handle.database()).until(Awaited::Cluster), if !wait.is_zero() => None,
         };
         let taken = match ended {
             Some(taken) => taken,
