@@ -10,21 +10,8 @@ use crate::tidy::Report;
 /// The limit on the functions in a type's inherent `impl` blocks.
 const METHODS_MAX: usize = 50;
 
-/// Larger types, by crate and name, with their own limits. Lower these; do not raise them.
-const LARGE: &[(&str, &str, usize)] = &[
-    // Most of their methods are public, and released methods must stay.
-    ("geo-core", "Replica", 58),
-    ("kv-client", "Client", 60),
-    ("kv-core", "Keyspace", 59),
-    ("kv-node", "Database", 67),
-    ("kv-node", "Monitor", 56),
-    ("raft", "Raft", 67),
-    ("shard-core", "Configuration", 83),
-    // These can still be split.
-    ("kv-core", "Execution", 65),
-    ("kv-core", "StateMachine", 79),
-    ("kv-resp", "Connection", 85),
-];
+/// Types with more released methods, which must stay, and their counts. Do not raise these.
+const LARGE: &[(&str, &str, usize)] = &[("raft", "Raft", 67), ("shard-core", "Configuration", 59)];
 
 pub(crate) fn check(workspace: &Workspace, report: &mut Report) {
     let mut types = BTreeMap::new();
