@@ -15,21 +15,18 @@ use kv_core::SLOT_COUNT;
 use kv_core::layout::split_value;
 use stdx::LogIndex;
 
-use crate::copies::Copies;
 use crate::cursor::Position;
 use crate::deadlines::Changes;
 use crate::disk::{Deadline, Disk, Saved, Sink};
-use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry};
+use crate::entry::ENTRY_OVERHEAD_BYTES;
 use crate::error::EngineError;
 use crate::fjall_engine::{CheckpointState, FjallEngine};
 use crate::lsm::Lsm;
+use crate::pending::{CHUNK, PendingRecords};
 use crate::state::State;
-use crate::store::{Changed, ChangedList, Checkpoint};
+use crate::store::{Changed, ChangedList};
 use crate::summary::Summary;
 use crate::yielder::Yielder;
-
-/// Entries copied per lock acquisition: some tens of microseconds.
-const CHUNK: usize = 256;
 
 /// A checkpoint stops pausing once the changes since its cut reach this fraction of the dirty
 /// limit. It is then falling behind, and near the limit writes stall until it ends.
@@ -222,46 +219,23 @@ impl FjallEngine {
         sink: &mut Sink<'_>,
         tombstones: &mut Vec<Changed>,
     ) -> Result<Option<Saved>, EngineError> {
-        let (mut copies, mut yielder) = (Copies::default(), Yielder::default());
-        // A new generation has no older records for a tombstone to hide.
-        let is_needed = |entry: &Entry| !(cut.replaces_disk && entry.is_tombstone());
-        // The copies of a large slot take hundreds of megabytes, and must not grow under the lock.
-        let (mut taken, mut deadlines) = (Copies::default(), Vec::<Deadline>::new());
+        let mut records = PendingRecords::new(&self.state, tombstones);
+        let (mut deadlines, mut yielder) = (Vec::<Deadline>::new(), Yielder::default());
         for changed in cut.changed.chunk_by(|one, two| one.slot() == two.slot()) {
-            let slot = changed[0].slot();
-            copies.clear();
-            for chunk in changed.chunks(CHUNK) {
-                let mut live = self.state.write();
-                if live.store.checkpoint == Checkpoint::Overtaken {
-                    return Ok(None);
+            let is_written = records.visit_slot(changed, |(key, stored), dirty_bytes| {
+                // A new generation has no older records for a tombstone to hide.
+                if cut.replaces_disk && stored.is_none() {
+                    return Ok(());
                 }
-                live.store.take_pending(chunk, |at, entry| {
-                    tombstones.extend(entry.is_tombstone().then_some(at));
-                    if is_needed(entry) {
-                        taken.push(entry);
-                    }
-                });
-                drop(live);
-                copies.append(&taken);
-                taken.clear();
-            }
-            let mut live = self.state.write();
-            if live.store.checkpoint == Checkpoint::Overtaken {
-                return Ok(None);
-            }
-            let images = live.store.take_images(slot);
-            let dirty_max = self.options.dirty_bytes_max.get();
-            sink.hurries = live.store.dirty_bytes > dirty_max / HURRY_PART;
-            drop(live);
-            let images = images.iter().filter(|image| is_needed(image));
-            images.for_each(|image| copies.push(image));
-            copies.sort();
-            for (key, stored) in copies.iter() {
-                sink.put(slot, key, stored)?;
                 let header = stored.filter(|_| cut.replaces_disk).and_then(split_value);
                 if let Some(deadline_ms @ 1..) = header.map(|(meta, _)| meta.expires_ms) {
                     deadlines.push((deadline_ms, Box::from(key)));
                 }
+                sink.hurries = dirty_bytes > self.options.dirty_bytes_max.get() / HURRY_PART;
+                sink.put(changed[0].slot(), key, stored)
+            })?;
+            if !is_written {
+                return Ok(None);
             }
             if !sink.hurries {
                 yielder.yield_if_due();

@@ -47,6 +47,10 @@ impl Copies {
         self.parts.len()
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     pub(crate) fn sort(&mut self) {
         self.sort_part(0..self.parts.len());
     }

@@ -70,6 +70,7 @@ mod memory;
 mod memory_snapshot;
 mod options;
 mod paced_sync;
+mod pending;
 mod per_slot;
 mod pin;
 mod pinned_view;

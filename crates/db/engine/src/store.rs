@@ -204,26 +204,25 @@ impl Store {
     }
 
     /// Passes the pending entries among `changed` to a checkpoint, which writes them before they
-    /// can be evicted.
+    /// can be evicted. Those for which `take` returns false stay pending.
     pub(crate) fn take_pending(
         &mut self,
         changed: &[Changed],
-        mut take: impl FnMut(Changed, &Entry),
+        mut take: impl FnMut(Changed, &Entry) -> bool,
     ) {
         let pending = self.pending();
         self.warm(changed);
         for at in changed {
             let table = self.slots.slot_mut(at.slot()).table_mut(at.hash());
             for entry in table.iter_hash_mut(at.hash()) {
-                if entry.flags() & pending != 0 {
-                    take(*at, entry);
+                if entry.flags() & pending != 0 && take(*at, entry) {
                     entry.set_flags(entry.flags() & !pending | ON_DISK);
                 }
             }
         }
     }
 
-    /// Takes the old images of a slot's entries, after all its pending entries were taken.
+    /// Takes the old images that a slot has so far.
     pub(crate) fn take_images(&mut self, slot: u16) -> Vec<Entry> {
         self.images.remove(&slot).unwrap_or_default()
     }

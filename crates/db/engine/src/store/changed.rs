@@ -2,6 +2,8 @@
 
 use super::{Checkpoint, Store};
 use crate::cursor::{Position, hash_key};
+use crate::entry::{Entry, ON_DISK};
+use crate::slots::Located;
 
 /// The location of a changed entry: slot and hash, ten bytes without padding.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,6 +35,15 @@ pub(crate) type ChangedList = Vec<Vec<Changed>>;
 const CHANGED_CHUNK: usize = 8_192;
 
 impl Store {
+    /// Takes an entry that has stayed pending, and has no old image.
+    pub(crate) fn take_deferred(&mut self, key: Located<'_>) -> &Entry {
+        let pending = self.pending();
+        let entry = self.slots.find_mut(key).filter(|it| it.flags() & pending != 0);
+        let entry = entry.expect("a change of a pending entry leaves an image");
+        entry.set_flags(entry.flags() & !pending | ON_DISK);
+        entry
+    }
+
     /// Marks all entries of a table as changed, so that the next checkpoint writes them. Returns
     /// the next table.
     pub(crate) fn touch(&mut self, at: Position) -> Option<Position> {
