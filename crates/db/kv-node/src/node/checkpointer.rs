@@ -35,6 +35,11 @@ use crate::transport::Transport;
 /// The interval at which free disk space and the queues are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The interval after a check that found the dirty bytes changed by this much. The applied bytes
+/// would not wake the thread: a short entry, such as a step of a staged commit, can change much.
+const BUSY_INTERVAL: Duration = Duration::from_millis(50);
+const BUSY_BYTES_MIN: u64 = 1 << 20;
+
 /// Pause after a checkpoint that found the disk full.
 const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
 
@@ -107,11 +112,11 @@ impl Checkpointer {
     }
 
     /// Waits for the next check. `Some(finish)` if it is the last.
-    fn wait(&self) -> Option<bool> {
+    fn wait(&self, interval: Duration) -> Option<bool> {
         let mut state = self.state.lock();
         if !state.closed && !state.woken {
             // A timeout and a wake-up are dealt with alike.
-            let _timed_out = self.notifier.wait_for(&mut state, POLL_INTERVAL);
+            let _timed_out = self.notifier.wait_for(&mut state, interval);
         }
         state.woken = false;
         state.closed.then_some(state.finish)
@@ -158,8 +163,9 @@ impl CheckpointThread {
         let (mut pasts, mut reclaimer) = (BTreeMap::new(), Reclaimer::default());
         let history_file = HistoryFile::new(self.shared.config.data_dir.clone());
         self.watch_disk();
+        let (mut interval, mut dirty_before) = (POLL_INTERVAL, 0);
         loop {
-            let end = self.checkpointer.wait();
+            let end = self.checkpointer.wait(interval);
             self.watch_disk();
             self.measure();
             if let Some(finish) = end {
@@ -175,6 +181,10 @@ impl CheckpointThread {
             }
             let replicas = self.shared.replicas.all();
             let stats: Vec<_> = replicas.iter().map(|it| it.engine.stats()).collect();
+            let dirty: u64 = stats.iter().map(|it| it.dirty_bytes).sum();
+            let is_busy =
+                dirty.abs_diff(core::mem::replace(&mut dirty_before, dirty)) >= BUSY_BYTES_MIN;
+            interval = if is_busy { BUSY_INTERVAL } else { POLL_INTERVAL.min(2 * interval) };
             let logged = replicas.iter().map(|it| {
                 let persisted = pasts.get(&it.group).map_or(0, |it: &Past| it.persisted_bytes);
                 it.applied_bytes.load(Ordering::Relaxed).saturating_sub(persisted)

@@ -26,9 +26,10 @@ use crate::transport::Identity;
 const REOPEN_ATTEMPTS: u32 = 200;
 const REOPEN_PAUSE: Duration = Duration::from_millis(10);
 
-/// While a checkpoint is written, dirty data may grow to this multiple of the checkpoint threshold,
-/// and always to the minimum below.
-const DIRTY_MAX_TIMES: u64 = 8;
+/// Nothing is evicted while a checkpoint is written, so dirty data then exceeds the memory budget.
+/// It may grow to half of that, within these multiples of the checkpoint threshold, and always to
+/// the minimum below.
+const DIRTY_MAX_TIMES: [u64; 2] = [2, 8];
 const DIRTY_MAX_LEAST: ByteSize = ByteSize::mib(32);
 
 /// Records that a start reads before the node serves, in all groups together: a quarter of a second.
@@ -279,7 +280,8 @@ fn open_engine_lazily(
     memory: ByteSize,
     eager_bytes_max: ByteSize,
 ) -> Result<Arc<FjallEngine>, StartError> {
-    let dirty_max = config.checkpoint_dirty.get().saturating_mul(DIRTY_MAX_TIMES);
+    let [least, most] = DIRTY_MAX_TIMES.map(|it| config.checkpoint_dirty.get().saturating_mul(it));
+    let dirty_max = (config.engine_memory.get() / 2).clamp(least, most);
     let options = engine::Options {
         group: u32::try_from(group.get()).expect("no group with a larger number may join"),
         memory_bytes_max: memory,
