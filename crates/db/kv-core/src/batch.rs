@@ -329,6 +329,17 @@ pub fn encode_replies(replies: &[Reply], buf: &mut BytesMut) {
     }
 }
 
+/// `prefix` and then the bytes of [`encode_replies`], as segments that share the values. Internal.
+#[doc(hidden)]
+#[must_use]
+pub fn encode_replies_shared(mut prefix: BytesMut, replies: &[Reply]) -> Vec<Bytes> {
+    let mut segments = Vec::new();
+    put_header(&mut prefix, replies.len());
+    replies.iter().for_each(|reply| reply.encode_shared(&mut prefix, &mut segments));
+    segments.push(prefix.freeze());
+    segments
+}
+
 /// Decodes the replies to a forwarded batch; values are slices of `input`.
 ///
 /// # Errors

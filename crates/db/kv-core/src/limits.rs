@@ -43,6 +43,10 @@ pub const LIST_ITEMS_MAX: usize = 1_000;
 /// another node forwarded, may read.
 pub const ANSWER_BYTES_MAX: usize = 32 << 20;
 
+/// The most bytes that a write, or a transaction that writes, returns from feature level 11.
+#[doc(hidden)]
+pub const LOGGED_REPLY_BYTES_MAX: usize = 1 << 30;
+
 /// The bytes of values after which the remaining reads of a batch are refused.
 pub const BATCH_REPLY_BYTES_MAX: usize = 256 << 20;
 

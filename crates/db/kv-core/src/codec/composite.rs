@@ -44,15 +44,20 @@ pub(super) fn encode(reply: &Reply, buf: &mut BytesMut) {
             }
         }
         Reply::Transaction(done) => {
-            buf.put_u8(TRANSACTION);
-            put_bool(buf, done.succeeded);
-            put_number(buf, done.replies.len() as u64);
+            begin_transaction(done, buf);
             for reply in &done.replies {
                 reply.encode(buf);
             }
         }
         _ => unreachable!("the caller encodes replies of one part itself"),
     }
+}
+
+/// Appends what precedes the replies of a transaction.
+pub(super) fn begin_transaction(done: &TransactionReply, buf: &mut BytesMut) {
+    buf.put_u8(TRANSACTION);
+    put_bool(buf, done.succeeded);
+    put_number(buf, done.replies.len() as u64);
 }
 
 /// Decodes what follows a tag; values are slices of `input`.

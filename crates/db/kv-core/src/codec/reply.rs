@@ -3,11 +3,14 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::composite;
-use crate::limits::OUTPUT_BYTES_MAX;
+use crate::limits::LOGGED_REPLY_BYTES_MAX;
 use crate::reply::{Reply, ReplyError};
 use crate::wire::{
     DecodeError, put_number, put_string, take_i64, take_number, take_string, take_u8, take_value,
 };
+
+/// A shorter value is cheaper to copy than to share.
+const SHARED_BYTES_MIN: usize = 256;
 
 impl Reply {
     /// The binary form.
@@ -54,6 +57,22 @@ impl Reply {
         }
     }
 
+    /// As [`Self::encode`], but moves `buf` and then each long value to `segments`, without a copy.
+    pub(crate) fn encode_shared(&self, buf: &mut BytesMut, segments: &mut Vec<Bytes>) {
+        let (tag, bytes) = match self {
+            Self::Value(Some(bytes)) if bytes.len() >= SHARED_BYTES_MIN => (5, bytes),
+            Self::Output(bytes) if bytes.len() >= SHARED_BYTES_MIN => (12, bytes),
+            Self::Transaction(done) => {
+                composite::begin_transaction(done, buf);
+                return done.replies.iter().for_each(|it| it.encode_shared(buf, segments));
+            }
+            _ => return self.encode(buf),
+        };
+        buf.put_u8(tag);
+        put_number(buf, bytes.len() as u64);
+        segments.extend([buf.split().freeze(), bytes.clone()]);
+    }
+
     /// Takes one reply off the front of `input`; values are slices of it.
     ///
     /// # Errors
@@ -78,7 +97,7 @@ impl Reply {
                 Self::Nil
             }
             12 => {
-                let output = take_string(&mut rest, "a reply", OUTPUT_BYTES_MAX)?;
+                let output = take_string(&mut rest, "a reply", LOGGED_REPLY_BYTES_MAX)?;
                 Self::Output(input.slice_ref(output))
             }
             7 => Self::Version(take_number(&mut rest, "a version")?),

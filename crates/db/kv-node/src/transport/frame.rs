@@ -11,6 +11,7 @@
 //! read leases  group u64 | length u32 | message ..               see raft::ReadLeaseMessage
 //! forward      id u64 | group u64 | batch                        see kv_core::Batch
 //! outcome      id u64 | code u8 | a u64 | b u64 | replies        see kv_core::encode_replies
+//! fragment     a part of a long outcome                          see fragments.rs
 //! book         book | clocks | levels | proofs or report         whenever addresses change, and every second
 //! ask          cluster u64 | what u8 | node u64 | text | levels  instead of a hello; see join.rs
 //! answer       cluster u64 | code u8 | text length u32 | text | book | levels
@@ -99,6 +100,7 @@ pub(crate) enum Kind {
     Verify = 23,
     Archive = 30,
     Read = 31,
+    Fragment = 32,
 }
 
 impl Kind {
@@ -124,6 +126,7 @@ impl Kind {
             23 => Self::Verify,
             30 => Self::Archive,
             31 => Self::Read,
+            32 => Self::Fragment,
             _ => return None,
         })
     }
@@ -477,12 +480,9 @@ const OUTCOMES: [(u8, ExecuteError); 6] = [
 pub(crate) fn encode_outcome(id: u64, outcome: &Outcome) -> Bytes {
     let mut item = ItemBuilder::new(Kind::Outcome);
     let body = item.body();
-    body.put_u64_le(id);
     match outcome {
         Ok(replies) => {
-            body.put_u8(0);
-            body.put_u64_le(0);
-            body.put_u64_le(0);
+            begin_success(body, id);
             kv_core::encode_replies(replies, body);
         }
         Err(error) => {
@@ -495,12 +495,21 @@ pub(crate) fn encode_outcome(id: u64, outcome: &Outcome) -> Bytes {
                 ExecuteError::TooLarge { bytes, bytes_max } => (bytes as u64, bytes_max as u64),
                 _ => (0, 0),
             };
+            body.put_u64_le(id);
             body.put_u8(code);
             body.put_u64_le(a);
             body.put_u64_le(b);
         }
     }
     item.finish()
+}
+
+/// Appends what precedes the replies of an outcome.
+pub(super) fn begin_success(body: &mut BytesMut, id: u64) {
+    body.put_u64_le(id);
+    body.put_u8(0);
+    body.put_u64_le(0);
+    body.put_u64_le(0);
 }
 
 pub(crate) fn decode_outcome(mut body: Bytes) -> Result<(u64, Outcome), FrameError> {

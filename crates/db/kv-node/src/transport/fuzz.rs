@@ -10,6 +10,7 @@ use stdx::{GroupId, LogIndex, NodeId, Term};
 use crate::error::ExecuteError;
 use crate::node::reports;
 use crate::transport::Book;
+use crate::transport::fragments::{Fragments, reassemble};
 use crate::transport::frame::{
     FrameBuilder, FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind, decode_heartbeat,
     decode_outcome, decode_raft, encode_outcome, seal, take_chunk, take_clocks, take_levels,
@@ -54,7 +55,8 @@ pub fn fuzz_frames_samples() -> Vec<Vec<u8>> {
     let raft = full.or_else(|| raft.finish()).unwrap_or_default();
     let outcome = encode_outcome(5, &Ok(vec![Reply::Ok, Reply::Integer(-7)]));
     let refused = encode_outcome(6, &Err(ExecuteError::Unknown));
-    [hello.finish(), raft, outcome, refused].map(|item| item.to_vec()).to_vec()
+    let fragment = Fragments::new(7, &[Reply::Ok]).next().unwrap_or_default();
+    [hello.finish(), raft, outcome, refused, fragment].map(|item| item.to_vec()).to_vec()
 }
 
 /// Reads items until an error or the end of the input.
@@ -91,6 +93,9 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
         Kind::ReadLeases => drop(decode_read_leases(body)?),
         Kind::Forward => drop(decode_forward(body)?),
         Kind::Outcome => drop(decode_outcome(body)?),
+        Kind::Fragment => {
+            reassemble(&mut BytesMut::new(), body, 1 << 16)?.map(decode_outcome).transpose()?;
+        }
         Kind::Book => {
             Book::decode(&mut body)?;
             take_clocks(&mut body)?;
@@ -155,7 +160,7 @@ mod tests {
         for _ in 0..100_000 {
             let mut bytes = vec![0; 9 + prng.index(120)];
             prng.fill(&mut bytes);
-            bytes[8] = u8::try_from(1 + prng.below(23)).expect("a kind");
+            bytes[8] = u8::try_from(1 + prng.below(32)).expect("a kind");
             // Small bytes are more often valid lengths and kinds.
             for byte in &mut bytes[9..] {
                 if prng.chance(2, 3) {

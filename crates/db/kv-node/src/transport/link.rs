@@ -8,7 +8,7 @@ use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::Instant;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use group_core::Outcome;
 use kv_core::Batch;
 use listen::{ReadHalf, WriteHalf};
@@ -22,6 +22,7 @@ use tokio::time::{sleep, timeout};
 use crate::clock;
 use crate::error::ExecuteError;
 use crate::transport::dial::{Attempt, CONNECT_TIMEOUT, prepare};
+use crate::transport::fragments::{OUTCOME_BYTES_MAX, reassemble};
 use crate::transport::frame::{
     FrameError, ItemBuilder, ItemReader, Kind, PREFACE, decode_outcome, take_u64,
 };
@@ -47,6 +48,11 @@ const DRAIN_PERIOD: Duration = Duration::from_millis(1);
 /// A shorter absence is a restart or a broken connection, and is not worth a warning.
 const ABSENCE_MIN: Duration = Duration::from_secs(1);
 
+/// A forwarded write outlasts its timeout while a long outcome is arriving, which may be its own:
+/// for at most this many periods.
+const TRANSFER_PERIOD: Duration = Duration::from_secs(1);
+const TRANSFER_PERIODS_MAX: usize = 120;
+
 /// Slices passed to one system call.
 const SLICES_MAX: usize = 64;
 
@@ -63,6 +69,8 @@ pub(crate) struct Link {
     peer: NodeId,
     pub(crate) outbox: Outbox,
     forwards: Mutex<Forwards>,
+    /// When the latest fragment of a long outcome arrived.
+    last_fragment: Mutex<Option<Instant>>,
 }
 
 /// The owner of a link. Dropping it ends the link's task and connection.
@@ -80,6 +88,7 @@ impl Link {
             peer,
             outbox: Outbox::new(transport.queue_bytes_max()),
             forwards: Mutex::default(),
+            last_fragment: Mutex::default(),
         });
         let mut dialler = Dialler::new(transport.clone(), Arc::clone(&link));
         let probes = probe::run(transport.clone(), peer);
@@ -102,7 +111,7 @@ impl Link {
         given_up: impl Future<Output = ()>,
     ) -> Outcome {
         let no_leader = ExecuteError::NoLeader { leader: Some(self.peer) };
-        let (answer, answered) = ReplySender::channel();
+        let (answer, mut answered) = ReplySender::channel();
         let id = {
             let mut forwards = self.forwards.lock();
             forwards.next_id += 1;
@@ -123,13 +132,29 @@ impl Link {
         drop(flush);
         tokio::select! {
             biased;
-            answer = answered => if let Ok(outcome) = answer {
+            answer = &mut answered => if let Ok(outcome) = answer {
                 return outcome;
             },
-            () = given_up => {}
+            () = given_up => if let Some(outcome) = Box::pin(self.await_transfer(answered)).await {
+                return outcome;
+            },
         }
         self.forwards.lock().waiting.remove(&id);
         Err(ExecuteError::Unknown)
+    }
+
+    /// Waits for an outcome as long as fragments keep arriving.
+    async fn await_transfer(&self, mut answered: oneshot::Receiver<Outcome>) -> Option<Outcome> {
+        for _ in 0..TRANSFER_PERIODS_MAX {
+            let last = *self.last_fragment.lock();
+            if last?.elapsed() > 2 * TRANSFER_PERIOD {
+                break;
+            }
+            if let Ok(answer) = timeout(TRANSFER_PERIOD, &mut answered).await {
+                return answer.ok();
+            }
+        }
+        None
     }
 
     /// Whether a forwarded write waits for its outcome.
@@ -335,7 +360,7 @@ async fn read_outcomes(
     link: &Link,
     transport: &Transport,
 ) -> FrameError {
-    let mut replies = ReplyBatch::new();
+    let (mut replies, mut fragments) = (ReplyBatch::new(), BytesMut::new());
     let settled: Result<Infallible, FrameError> = async {
         loop {
             let item = if let Some(item) = reader.take()? {
@@ -348,6 +373,15 @@ async fn read_outcomes(
                 (Kind::Outcome, body) => {
                     let (id, outcome) = decode_outcome(body)?;
                     link.settle_forward(id, outcome, &mut replies);
+                }
+                (Kind::Fragment, body) => {
+                    *link.last_fragment.lock() = Some(Instant::now());
+                    if let Some(body) = reassemble(&mut fragments, body, OUTCOME_BYTES_MAX)? {
+                        let (id, outcome) = decode_outcome(body)?;
+                        link.settle_forward(id, outcome, &mut replies);
+                    }
+                    // The other links of this thread carry heartbeats.
+                    yield_now().await;
                 }
                 (Kind::Book, mut body) => {
                     replies.flush();
@@ -376,6 +410,9 @@ pub(crate) async fn write_items<W: AsyncWrite + Unpin>(
     while outbox.take(&mut items).await {
         write_all(&mut writer, &mut items).await?;
         writer.flush().await?;
+        if outbox.has_fragments() {
+            yield_now().await;
+        }
     }
     Ok(())
 }

@@ -14,6 +14,7 @@ use group_core::Outcome;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
+use crate::transport::fragments::{Fragments, OUTCOME_BYTES_MAX};
 use crate::transport::frame::encode_outcome;
 
 /// A longer queue is left to the task: copying it would stall the Raft thread.
@@ -41,6 +42,8 @@ enum Class {
 struct Queue {
     items: VecDeque<Waiting>,
     bytes: usize,
+    /// Long outcomes. The task takes one fragment with each turn of items.
+    long: VecDeque<Fragments>,
     open: bool,
     /// The connection's non-blocking socket; `None` if the connection is encrypted.
     socket: Option<TcpStream>,
@@ -163,6 +166,25 @@ impl Outbox {
         self.push_kept(encode_outcome(id, outcome));
     }
 
+    /// The same for a long outcome. Returns false if the queue is closed or has no room.
+    #[must_use]
+    pub(super) fn push_fragments(&self, fragments: Fragments) -> bool {
+        let mut queue = self.queue.lock();
+        let bytes: usize = queue.long.iter().chain([&fragments]).map(Fragments::bytes_left).sum();
+        let is_queued = queue.open && bytes <= OUTCOME_BYTES_MAX;
+        if is_queued {
+            queue.long.push_back(fragments);
+            queue.is_idle = false;
+            self.wake.notify_one();
+        }
+        is_queued
+    }
+
+    /// Whether a long outcome is being sent.
+    pub(super) fn has_fragments(&self) -> bool {
+        !self.queue.lock().long.is_empty()
+    }
+
     /// Writes the queue, or wakes the task for it.
     fn flush(&self, mut queue: MutexGuard<'_, Queue>) {
         queue.write_at_once();
@@ -182,10 +204,14 @@ impl Outbox {
                 if !queue.open {
                     return false;
                 }
-                queue.is_idle = queue.items.is_empty();
+                queue.is_idle = queue.items.is_empty() && queue.long.is_empty();
                 if !queue.is_idle {
                     queue.bytes = 0;
                     into.extend(queue.items.drain(..).map(|item| item.bytes));
+                    match queue.long.front_mut().and_then(Iterator::next) {
+                        Some(fragment) => into.push_back(fragment),
+                        None => drop(queue.long.pop_front()),
+                    }
                     return true;
                 }
             }
@@ -208,6 +234,19 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
+
+    #[tokio::test]
+    async fn long_outcomes_are_bounded_and_let_other_items_pass() {
+        let (outbox, mut items) = (Outbox::new(100), VecDeque::new());
+        outbox.open(None);
+        let replies = vec![kv_core::Reply::Output(vec![0; 1 << 20].into()); 1_024];
+        let queued = [1, 2, 3].map(|id| outbox.push_fragments(Fragments::new(id, &replies)));
+        assert_eq!(queued, [true, true, false]);
+        assert!(outbox.take(&mut items).await);
+        outbox.push_kept(Bytes::from_static(b"short"));
+        assert!(outbox.take(&mut items).await);
+        assert!(items.len() == 3 && items[1] == "short");
+    }
 
     #[tokio::test]
     async fn old_raft_messages_make_room_for_new_ones_and_forwards_stay() {

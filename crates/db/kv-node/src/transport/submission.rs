@@ -8,8 +8,12 @@ use kv_core::{Batch, Reply, ReplyError};
 use stdx::GroupId;
 
 use crate::error::ExecuteError;
+use crate::transport::fragments::{Fragments, OUTCOME_BYTES_MAX};
 use crate::transport::reply::ReplySender;
 use crate::transport::{ITEM_BYTES_MAX, Outbox};
+
+/// A longer outcome is sent in fragments, if the peer knows those.
+const WHOLE_BYTES_MAX: usize = 16 << 20;
 
 /// An outcome, or the batch back if this node is not the leader.
 pub(crate) type LocalOutcome = Result<Outcome, (ExecuteError, Batch)>;
@@ -28,7 +32,7 @@ pub(crate) enum Responder {
     /// A local frontend.
     Local { answer: ReplySender<LocalOutcome> },
     /// A peer, which forwarded the commands over this connection with this id.
-    Remote { connection: Arc<Outbox>, id: u64 },
+    Remote { connection: Arc<Outbox>, id: u64, may_fragment: bool },
 }
 
 impl Responder {
@@ -36,11 +40,23 @@ impl Responder {
     pub(crate) fn answer(self, outcome: Outcome) {
         match self {
             Self::Local { answer } => answer.send(Ok(outcome)),
-            Self::Remote { connection, id } => {
-                // The commands have run, so their replies cannot become refusals.
-                let outcome = outcome.map(|it| fit_into_frame(it, ReplyError::Undecided));
-                connection.push_outcome(id, &outcome);
-            }
+            // The commands have run, so their replies cannot become refusals.
+            Self::Remote { connection, id, may_fragment } => match outcome {
+                Ok(replies)
+                    if replies.iter().map(encoded_bytes_max).sum::<usize>() > WHOLE_BYTES_MAX =>
+                {
+                    if may_fragment {
+                        let replies = fit(replies, OUTCOME_BYTES_MAX, ReplyError::Undecided);
+                        if !connection.push_fragments(Fragments::new(id, &replies)) {
+                            connection.push_outcome(id, &Err(ExecuteError::Unknown));
+                        }
+                    } else {
+                        connection
+                            .push_outcome(id, &Ok(fit_into_frame(replies, ReplyError::Undecided)));
+                    }
+                }
+                outcome => connection.push_outcome(id, &outcome),
+            },
         }
     }
 
@@ -48,19 +64,22 @@ impl Responder {
     pub(crate) fn not_leader(self, error: ExecuteError, batch: Batch) {
         match self {
             Self::Local { answer } => answer.send(Err((error, batch))),
-            Self::Remote { connection, id } => connection.push_outcome(id, &Err(error)),
+            Self::Remote { connection, id, .. } => connection.push_outcome(id, &Err(error)),
         }
     }
 }
 
 /// Replaces the replies that would exceed the largest frame, which the peer would not accept.
-pub(crate) fn fit_into_frame(mut replies: Vec<Reply>, refusal: ReplyError) -> Vec<Reply> {
+pub(crate) fn fit_into_frame(replies: Vec<Reply>, refusal: ReplyError) -> Vec<Reply> {
+    fit(replies, ITEM_BYTES_MAX, refusal)
+}
+
+fn fit(mut replies: Vec<Reply>, bytes_max: usize, refusal: ReplyError) -> Vec<Reply> {
     // Leaves room for the header, and for an error in place of every reply.
-    const BYTES_MAX: usize = ITEM_BYTES_MAX - (1 << 20);
-    let mut bytes = 0;
+    let mut bytes = 1 << 20;
     for reply in &mut replies {
         let size = encoded_bytes_max(reply);
-        if bytes + size > BYTES_MAX {
+        if bytes + size > bytes_max {
             *reply = Reply::Error(refusal);
         } else {
             bytes += size;
@@ -77,7 +96,7 @@ fn encoded_bytes_max(reply: &Reply) -> usize {
             FRAMING + done.replies.iter().map(encoded_bytes_max).sum::<usize>()
         }
         // The peer would not decode it.
-        Reply::Listing(page) if page.items.len() > COMMAND_KEYS_MAX => ITEM_BYTES_MAX,
+        Reply::Listing(page) if page.items.len() > COMMAND_KEYS_MAX => OUTCOME_BYTES_MAX,
         Reply::Listing(page) => reply.payload_bytes() + FRAMING + page.items.len() * FRAMING / 2,
         _ => reply.payload_bytes() + FRAMING,
     }
