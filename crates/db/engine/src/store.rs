@@ -21,7 +21,7 @@ use kv_core::collections::is_reserved;
 use kv_core::database::Counts;
 use kv_core::layout::split_value;
 use kv_core::once::may_be_answer;
-use kv_core::table::KeyRange;
+use kv_core::table::{KeyRange, Uncached};
 use kv_core::{Kind, ListPage, ListQuery, Meta, Patch, Record, SlotSet, Splice, Table};
 use parking_lot::Mutex;
 
@@ -446,6 +446,15 @@ impl Table for Store {
             false => self.recent_replies.find(key.bytes).or_else(|| self.slots.find(key)?.value()),
         };
         Ok(found.map(|(meta, value)| Record { meta, value }))
+    }
+
+    fn get_uncached(&mut self, key: Located<'_>) -> Result<Uncached<'_>, EngineError> {
+        if self.complete || !is_reserved(key.bytes) || self.slots.find(key).is_some() {
+            return Ok(self.get(key)?.map(|it| (it.meta, it.value.into())));
+        }
+        let Some(stored) = self.disk.get(key.slot, key.bytes)? else { return Ok(None) };
+        let found = split_value(&stored).ok_or_else(|| self.disk.corrupt("a record's header"))?;
+        Ok(Some((found.0, found.1.to_vec().into())))
     }
 
     fn peek_pages(&self, keys: &[Located<'_>], visit: impl FnMut(Option<&[u8]>)) {

@@ -187,6 +187,9 @@ impl<T: Table> Records for Execution<'_, T> {
 
     fn page(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, T::Error> {
         let key = self.table.key(key);
+        if self.allowance.reply.is_rerun {
+            return self.table.get_uncached(key);
+        }
         let record = self.table.get(key)?;
         Ok(record.map(|record| (record.meta, Cow::Borrowed(record.value))))
     }
@@ -209,7 +212,11 @@ impl<T: Table> Records for Execution<'_, T> {
     }
 
     fn output_bytes_max(&self) -> usize {
-        self.table.output_bytes_max()
+        self.allowance.reply_bytes_max(self.table.output_bytes_max())
+    }
+
+    fn is_reply_wanted(&self) -> bool {
+        self.wanted
     }
 
     fn rules(&self) -> Rules {

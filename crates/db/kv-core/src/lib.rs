@@ -60,6 +60,7 @@ mod execution;
 mod extended;
 mod hidden;
 mod history;
+mod large_reply;
 pub mod layout;
 pub mod limits;
 mod listing;

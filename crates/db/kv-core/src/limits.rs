@@ -39,8 +39,8 @@ pub const LIST_BYTES_AIM: usize = 1 << 20;
 /// The most records in a page of a listing.
 pub const LIST_ITEMS_MAX: usize = 1_000;
 
-/// The most keys and values, in bytes, that the commands of one transaction, or one batch that
-/// another node forwarded, may read.
+/// The most keys and values, in bytes, that a gRPC transaction returns. Larger replies to Redis
+/// clients take a slower path.
 pub const ANSWER_BYTES_MAX: usize = 32 << 20;
 
 /// The most bytes that a write, or a transaction that writes, returns from feature level 11.
@@ -61,7 +61,8 @@ pub const COPY_BYTES_MAX: usize = 128 << 20;
 /// storing computed collections.
 pub const CREATED_BYTES_MAX: usize = 1 << 30;
 
-/// The largest reply of a collection command, counting nine bytes for each element besides its text.
+/// The reply of a collection command that takes the slower path, counting nine bytes for each
+/// element besides its text.
 pub const OUTPUT_BYTES_MAX: usize = ANSWER_BYTES_MAX;
 
 /// The most elements of a compact hash, set or sorted set, which is searched linearly.

@@ -26,7 +26,7 @@ pub use self::expiry::{EXPIRE_CHUNK, SWEEP_RECORDS_MIN, Sweep};
 pub(crate) use self::restore::decode_restorable;
 use self::restore::{Restorer, Restoring};
 use self::shards::Shards;
-use crate::allowance::Allowance;
+use crate::allowance::{Allowance, ReplyState};
 use crate::batch::{Rules, take_payload_header};
 use crate::collections::{is_reserved, run_length};
 use crate::command::Command;
@@ -386,6 +386,7 @@ impl StateMachine {
         key: Option<T::Key<'_>>,
         wanted: bool,
     ) -> Result<Reply, T::Error> {
+        self.allowance.reply = ReplyState::new(wanted);
         if self.restoring.is_some() || matches!(command, Command::Restore(_)) {
             return Restorer { machine: self, table }.execute(command);
         }
@@ -431,6 +432,7 @@ impl StateMachine {
         if run.len() < 2 || self.is_restoring() || self.execute_sharded(table, &run[0])?.is_some() {
             return Ok(0);
         }
+        self.allowance.reply = ReplyState::new(replies.is_some());
         let mut execution = Execution { wanted: replies.is_some(), ..self.execution(table) };
         if Versions::remap(execution.versions.as_ref()).is_some() {
             settle::before(&mut execution, &run[0])?;

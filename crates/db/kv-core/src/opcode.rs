@@ -178,6 +178,12 @@ pub trait Records {
         crate::limits::OUTPUT_BYTES_MAX
     }
 
+    /// Whether a long value must be copied into its reply. Internal.
+    #[doc(hidden)]
+    fn is_reply_wanted(&self) -> bool {
+        true
+    }
+
     /// The rules that commands follow.
     fn rules(&self) -> crate::batch::Rules {
         crate::batch::Rules::OUTSIDE_LOG

@@ -21,7 +21,7 @@ pub enum Rules {
     LazyIndex = 6,
     /// A group remembers the keys that it has removed recently, so that `WATCH` sees a missing key
     /// come and go. Saved replies have no limit of their own, and a coordinator can free those of
-    /// its parts.
+    /// its parts. A write or transaction returns up to 1 GiB.
     RecentRemovals = 7,
 }
 

@@ -4,6 +4,8 @@
 //! records. An expired record remains until the state machine removes it, which it does before
 //! any command can see it.
 
+use std::borrow::Cow;
+
 use crate::changes::Change;
 use crate::database::{self, Counts};
 pub use crate::edits::{Patch, Splice};
@@ -13,6 +15,10 @@ use crate::lock::Passed;
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::value::Meta;
+
+/// A record that may be a copy. Internal.
+#[doc(hidden)]
+pub type Uncached<'a> = Option<(Meta, Cow<'a, [u8]>)>;
 
 /// A record borrowed from the table.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -305,6 +311,16 @@ pub trait Table {
     /// When the storage can't be read or written.
     fn expire_key(&mut self, key: Self::Key<'_>) -> Result<Option<u64>, Self::Error> {
         self.remove(key)
+    }
+
+    /// As [`Self::get`], but a record that is only on disk stays there. Internal.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read.
+    #[doc(hidden)]
+    fn get_uncached(&mut self, key: Self::Key<'_>) -> Result<Uncached<'_>, Self::Error> {
+        Ok(self.get(key)?.map(|it| (it.meta, it.value.into())))
     }
 
     /// The largest reply of one command. Internal.

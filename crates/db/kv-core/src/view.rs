@@ -134,7 +134,7 @@ pub fn reply_bytes<V: View>(
         Command::Call(ref call) => {
             if let ([key], false) = (call.keys(), call.op().is_random || call.reads_unnamed_keys())
                 && let Some((meta, value)) = view.borrow(key)?
-                && meta.kind.is_collection()
+                && meta.kind.data_type() != Kind::String
                 && is_whole(meta.kind, &value)
             {
                 return Ok(value.len());

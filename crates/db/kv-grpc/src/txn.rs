@@ -1,6 +1,7 @@
 //! Transactions: one command of the log each.
 
-use kv_core::{Batch, Compare, Operand, Relation, Reply, TransactionReply};
+use kv_core::limits::ANSWER_BYTES_MAX;
+use kv_core::{Batch, Compare, Operand, Relation, Reply, ReplyError, TransactionReply};
 use kv_proto::kv::v1 as pb;
 use pb::compare::{Relation as PbRelation, With};
 use pb::operation::Operation;
@@ -114,7 +115,12 @@ pub fn decode(request: &pb::TxnRequest, replies: Vec<Reply>) -> Result<pb::TxnRe
 pub(super) fn answer(request: &pb::TxnRequest, done: &TransactionReply) -> pb::TxnResponse {
     let operations = if done.succeeded { &request.success } else { &request.failure };
     let results = operations.iter().zip(&done.replies);
+    // Clients accept no longer message.
+    let (mut bytes, too_large) = (0, Reply::Error(ReplyError::AnswerTooLarge));
     let results = results.filter_map(|(operation, reply)| {
+        bytes += reply.payload_bytes();
+        let fits = bytes <= ANSWER_BYTES_MAX || reply.payload_bytes() == 0;
+        let reply = if fits { reply } else { &too_large };
         let result = operations::decode(operation.operation.as_ref()?, reply);
         Some(pb::OperationResult { result: Some(result.unwrap_or_else(|status| failure(&status))) })
     });
@@ -124,6 +130,21 @@ pub(super) fn answer(request: &pb::TxnRequest, done: &TransactionReply) -> pb::T
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn values_beyond_the_longest_message_become_failures() {
+        let get = pb::Operation { operation: Some(Operation::Get(pb::GetRequest::default())) };
+        let request = pb::TxnRequest { success: vec![get; 5], ..pb::TxnRequest::default() };
+        let meta = kv_core::Meta { kind: kv_core::Kind::String, version: 1, expires_ms: 0 };
+        let record = Some((meta, vec![0; ANSWER_BYTES_MAX / 4].into()));
+        let seen = kv_core::Seen { time: kv_core::ClusterTime::default(), record };
+        let replies = vec![Reply::Seen(Box::new(seen)); 5];
+        let results = answer(&request, &TransactionReply { succeeded: true, replies }).results;
+        let is_value = |it: &pb::OperationResult| {
+            matches!(it.result, Some(pb::operation_result::Result::Get(_)))
+        };
+        assert!(results.iter().map(is_value).eq([true, true, true, true, false]));
+    }
 
     #[test]
     fn a_saved_reply_of_another_kind_is_the_clients_mistake() {

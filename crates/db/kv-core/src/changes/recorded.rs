@@ -7,7 +7,7 @@ use crate::listing::{ListPage, ListQuery};
 use crate::lock::Passed;
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
-use crate::table::{KeyRange, Patch, Record, Splice, Table};
+use crate::table::{KeyRange, Patch, Record, Splice, Table, Uncached};
 use crate::value::Meta;
 
 /// A table whose changes are recorded.
@@ -56,6 +56,10 @@ impl<T: Table> Table for Recorded<'_, T> {
 
     fn get(&mut self, key: Self::Key<'_>) -> Result<Option<Record<'_>>, Self::Error> {
         self.table.get(key)
+    }
+
+    fn get_uncached(&mut self, key: Self::Key<'_>) -> Result<Uncached<'_>, Self::Error> {
+        self.table.get_uncached(key)
     }
 
     fn peek_pages(&self, keys: &[Self::Key<'_>], visit: impl FnMut(Option<&[u8]>)) {

@@ -321,11 +321,18 @@ pub fn take_token<'a>(input: &mut &'a [u8]) -> Option<Token<'a>> {
     })
 }
 
-/// A reply of one bulk string.
-pub(crate) fn bulk_reply(bytes: &[u8], bytes_max: usize) -> Reply {
-    let mut out = Output::new(true).limited(bytes_max);
-    out.bulk(bytes);
-    out.check().map_or_else(refusal, |()| out.finish())
+/// A reply of one bulk string, which `fill` appends if it is wanted and within the limit.
+pub(crate) fn bulk_reply(
+    length: usize,
+    (bytes_max, is_wanted): (usize, bool),
+    fill: impl FnOnce(&mut Vec<u8>) -> Done,
+) -> Result<Reply, Failure> {
+    let mut out = Output::new(is_wanted).limited(bytes_max);
+    if out.begin_token(BULK, length) {
+        put_varint(&mut out.buf, length as u64);
+        fill(&mut out.buf)?;
+    }
+    out.check().map(|()| out.finish())
 }
 
 /// The reply of a command that has failed.

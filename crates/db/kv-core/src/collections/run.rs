@@ -12,8 +12,9 @@ use super::output::{Output, refusal};
 use super::{Call, Keyspace, is_reserved};
 use crate::command::Command;
 use crate::execution::Execution;
+use crate::large_reply::rerun;
 use crate::opcode::Effect;
-use crate::reply::Reply;
+use crate::reply::{Reply, ReplyError};
 use crate::table::Table;
 
 /// After a run has ended early, the next takes twice its commands and this many more. Otherwise
@@ -115,6 +116,15 @@ impl<T: Table> Execution<'_, T> {
         match (outcome, replies) {
             (Ok(writes), _) => writes.apply(self)?,
             (Err(_), _) if is_interrupted => self.apply_buffered(&commands[..count], None)?,
+            (Err(Failure::Reply(ReplyError::AnswerTooLarge)), replies)
+                if count == 0
+                    && let Some(call) = as_call(&commands[0]) =>
+            {
+                let reply = rerun(self, false, |it| call.execute(it))?;
+                if let Some(replies) = replies {
+                    replies.push(reply);
+                }
+            }
             (Err(failure), Some(replies)) => {
                 // A command that runs alone may have a reply already, and fail in its commit.
                 replies.truncate(replies.len() - count);

@@ -3,6 +3,7 @@
 use crate::collections::is_reserved;
 use crate::command::Command;
 use crate::execution::Execution;
+use crate::large_reply::rerun;
 use crate::reply::{Reply, ReplyError};
 use crate::table::Table;
 use crate::types;
@@ -48,7 +49,12 @@ impl<T: Table> Execution<'_, T> {
             // Only the replica that replies needs to read.
             read if !self.wanted && read.is_read() => Ok(Reply::Ok),
             data if names_a_reserved_key(data) => Ok(Reply::Error(ReplyError::WrongType)),
-            data => types::execute(data, &mut self),
+            data => match types::execute(data, &mut self) {
+                Ok(Reply::Error(ReplyError::AnswerTooLarge)) => {
+                    rerun(&mut self, data.is_read(), |it| types::execute(data, it))
+                }
+                reply => reply,
+            },
         }
     }
 }

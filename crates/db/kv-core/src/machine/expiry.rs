@@ -78,6 +78,7 @@ impl Sweep {
     }
 
     /// For a simulation: every flush or swap of the entry is lazy, and it settles at most one key.
+    /// Replies count as large from 16 KiB.
     #[doc(hidden)]
     #[must_use]
     pub const fn scaled_down(self) -> Self {

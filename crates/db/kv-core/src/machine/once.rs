@@ -44,15 +44,16 @@ impl<T: Table> Execution<'_, T> {
         if !self.answers().make_room(slot, *name)? && !releases {
             return Ok(Reply::Error(ReplyError::TooManyAnswers));
         }
-        // Every replica saves the reply, so each must compute all of it.
+        // Every replica saves the reply, so each must compute it.
         let reply = self.run_part(command, true)?;
+        let saved = self.allowance.reply.saved(&reply);
         // `Clear` removed the other saved replies; its own is kept.
         let is_pop = is_session && matches!(command, Command::Call(_));
-        if is_pop && reply.payload_bytes() <= POP_REPLY_KEPT_BYTES_MAX {
+        if is_pop && saved.payload_bytes() <= POP_REPLY_KEPT_BYTES_MAX {
             self.answers()
-                .keep_encoded(&key, name.sequence, name.keep_ms, |kept| reply.encode(kept))?;
+                .keep_encoded(&key, name.sequence, name.keep_ms, |kept| saved.encode(kept))?;
         } else {
-            self.answers().keep_answer(&key, name.sequence, &reply, name.keep_ms)?;
+            self.answers().keep_answer(&key, name.sequence, saved, name.keep_ms)?;
         }
         Ok(reply)
     }

@@ -1,8 +1,9 @@
 //! Execution of transactions.
 
+use crate::batch::Rules;
 use crate::command::Command;
 use crate::execution::Execution;
-use crate::limits::ANSWER_BYTES_MAX;
+use crate::limits::{ANSWER_BYTES_MAX, LOGGED_REPLY_BYTES_MAX};
 use crate::planted::planted;
 use crate::reply::{Reply, ReplyError, TransactionReply};
 use crate::table::Table;
@@ -14,13 +15,19 @@ impl<T: Table> Execution<'_, T> {
         let succeeded = self.all_hold(&transaction.compares)?;
         let commands = transaction.branch(succeeded);
         let mut replies = Vec::with_capacity(if self.wanted { commands.len() } else { 0 });
-        let mut bytes_left = ANSWER_BYTES_MAX;
+        let usual_max = self.allowance.reply_bytes_max(ANSWER_BYTES_MAX);
+        let may_be_large = self.allowance.rules >= Rules::RecentRemovals;
+        let bytes_max = match may_be_large && self.allowance.reply.has_client {
+            true => LOGGED_REPLY_BYTES_MAX,
+            false => usual_max,
+        };
+        let mut bytes_left = bytes_max;
         for command in commands {
             // Skip a read that won't fit in the reply, because its values would take memory.
             let is_read = command.is_read()
                 && (command.first_key().is_some() || matches!(command, Command::List(_)));
             let reply = if is_read && bytes_left == 0 {
-                // Only the replica that replies skips it. On the others, a listing ends a remap.
+                // Not every replica skips it. On the others, a listing ends a remap.
                 settle::before(&mut self, command)?;
                 Reply::Error(ReplyError::AnswerTooLarge)
             } else {
@@ -35,12 +42,17 @@ impl<T: Table> Execution<'_, T> {
             let bytes = reply.payload_bytes();
             if bytes > bytes_left {
                 bytes_left = 0;
-                replies.push(Reply::Error(ReplyError::AnswerTooLarge));
+                // A write that has run must not look refused.
+                replies.push(Reply::Error(match may_be_large && !command.is_read() {
+                    true => ReplyError::Undecided,
+                    false => ReplyError::AnswerTooLarge,
+                }));
             } else {
                 bytes_left -= bytes;
                 replies.push(reply);
             }
         }
+        self.allowance.reply.is_large |= may_be_large && bytes_max - bytes_left >= usual_max;
         Ok(Reply::Transaction(Box::new(TransactionReply { succeeded, replies })))
     }
 

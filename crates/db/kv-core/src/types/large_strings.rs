@@ -31,9 +31,9 @@ pub(super) fn read<R: Records + ?Sized>(
     if !is_large(records, key)? {
         return Ok(None);
     }
-    let (bytes_max, mut reply) = (records.output_bytes_max(), None);
+    let (demand, mut reply) = ((records.output_bytes_max(), records.is_reply_wanted()), None);
     let outcome = transact(records, &mut |keyspace| {
-        answer(keyspace, command, key, bytes_max).map(|it| reply = Some(it))
+        answer(keyspace, command, key, demand).map(|it| reply = Some(it))
     })?;
     Ok(outcome.err().map(refusal).or(reply))
 }
@@ -42,7 +42,7 @@ fn answer(
     keyspace: &mut Keyspace<'_>,
     command: &Command<'_>,
     key: &[u8],
-    bytes_max: usize,
+    (bytes_max, is_wanted): (usize, bool),
 ) -> Result<Reply, Failure> {
     with_content(keyspace, key, |content| {
         let mut content = content.ok_or(Failure::NO_SUCH_KEY)?;
@@ -64,7 +64,7 @@ fn answer(
             bytes if bytes > bytes_max => Reply::Error(ReplyError::AnswerTooLarge),
             ..=VALUE_BYTES_MAX => Reply::Value(Some(content.copy(range)?.into())),
             // No peer would decode a longer `Value`.
-            _ => bulk_reply(&content.copy(range)?, bytes_max),
+            bytes => bulk_reply(bytes, (bytes_max, is_wanted), |it| content.append_to(it, range))?,
         })
     })
 }

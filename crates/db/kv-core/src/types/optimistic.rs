@@ -23,7 +23,7 @@ use crate::wire::{
 
 const RECORD: Text = Text("a value", crate::limits::BATCH_BYTES_MAX);
 /// The coordinator removes it before the transaction reaches a log, so it may exceed an entry.
-const REPLY: Text = Text("a reply", 2 * crate::limits::ANSWER_BYTES_MAX);
+const REPLY: Text = Text("a reply", 2 * crate::limits::LOGGED_REPLY_BYTES_MAX);
 const PAGE: Text = Text("a page", KEY.1);
 
 /// A key's postponed deadline is a multiple of this, and such a deadline is not postponed. So a

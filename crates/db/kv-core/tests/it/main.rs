@@ -11,6 +11,7 @@ mod changes;
 mod cleanup;
 mod codec;
 mod expiry;
+mod large_replies;
 mod lazy_index;
 mod lock_world;
 mod locks;

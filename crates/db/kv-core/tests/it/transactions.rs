@@ -4,8 +4,9 @@ use bytes::{Bytes, BytesMut};
 use kv_core::batch::{PayloadHeader, Rules};
 use kv_core::limits::{ANSWER_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_core::{
-    Batch, Command, Compare, DatabaseCommand, DecodeError, ListQuery, Operand, Put, Relation,
-    Reply, ReplyError, Stamp, StateMachine, Transaction, TransactionReply, begin_payload,
+    Batch, Command, Compare, DatabaseCommand, DecodeError, ListQuery, Once, Operand, Put, Relation,
+    Reply, ReplyError, RequestName, Stamp, StateMachine, Transaction, TransactionReply,
+    begin_payload,
 };
 
 use crate::table::MapTable;
@@ -182,7 +183,10 @@ fn a_listing_that_exceeds_the_reply_ends_a_swap_on_every_replica() {
     then.extend((0..=ANSWER_BYTES_MAX / value.len()).map(|_| Command::Get { key: b"large" }));
     then.push(Command::List(ListQuery::new(b"", None, 1)));
     let transaction = Transaction { then, ..Transaction::default() };
-    Command::Transaction(Box::new(transaction)).encode(&mut entry);
+    // With a token the follower builds the reply too, but only up to the limit.
+    let name = RequestName { bytes: b"token", sequence: 0, previous: None, keep_ms: 1_000 };
+    let command = Command::Transaction(Box::new(transaction));
+    Command::Once(Box::new(Once { name, command })).encode(&mut entry);
     let (mut leader, mut follower) = (StateMachine::default(), StateMachine::default());
     leader.apply_entry(&mut MapTable::default(), &entry, Some(&mut Vec::new())).unwrap();
     follower.apply_entry(&mut MapTable::default(), &entry, None).unwrap();

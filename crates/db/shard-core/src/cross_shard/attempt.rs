@@ -335,7 +335,10 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         self.free_replies(&replies);
         let transaction = &self.request.transaction;
         let reply = merge_replies(transaction, &self.shares, replies).map(|mut done| {
-            limit_replies(transaction.branch(done.succeeded), &mut done.replies);
+            // From feature level 11, a group returns large replies too.
+            if self.coordinator.staging_limits().is_none() {
+                limit_replies(transaction.branch(done.succeeded), &mut done.replies);
+            }
             self.request.shape.reply(done)
         });
         self.clean_up(reply.as_ref()).await;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use kv_core::limits::{ANSWER_KEPT_BYTES_MAX, BATCH_COMMANDS_MAX};
+use kv_core::limits::{ANSWER_KEPT_BYTES_MAX, BATCH_COMMANDS_MAX, LOGGED_REPLY_BYTES_MAX};
 use kv_core::shards::{Decision, PartStep, StagedStep, staged_id};
 use kv_core::staging::StagingLimits;
 use kv_core::{
@@ -23,9 +23,6 @@ use crate::join::join_all;
 use crate::known::Known;
 
 pub(super) const NOT_KEPT: Reply = Reply::Error(ReplyError::AnswerNotKept);
-
-/// The most bytes of values in the replies of all chunks.
-const REPLY_BYTES_MAX: usize = 512 << 20;
 
 /// A step outlasts this many of the coordinator's timeouts, because to give up wastes much work.
 const TIMEOUTS_MAX: usize = 3;
@@ -312,7 +309,8 @@ impl<'a, C: Coordinator> Session<'a, C> {
             };
             for reply in done.replies {
                 let more = reply.payload_bytes();
-                let fits = more == 0 || bytes.fetch_add(more, Ordering::Relaxed) < REPLY_BYTES_MAX;
+                let fits =
+                    more == 0 || bytes.fetch_add(more, Ordering::Relaxed) < LOGGED_REPLY_BYTES_MAX;
                 replies.push(if fits { reply } else { Reply::Error(ReplyError::AnswerTooLarge) });
             }
         }

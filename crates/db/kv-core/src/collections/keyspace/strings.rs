@@ -78,11 +78,15 @@ impl Content<'_, '_> {
     /// A copy of a range, which may exceed the string.
     pub(crate) fn copy(&mut self, range: Range<usize>) -> Result<Vec<u8>, Failure> {
         let mut bytes = Vec::with_capacity(range.len().min(self.len()));
+        self.append_to(&mut bytes, range).map(|()| bytes)
+    }
+
+    /// Appends such a range.
+    pub(crate) fn append_to(&mut self, bytes: &mut Vec<u8>, range: Range<usize>) -> Done {
         self.scan(range, &mut |_, part| {
             bytes.extend_from_slice(part);
             true
-        })?;
-        Ok(bytes)
+        })
     }
 }
 

@@ -186,7 +186,8 @@ impl<T: Table> Participant<'_, T> {
             self.answers().fulfil(held.slot, &intent, decision)?;
         }
         let key = finished_key(held.slot, id);
-        self.answers().keep_answer(&key, 0, &reply, keep_ms)?;
+        let saved = self.machine.allowance.reply.saved(&reply);
+        self.answers().keep_answer(&key, 0, saved, keep_ms)?;
         Ok(reply)
     }
 

@@ -18,7 +18,7 @@ use crate::once::name_in;
 use crate::reply::ReplyError;
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
-use crate::table::{KeyRange, Patch, Record, Table};
+use crate::table::{KeyRange, Patch, Record, Table, Uncached};
 use crate::value::{Kind, Meta};
 use crate::wire::{DecodeError, put_number, put_string, take_number, take_string};
 
@@ -235,6 +235,10 @@ impl<T: Table> Table for Scoped<'_, T> {
 
     fn get(&mut self, key: Self::Key<'_>) -> Result<Option<Record<'_>>, Self::Error> {
         self.table.get(key)
+    }
+
+    fn get_uncached(&mut self, key: Self::Key<'_>) -> Result<Uncached<'_>, Self::Error> {
+        self.table.get_uncached(key)
     }
 
     fn records(&self) -> u64 {

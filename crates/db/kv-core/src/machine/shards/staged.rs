@@ -194,12 +194,8 @@ impl<T: Table> StagedPart<'_, T> {
         };
         self.machine.time = now;
         let reply = reply?;
-        self.machine.execution(self.table).answers().keep_answer(
-            &saved,
-            0,
-            &reply,
-            REPLY_KEPT_MS,
-        )?;
+        let kept = self.machine.allowance.reply.saved(&reply);
+        self.machine.execution(self.table).answers().keep_answer(&saved, 0, kept, REPLY_KEPT_MS)?;
         Ok(reply)
     }
 
