@@ -118,8 +118,8 @@ pub fn answer<V: View>(view: &V, command: &Command<'_>) -> Result<Option<Reply>,
     }
 }
 
-/// Estimates the reply of a read, or of a write that returns stored values, without making it. It
-/// stops counting beyond `bytes_max`. Internal.
+/// Estimates the reply of a read without making it. It stops counting beyond
+/// `bytes_max`. Internal.
 ///
 /// # Errors
 ///
@@ -142,11 +142,7 @@ pub fn reply_bytes<V: View>(
             return call.reply_bytes(&mut Viewed(view), bytes_max);
         }
         Command::String(StringCommand::Range { key, start, end }) => (key, start, end),
-        Command::Put(put) | Command::String(StringCommand::PutLarge(put)) => (put.key, 0, -1),
-        Command::Get { key }
-        | Command::Look { key, with_value: true }
-        | Command::GetDelete { key }
-        | Command::GetExpire { key, .. } => (key, 0, -1),
+        Command::Get { key } | Command::Look { key, with_value: true } => (key, 0, -1),
         _ => return Ok(0),
     };
     let length = Command::String(StringCommand::Length { key }).read(&mut Viewed(view));

@@ -44,7 +44,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use kv_commands::{Command, Control, Flags, Handler, ListingHandler, Lookup, Read, Shape, unknown};
 use kv_core::Batch;
 use kv_node::api::{Fallback, Feature};
@@ -86,8 +86,8 @@ enum Next {
     Execute,
     /// The next reads may need records from disk.
     Fetch(Batch),
-    /// The batch must run now if its last write, given here, has a large reply.
-    Estimate(Batch),
+    /// The executor should run the last write, at this offset of the input, if this read is large.
+    Estimate(usize, Batch),
     /// Large replies must be streamed.
     Stream,
     /// Reads must wait for a read barrier.
@@ -244,7 +244,7 @@ impl Connection {
                 Next::Fetch(reads) => {
                     self.frontend.handle.database().reads(self.freshness()).fetch(&reads).await;
                 }
-                Next::Estimate(write) => Box::pin(execute_if_large(self, write)).await,
+                Next::Estimate(at, read) => Box::pin(divert_if_large(self, at, read)).await,
                 Next::Stream => Box::pin(self.send_owed()).await?,
                 Next::Barrier => self.wait_to_read().await,
                 Next::Listing(command, parse) => self.list(command, parse).await,
@@ -374,8 +374,8 @@ impl Connection {
                 if is_batch_full(&self.pending, &self.batch, bytes) {
                     return Some(Next::Execute);
                 }
-                let offsets = (self.done, self.batch.bytes().len());
-                let may_overflow = overflow::is_possible(command.spec, &request);
+                let (at, offset) = (self.done, self.batch.bytes().len());
+                let gets_string = command.spec.op.is_none() && command.spec.fetches(&request);
                 let result = write(&request, &mut self.batch);
                 self.done += bytes;
                 self.count(command);
@@ -386,7 +386,11 @@ impl Connection {
                     }
                     Err(error) => self.refuse(error),
                 }
-                may_overflow.then(|| note_repeatable(self, offsets))?
+                let write = self.batch.bytes().get(offset..).filter(|_| gets_string)?;
+                Some(Next::Estimate(
+                    at,
+                    overflow::candidates(self.frontend.handle.database(), write)?,
+                ))
             }
             _ => self.dispatch(command),
         }
@@ -532,22 +536,18 @@ async fn run_transaction(connection: &mut Connection) {
     connection.mode = notices::Mode::of(&connection.client, connection.protocol);
 }
 
-async fn execute_if_large(connection: &mut Connection, write: Batch) {
-    if overflow::is_likely(connection.frontend.handle.database(), &write).await {
-        connection.mark();
-        connection.execute().await;
+/// See [`Next::Estimate`].
+async fn divert_if_large(connection: &mut Connection, at: usize, read: Batch) {
+    if !overflow::is_likely(connection.frontend.handle.database(), &read).await {
+        return;
     }
-}
-
-/// Notes that the last write may have to run again, given its offsets in the input and the batch.
-fn note_repeatable(
-    connection: &mut Connection,
-    (request, command): (usize, usize),
-) -> Option<Next> {
-    let Connection { frontend, budget, pending, batch, input, done, .. } = connection;
-    budget.repeatable = Some((pending.len().checked_sub(1)?, request..*done));
-    let followed = batch.bytes().get(command..).filter(|_| *done < input.len())?;
-    overflow::candidate(frontend.handle.database(), followed).map(Next::Estimate)
+    connection.mark();
+    connection.pending.pop();
+    let all = core::mem::take(&mut connection.batch);
+    all.each().take(all.len() - 1).for_each(|(_, it)| connection.batch.push_encoded(it));
+    connection.execute().await;
+    let request = Bytes::copy_from_slice(&connection.input[at..connection.done]);
+    connection.owed.push(owed::Owed::Write(request));
 }
 
 /// Answers `SYNC`, which is a connection's last request.

@@ -101,6 +101,15 @@ impl<'a> Reads<'a> {
         (!replica.is_applying_long()).then(|| replica.engine.view().paged_kind(key))?
     }
 
+    /// Whether a key has such a type, or its record may be only on this node's disk. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_have_pages(self, key: &[u8]) -> bool {
+        let group = self.database.group_of(key).unwrap_or(HOME_GROUP);
+        let replica = self.database.home.node().replicas.get(group);
+        replica.is_some_and(|it| is_cold(&it)) || self.paged_kind(key).is_some()
+    }
+
     /// Whether this node's replica of a key's group, or else of the home group, applies a command
     /// that may take long.
     #[doc(hidden)]
@@ -111,7 +120,7 @@ impl<'a> Reads<'a> {
         home.node().replicas.get(group).is_some_and(|it| it.is_applying_long())
     }
 
-    /// Whether these reads and writes would return more bytes, by this node's replicas. Also a hint.
+    /// Whether these reads would return more bytes, by this node's replicas. Also a hint.
     pub async fn may_return_more(self, commands: &Batch, mut bytes: usize) -> bool {
         let mut groups = BTreeMap::<_, Batch>::new();
         for (command, encoded) in commands.each() {

@@ -3,7 +3,6 @@
 //! A read joins the batch if writes are waiting before it, or if its keys may be elsewhere. It then
 //! runs where they are: at its position in the log, at the leader, or on the shards that own them.
 
-use core::ops::Range;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
@@ -15,7 +14,7 @@ use kv_commands::{
 };
 use kv_core::collections::{Call, is_whole};
 use kv_core::limits::BATCH_COMMANDS_MAX;
-use kv_core::{Kind, Reply, ReplyError, Transaction};
+use kv_core::{Kind, Reply, Transaction};
 use kv_node::api::{Database, Feature, Freshness, Pipeline, ReadSet};
 use resp::{Decoder, Encoder, Request};
 
@@ -48,9 +47,6 @@ pub(super) struct Budget {
     is_sealed: bool,
     /// The strings that are written at a large offset, and the sum of their lengths.
     long_strings: (BTreeMap<Vec<u8>, usize>, usize),
-    /// The latest write whose reply may [overflow](super::overflow): its position among the pending
-    /// replies, and in the input.
-    pub(super) repeatable: Option<(usize, Range<usize>)>,
     /// Unlike the other fields, it outlives the batch.
     window: ReplyWindow,
 }
@@ -75,7 +71,7 @@ impl Budget {
             || request.consumed() > limits::BATCHED_REQUEST_BYTES_MAX
             || spec.keys.last == 2 && may_copy_pages(frontend.handle.database(), spec, request);
         if !is_waiting {
-            (self.is_alone, self.repeatable) = (is_alone, None);
+            self.is_alone = is_alone;
             self.long_strings = (BTreeMap::new(), 0);
             self.window.begin();
         }
@@ -196,7 +192,9 @@ impl Connection {
         } else {
             is_small && database.logs_reads()
         };
-        if !joins {
+        // Behind a write it would run in the log, where a large reply stalls its group.
+        let may_be_streamed = view.is_none() && may_be_streamed(database, command.spec, &request);
+        if !joins || may_be_streamed && self.budget.reads < self.pending.len() {
             return Some(Next::Execute);
         }
         let (at, bytes) = (self.done, request.consumed());
@@ -205,8 +203,8 @@ impl Connection {
         } else {
             read.commands(command.spec, &request, placement(database, command.spec))
         };
-        self.budget.is_sealed |= self.budget.reads >= limits::READS_BEHIND_WRITES_MAX
-            || view.is_none() && may_be_streamed(database, command.spec, &request);
+        self.budget.is_sealed |=
+            self.budget.reads >= limits::READS_BEHIND_WRITES_MAX || may_be_streamed;
         let local = view.zip(reads.as_ref().ok());
         if local.is_some_and(|(view, reads)| !self.budget.add_values(&view, reads)) {
             return Some(Next::Execute);
@@ -236,7 +234,7 @@ impl Connection {
     pub(super) async fn execute(&mut self) {
         let began = Instant::now();
         let batch = core::mem::take(&mut self.batch);
-        let Budget { is_alone, window, repeatable, .. } = core::mem::take(&mut self.budget);
+        let Budget { is_alone, window, .. } = core::mem::take(&mut self.budget);
         self.reads_at_leader = false;
         let own = OwnWrites::begin(&self.frontend, &self.client, self.mode, &batch);
         let outcome = if batch.is_empty() {
@@ -268,19 +266,12 @@ impl Connection {
             }
         }
         match outcome {
-            Ok(replies) => {
-                let repeated = repeatable.filter(|(position, _)| {
-                    matches!(self.pending.get(*position..), Some([Pending::Reply(..)]))
-                        && replies.last() == Some(&Reply::Error(ReplyError::AnswerTooLarge))
-                });
-                self.answer(&replies, repeated.as_ref().map(|(_, request)| request));
-            }
+            Ok(replies) => self.answer(&replies),
             Err(error) => self.answer_failure(&error).await,
         }
     }
 
-    /// `repeated` locates the request of the last write, if the executor must run it again.
-    fn answer(&mut self, replies: &[Reply], repeated: Option<&Range<usize>>) {
+    fn answer(&mut self, replies: &[Reply]) {
         let stats = self.frontend.stats.thread(self.thread);
         let mut decoder = Decoder::new(limits::REQUEST);
         let mut out = Encoder::new(&mut self.output, self.protocol);
@@ -294,12 +285,6 @@ impl Connection {
                     self.owed.push(Owed::Error(error));
                 }
                 Pending::Error(error) => out.error(error.text()),
-                Pending::Reply(..)
-                    if Some(position) == last_write
-                        && let Some(at) = repeated =>
-                {
-                    self.owed.push(Owed::Write(Bytes::copy_from_slice(&self.input[at.clone()])));
-                }
                 Pending::Reply(command, shape) => match replies.next() {
                     Some(reply) => write_reply(reply, command.spec.name, shape, &mut out),
                     None => out.error(CommandError::NO_REPLY.text()),

@@ -23,12 +23,11 @@ use resp::{Encoder, Request};
 use super::batch::placement;
 use super::notices::OwnWrites;
 use super::once::KeptTerms;
-use super::overflow::Forecast;
 use super::owed::Owed;
 use super::reads::Applied;
 use super::transaction::{NOT_IN_TRANSACTION, Queue, for_each_in};
 use super::watched::Watched;
-use super::{Connection, check};
+use super::{Connection, check, overflow};
 use crate::databases::{self, selected_by};
 use crate::error::{CommandError, FromNode as _};
 use crate::executor::{Contender, needs_executor};
@@ -62,7 +61,8 @@ struct Plan {
     database_changes: usize,
     /// It contains a script, so the executor must run all of it.
     has_script: bool,
-    forecast: Forecast,
+    /// The number of requests that return stored values.
+    fetches: usize,
 }
 
 /// The requests of a large transaction that are encoded again while they are staged.
@@ -154,11 +154,28 @@ impl Plan {
         Ok(reply.or_else(|| is_refused.then_some(Reply::Error(ReplyError::AcrossGroups))))
     }
 
-    /// Whether only the executor can return its replies. Those of plain reads are streamed.
+    /// Whether its replies can be streamed if they turn out to be large.
+    fn has_only_reads(&self) -> bool {
+        self.parts.iter().all(|part| matches!(part, Part::Read(..)))
+    }
+
+    /// Whether the executor should run it: see [`overflow`].
     async fn overflows(&self, database: &Database, terms: &KeptTerms) -> bool {
-        terms.is_empty()
-            && !self.parts.iter().all(|part| matches!(part, Part::Read(..)))
-            && self.forecast.overflows(database).await
+        if self.fetches == 0 || !terms.is_empty() || self.tail.is_some() || self.has_only_reads() {
+            return false;
+        }
+        match overflow::candidates(database, self.commands.bytes()) {
+            Some(candidates) => Box::pin(overflow::is_likely(database, &candidates)).await,
+            None => false,
+        }
+    }
+
+    /// Whether the replies of a read-only transaction were cut, and need the executor.
+    fn needs_rerun(&self, database: &Database, replies: &[Reply]) -> bool {
+        replies.contains(&Reply::Error(ReplyError::AnswerTooLarge))
+            && !self.has_only_reads()
+            && !self.parts.iter().any(|part| matches!(part, Part::Listing(..)))
+            && database.supports(Feature::Level11)
     }
 
     /// Registers it if it `is_plain`: the executor knows neither of tokens nor of `NOLOOP`.
@@ -181,16 +198,14 @@ impl Plan {
             Handler::Write(write) => {
                 self.writes = true;
                 self.database_changes += usize::from(databases::is_changed_by(command.spec));
-                let at = self.commands.bytes().len();
-                let shape = write(request, &mut self.commands)?;
-                self.forecast.add_write(command.spec, request, &self.commands.bytes()[at..]);
-                Part::Write(command, shape)
+                self.fetches += usize::from(command.spec.fetches(request));
+                Part::Write(command, write(request, &mut self.commands)?)
             }
             Handler::Read(read) => {
                 let placement = placement(frontend.handle.database(), command.spec);
                 let reads = read.commands(command.spec, request, placement)?;
                 reads.iter().for_each(|read| self.commands.push(read));
-                reads.iter().for_each(|read| self.forecast.add_read(read));
+                self.fetches += 1;
                 Part::Read(command, read, reads.len())
             }
             Handler::Listing(parse) => {
@@ -198,7 +213,6 @@ impl Plan {
                 let walk = walk(&listing, Method::OneRead);
                 let read = walk.next_read().ok_or(CommandError::NO_REPLY)?;
                 self.commands.push(&read);
-                self.forecast.needs_log = true;
                 if !read.is_count() {
                     self.listing = Some(command.spec.name);
                 }
@@ -270,6 +284,11 @@ impl Connection {
         }
         let reply = run(self, queue, &mut plan, watched, terms).await?;
         match reply {
+            Some(Reply::Transaction(done))
+                if !writes && plan.needs_rerun(database, &done.replies) =>
+            {
+                return Box::pin(self.execute_optimistically(queue, watched)).await;
+            }
             Some(Reply::Transaction(done)) if done.succeeded => {
                 let watched = (!writes).then_some(watched);
                 self.write_replies(queue, &plan, watched, Results::Replies(&done.replies));
@@ -362,7 +381,7 @@ impl Connection {
             }
         });
         if let Some(watched) = watched.filter(|_| is_cut)
-            && plan.parts.iter().all(|part| matches!(part, Part::Read(..)))
+            && plan.has_only_reads()
             && frontend.handle.database().supports(Feature::Level11)
         {
             out.truncate(start);

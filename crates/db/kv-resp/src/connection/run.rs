@@ -37,9 +37,7 @@ fn process_large(connection: &mut Connection) -> Next {
     let next = connection.process();
     if connection.batch.is_empty() {
         connection.batch = Batch::new();
-    } else if matches!((&next, &connection.pending[..]), (Next::Execute, [Pending::Reply(..)]))
-        && connection.budget.repeatable.is_none()
-    {
+    } else if matches!((&next, &connection.pending[..]), (Next::Execute, [Pending::Reply(..)])) {
         observe::shorten_segment(connection);
     }
     next

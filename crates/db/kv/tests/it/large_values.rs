@@ -21,25 +21,30 @@ use crate::topology::{listen, three_groups};
 /// Clients of a cluster and of Redis.
 struct Pair {
     clients: [Client; 2],
-    /// What `A` and `B` stand for. With three groups, the node has no replica of `A`.
+    /// What `A` and `B` stand for. With three groups, the node has no replica of `A`. `T` is
+    /// another key of its slot.
     keys: [String; 2],
 }
 
 impl Pair {
     /// Compares the replies to a pipeline whose requests are separated by `|`. `#N` stands for a
-    /// value of N KiB.
+    /// value of N KiB, and `!` for a token that only the cluster gets.
     fn check(&mut self, pipeline: &str) {
         let word = |word: &str| match (word, word.strip_prefix('#')) {
             ("A", _) => self.keys[0].clone(),
             ("B", _) => self.keys[1].clone(),
+            ("T", _) => format!("{{{}}}t", self.keys[0]),
             (_, Some(kib)) => format!("{:x<1023}y", pipeline.len()).repeat(kib.parse().unwrap()),
             _ => word.to_owned(),
         };
-        let mut bytes = BytesMut::new();
-        for request in pipeline.split('|') {
-            encode_request(&mut bytes, &request.split(' ').map(word).collect::<Vec<_>>());
+        let token = format!("KONTIKI.ONCE {} ", pipeline.replace([' ', '|'], "-"));
+        for (client, prefix) in self.clients.iter_mut().zip([token.as_str(), ""]) {
+            let mut bytes = BytesMut::new();
+            for request in pipeline.replace('!', prefix).split('|') {
+                encode_request(&mut bytes, &request.split(' ').map(word).collect::<Vec<_>>());
+            }
+            client.send(&bytes);
         }
-        self.clients.iter_mut().for_each(|client| client.send(&bytes));
         for request in pipeline.split('|') {
             let [found, expected] = self.clients.each_mut().map(Client::receive);
             let is_same = found == expected || request.starts_with("HELLO");
@@ -97,6 +102,24 @@ fn writes(pair: &mut Pair) {
     pair.check(&format!("MSETNX A #16330 c 1|{look}"));
 }
 
+/// Large replies that no replica could foresee, of requests that delete what they return.
+fn logged_replies(pair: &mut Pair) {
+    let fill = "SETRANGE A 34603008 x";
+    for pipeline in [
+        "MULTI|RENAME A T|GET T|DEL T|EXEC",
+        "MULTI|RENAME A B|GET B|DEL B|!EXEC",
+        "MULTI|INCR B|GET A|DBSIZE|GETDEL A|!EXEC",
+        "RENAME A T|!GETDEL T|APPEND T x",
+        "MULTI|PING|GET A|EXEC|GETRANGE A 1 -1|DEL A",
+    ] {
+        pair.check(&format!("{fill}|{pipeline}|DEL A B T"));
+    }
+    pair.check(&format!("{}BLMPOP 0 1 A LEFT COUNT 3|EXISTS A", "RPUSH A #11000|".repeat(3)));
+    pair.check(&format!("MULTI|{fill}|DUMP A|DEL A"));
+    let Value::Array(replies) = pair.clients[0].call(&["EXEC"]) else { panic!("no replies") };
+    assert!(matches!(replies[..], [_, Value::Bulk(_), Value::Integer(1)]));
+}
+
 fn strings(pair: &mut Pair) {
     let (mut prng, edge) = (Prng::from_seed(1), VALUE_BYTES_MAX as u64);
     pair.check(&format!("SETRANGE A {} x|EXPIRE A 900|APPEND A yz|TYPE A|PERSIST A", edge - 1));
@@ -148,6 +171,16 @@ async fn large_replies_equal_those_of_redis_on_one_group() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_replies_equal_those_of_redis_on_three_groups() {
     compare(true, replies).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn logged_replies_equal_those_of_redis_on_one_group() {
+    compare(false, logged_replies).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn logged_replies_equal_those_of_redis_on_three_groups() {
+    compare(true, logged_replies).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

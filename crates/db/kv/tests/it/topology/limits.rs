@@ -322,7 +322,7 @@ fn transaction_bytes(size: usize) -> Vec<Step> {
 }
 
 fn read_bytes(size: usize) -> Vec<Step> {
-    let commands = "SET a $|MULTI|DEL c|GET a|GET a|GET a|GET b|EXEC";
+    let commands = "SET a $|MULTI|DEL c|GET a|GET a|GET a|GET b|DEL b|EXEC";
     let gets = ["a", "a", "a"].map(|key| Operation::Get(get(key.into())));
     vec![
         script("SET b $", filler(size - 24 * MIB)),

@@ -215,7 +215,8 @@ impl<'a> Session<'a> {
             if watched.iter().any(|(key, version)| session.model.version(key) != *version) {
                 return Expect::NULL;
             }
-            Expect::Array(session.run_queued(requests, found, may_refuse))
+            let is_bounded = may_refuse && !commands().any(|it| it.is_write);
+            Expect::Array(session.run_queued(requests, found, is_bounded))
         })
     }
 
@@ -236,7 +237,7 @@ impl<'a> Session<'a> {
             if let Expect::Exactly(value) = &reply {
                 bytes += payload_bytes(value);
             }
-            // A node returns more if its replicas let it foresee the size.
+            // Reads are not streamed if a keyspace-wide command is among them.
             let is_cut =
                 is_bounded && bytes > TRANSACTION_REPLY_BYTES_MAX && is_error(found, "ERR");
             replies.push(if is_cut { Expect::Error("ERR") } else { reply });
