@@ -17,13 +17,15 @@
 //! other replicas may understand it. Batches are therefore validated on receipt
 //! ([`Batch::decode`]), not when they are applied.
 
+use core::ops::Range;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::codec::fence::put_fence;
 use crate::codec::once::put_name;
 use crate::codec::transaction::put_compares;
 use crate::collections::{Call, Op};
-use crate::command::Command;
+use crate::command::{Command, Put};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, STAGED_COMMANDS_MAX};
 use crate::lock::Fence;
 use crate::once::RequestName;
@@ -32,8 +34,8 @@ use crate::reply::Reply;
 pub use crate::rules::Rules;
 use crate::time::Stamp;
 use crate::transaction::Compare;
-use crate::types::strings::encode_put;
-use crate::wire::{DecodeError, put_number};
+use crate::types::strings::{StringCommand, encode_put};
+use crate::wire::{DecodeError, put_number, put_string};
 
 /// The version of the format of batches and replies between nodes.
 pub const FORMAT_VERSION: u8 = 1;
@@ -327,6 +329,30 @@ pub fn encode_replies(replies: &[Reply], buf: &mut BytesMut) {
     for reply in replies {
         reply.encode(buf);
     }
+}
+
+/// A batch of one large put, whose value is a range of `buffer` instead of `put.value`. Internal.
+///
+/// It takes over the buffer, unless there is no room for the key before the value.
+#[doc(hidden)]
+#[must_use]
+pub fn large_put_in(mut buffer: BytesMut, value: Range<usize>, put: Put<'_>) -> Batch {
+    let (mut head, mut key) = (BytesMut::new(), BytesMut::new());
+    Command::String(StringCommand::PutLarge(Put { value: &[], ..put })).encode(&mut head);
+    put_string(&mut key, put.key);
+    // The opcode and the key precede the one byte of the empty value.
+    let options = head.split_off(1 + key.len()).split_off(1);
+    put_number(&mut head, value.len() as u64);
+    if let Some(start) = value.start.checked_sub(head.len()) {
+        buffer[start..value.start].copy_from_slice(&head);
+        buffer.truncate(value.end);
+        buffer.advance(start);
+    } else {
+        head.put_slice(&buffer[value]);
+        buffer = head;
+    }
+    buffer.put_slice(&options);
+    Batch { bytes: buffer, count: 1 }
 }
 
 /// `prefix` and then the bytes of [`encode_replies`], as segments that share the values. Internal.

@@ -17,6 +17,7 @@ mod cold;
 mod database;
 mod dump;
 mod exec;
+mod large_put;
 mod listing;
 mod lock;
 mod mute;
@@ -54,6 +55,7 @@ use resp::{Decoder, Encoder, Protocol, Request};
 
 use self::auth::{Auth, Denial, admit};
 use self::batch::Budget;
+use self::large_put::LargePut;
 use super::clients::Client;
 use super::denials::Origin;
 use super::error::{CommandError, check_lengths, not_upgraded};
@@ -374,23 +376,22 @@ impl Connection {
                 if is_batch_full(&self.pending, &self.batch, bytes) {
                     return Some(Next::Execute);
                 }
-                let (at, offset) = (self.done, self.batch.bytes().len());
                 let gets_string = command.spec.op.is_none() && command.spec.fetches(&request);
-                let result = write(&request, &mut self.batch);
-                self.done += bytes;
-                self.count(command);
-                match result {
-                    Ok(shape) => {
-                        self.budget.add_write(command.spec.growth, bytes);
-                        self.pending.push(Pending::Reply(command, shape));
-                    }
-                    Err(error) => self.refuse(error),
+                if bytes > limits::LARGE_INPUT_BYTES
+                    && !(waiting || gets_string)
+                    && let Some(put) = LargePut::parse(&self.input, &request, write)
+                {
+                    consume_write(self, command, bytes, Ok(put.shape));
+                    self.mark();
+                    self.batch = put.into_batch(|short| observe::replace_segment(self, short));
+                    return Some(Next::Execute);
                 }
+                let (at, offset) = (self.done, self.batch.bytes().len());
+                let result = write(&request, &mut self.batch);
+                consume_write(self, command, bytes, result);
                 let write = self.batch.bytes().get(offset..).filter(|_| gets_string)?;
-                Some(Next::Estimate(
-                    at,
-                    overflow::candidates(self.frontend.handle.database(), write)?,
-                ))
+                let read = overflow::candidates(self.frontend.handle.database(), write)?;
+                Some(Next::Estimate(at, read))
             }
             _ => self.dispatch(command),
         }
@@ -534,6 +535,25 @@ async fn run_transaction(connection: &mut Connection) {
     connection.frontend.stats.thread(connection.thread).spend(exec, spent);
     connection.took(spent);
     connection.mode = notices::Mode::of(&connection.client, connection.protocol);
+}
+
+/// Consumes a write of this many bytes, which has joined the batch unless it was invalid.
+#[inline]
+fn consume_write(
+    connection: &mut Connection,
+    command: Command,
+    bytes: usize,
+    result: Result<Shape, CommandError>,
+) {
+    connection.done += bytes;
+    connection.count(command);
+    match result {
+        Ok(shape) => {
+            connection.budget.add_write(command.spec.growth, bytes);
+            connection.pending.push(Pending::Reply(command, shape));
+        }
+        Err(error) => connection.refuse(error),
+    }
 }
 
 /// See [`Next::Estimate`].

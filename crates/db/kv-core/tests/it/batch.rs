@@ -146,3 +146,14 @@ fn a_payload_header_is_read_as_it_was_written() {
         }
     }
 }
+
+#[test]
+fn a_put_that_is_built_around_its_value_has_the_usual_bytes() {
+    let (buffer, key) = ((0..=250).cycle().take(1_000).collect::<Vec<u8>>(), [b'k'; 200]);
+    for start in 0..300 {
+        let put = Put { expiry: kv_core::Expiry::Keep, ..Put::new(&key, &buffer[start..900]) };
+        let mut expected = Batch::new();
+        expected.push(&Command::String(kv_core::StringCommand::PutLarge(put)));
+        assert_eq!(kv_core::batch::large_put_in(buffer[..].into(), start..900, put), expected);
+    }
+}

@@ -9,16 +9,14 @@ use bytes::BytesMut;
 use kv_commands::arguments::is;
 use kv_commands::{CommandTable, Flags, Lookup, Role, Spec};
 use kv_core::limits::VALUE_BYTES_MAX;
-use resp::{Decoder, Request, encode_request};
+use resp::{Decoder, Request};
 
+use super::large_put::shortened;
 use super::{Auth, Connection, admit};
 use crate::clients::Client;
 use crate::diagnostics::Timing;
 use crate::limits;
 use crate::session::Frontend;
-
-/// The bytes of a large string that the slow log shows.
-const SHOWN_BYTES: usize = 100;
 
 /// Offsets in the input, neither of them past the consumed requests.
 #[derive(Clone, Copy, Debug, Default)]
@@ -158,24 +156,23 @@ fn note_accesses(connection: &mut Connection) {
 
 /// Frees the large strings of the only pending request. Only the slow log still needs that.
 pub(super) fn shorten_segment(connection: &mut Connection) {
-    let Connection { input, done, marks, qualified, prefetched, .. } = connection;
-    let (mut decoder, mut short) = (Decoder::new(limits::REQUEST), BytesMut::new());
+    let Connection { input, done, marks, .. } = &*connection;
+    let mut decoder = Decoder::new(limits::REQUEST);
     let Ok(Some(request)) = decoder.decode(&input[marks.segment..*done]) else { return };
-    if marks.shown < *done || request.iter().all(|it| it.len() <= VALUE_BYTES_MAX) {
-        return;
+    if marks.shown == *done && request.iter().any(|it| it.len() > VALUE_BYTES_MAX) {
+        let short = shortened(&request);
+        replace_segment(connection, short);
     }
-    let shorten = |it: &[u8]| match it.len() {
-        ..=VALUE_BYTES_MAX => it.to_vec(),
-        bytes => {
-            let rest = format!("... ({} more bytes)", bytes - SHOWN_BYTES);
-            [&it[..SHOWN_BYTES], rest.as_bytes()].concat()
-        }
-    };
-    encode_request(&mut short, &request.iter().map(shorten).collect::<Vec<_>>());
+}
+
+/// Puts `short` in the place of the only pending request, and returns the former input.
+pub(super) fn replace_segment(connection: &mut Connection, mut short: BytesMut) -> BytesMut {
+    let Connection { input, done, marks, qualified, prefetched, .. } = connection;
     let end = short.len();
     short.extend_from_slice(&input[*done..]);
     *qualified = end + qualified.saturating_sub(*done);
-    (*input, *done, *prefetched, *marks) = (short, end, 0, Marks { shown: end, segment: 0 });
+    (*done, *prefetched, *marks) = (end, 0, Marks { shown: end, segment: 0 });
+    core::mem::replace(input, short)
 }
 
 /// The command inside `KONTIKI.ONCE` and `KONTIKI.FENCE`, if it is valid.
