@@ -12,7 +12,7 @@ use crate::types::strings;
 use crate::value::Kind;
 
 pub(super) const OPS: &[Op] = &[
-    Op::write(0, "copy", -3, copy).keys(KeySpec::Range(1, 2)).across_databases(),
+    Op::write(0, "copy", -3, copy).keys(KeySpec::Range(1, 2)).copying().across_databases(),
     Op::read(1, "object|encoding", 3, object_encoding).keys(KeySpec::Range(2, 2)),
     Op::read(2, "memory|usage", -3, memory_usage).keys(KeySpec::Range(2, 2)),
     Op::write(3, "move", 3, move_key).keys(KeySpec::Range(1, 2)).across_databases(),

@@ -50,6 +50,7 @@ pub enum Blocking {
 /// One command.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent columns of a table")]
 pub struct Op {
     /// Its number in the log.
     pub number: u16,
@@ -74,6 +75,9 @@ pub struct Op {
     /// It writes one key, and its request bounds both its reply and the key's growth.
     #[doc(hidden)]
     pub is_bounded: bool,
+    /// It copies its first key to its second, which the option `REPLACE` lets it overwrite.
+    #[doc(hidden)]
+    pub copies_key: bool,
     /// Its keys may be in different databases, so it gets them qualified.
     pub(super) spans_databases: bool,
     pub(super) expect: Option<Expect>,
@@ -95,6 +99,7 @@ impl Op {
             blocking: None,
             proves_change: |_| false,
             is_bounded: false,
+            copies_key: false,
             spans_databases: false,
             expect: None,
             insertion: None,
@@ -157,6 +162,10 @@ impl Op {
     pub(super) const fn inserts(self, insertion: &'static Insertion) -> Self {
         let insertion = Some(insertion);
         Self { insertion, ..self }
+    }
+
+    pub(super) const fn copying(self) -> Self {
+        Self { copies_key: true, ..self }
     }
 
     pub(super) const fn across_databases(self) -> Self {

@@ -131,7 +131,8 @@ fn may_copy_pages(database: &Database, spec: &Spec, request: &Request<'_>) -> bo
         let source = view.get(&request[1]).ok().flatten();
         source.is_some_and(|it| !is_whole(it.meta.kind, &it.value))
     };
-    (spec.name == "copy" || spec.name.starts_with("rename") && spec.spans_slots(request))
+    // Without an operation, only a rename spans slots.
+    spec.op.map_or_else(|| spec.spans_slots(request), |op| op.copies_key)
         && database.complete_view().is_none_or(has_pages)
 }
 

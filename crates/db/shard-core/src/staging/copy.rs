@@ -69,7 +69,7 @@ impl<'a, C: Coordinator> Transfer<'a, C> {
             {
                 (*source, *target, !only_if_absent, true)
             }
-            Command::Call(call) if call.op().name == "copy" => {
+            Command::Call(call) if call.op().copies_key => {
                 let (&[source, target], [_, _, _, options @ ..]) = (call.keys(), call.args())
                 else {
                     return None;
