@@ -120,6 +120,13 @@ impl Listing {
         matches!(self.goal, Goal::Keys)
     }
 
+    /// Returns true if scans are its cheapest method. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_scan(&self) -> bool {
+        !matches!(self.goal, Goal::Count | Goal::Keys)
+    }
+
     /// Starts to list the keys of `slots`, or of the one slot that the command names. `random` is
     /// any random number.
     #[must_use]
@@ -139,7 +146,7 @@ impl Listing {
             }
         };
         let is_scanning = match method {
-            Method::Any => !matches!(self.goal, Goal::Count | Goal::Keys),
+            Method::Any => self.is_scan(),
             Method::OneRead => false,
             Method::Scans => true,
         };

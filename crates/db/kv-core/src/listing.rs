@@ -7,7 +7,7 @@ use crate::limits::{LIST_BYTES_AIM, LIST_ITEMS_MAX};
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::time::ClusterTime;
-use crate::value::Meta;
+use crate::value::{Kind, Meta};
 
 /// A listing's parameters.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -181,4 +181,11 @@ pub struct ListItem {
     pub meta: Meta,
     /// The value; empty if only keys were asked for.
     pub value: Bytes,
+}
+
+impl ListItem {
+    pub(crate) const fn of_key(key: Bytes) -> Self {
+        let meta = Meta { kind: Kind::String, version: 0, expires_ms: 0 };
+        Self { key, meta, value: Bytes::new() }
+    }
 }

@@ -44,7 +44,7 @@ use crate::transaction::Transaction;
 pub use crate::versions::SlotRemovals;
 
 /// The random bytes with which a transaction's id begins.
-const UNIQUE_BYTES: usize = 16;
+pub(crate) const UNIQUE_BYTES: usize = 16;
 
 /// Follows them in the id of a parallel commit.
 const PARALLEL: u8 = 0xff;

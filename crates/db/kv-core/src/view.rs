@@ -289,9 +289,7 @@ pub fn replies_to_keys<'r>(command: &Command<'_>, reply: &'r mut Reply) -> Vec<&
 /// A listing item that has only a key.
 #[must_use]
 pub const fn key_only(key: Bytes) -> ListItem {
-    let meta = Meta { kind: Kind::String, version: 0, expires_ms: 0 };
-    let value = Bytes::new();
-    ListItem { key, meta, value }
+    ListItem::of_key(key)
 }
 
 fn shard_read<V: View>(view: &V, read: &ShardRead<'_>) -> Result<Reply, V::Error> {

@@ -7,7 +7,7 @@ use kv_core::collections::{Call, Op};
 use kv_core::machine::SWEEP_RECORDS_MIN;
 use kv_core::{
     Batch, Command, DatabaseCommand, Deadline, Expiry, ListQuery, Once, Put, Reply, RequestName,
-    Stamp,
+    Stamp, Transaction,
 };
 use stdx::{ByteSize, Prng, Term};
 
@@ -183,5 +183,31 @@ fn a_flush_leaves_the_expired_keys_of_other_databases_to_later_entries() {
         assert_eq!(apply_under(rules, &real, DEADLINE_MS, &flush), [Reply::Ok]);
         assert!(!real.view().exists(&other).unwrap());
         assert_eq!(real.stats().keys > KEYS as u64 / 2, leaves_some, "{rules:?}");
+    }
+}
+
+#[test]
+fn keys_in_an_entry_lists_live_keys_under_their_current_names() {
+    const COUNT: usize = 70_000;
+    let dir = temporary();
+    let engine = FjallEngine::open(dir.path(), Options::default()).unwrap();
+    let mut batch = expiring_keys();
+    (KEYS..KEYS + COUNT).for_each(|number| batch.put(&key(number), b""));
+    apply_under(Rules::NEWEST, &engine, 0, &batch);
+    let mut batch = Batch::new();
+    let all = Command::Keys { pattern: b"*" };
+    batch.push(&all);
+    batch.push(&Command::Keys { pattern: b"5000?" });
+    let then = vec![Command::Database(DatabaseCommand::Flush(0)), all];
+    batch.push(&Command::Transaction(Box::new(Transaction { then, ..Transaction::default() })));
+    let replies = apply_under(Rules::NEWEST, &engine, DEADLINE_MS, &batch);
+    let [all, some, Reply::Transaction(flush)] = &replies[..] else { panic!("it was refused") };
+    for (reply, numbers) in
+        [(all, KEYS..KEYS + COUNT), (some, 50_000..50_010), (&flush.replies[1], 0..0)]
+    {
+        let Reply::Listing(page) = reply else { panic!("{reply:?}") };
+        let mut keys: Vec<_> = page.items.iter().map(|it| it.key.to_vec()).collect();
+        keys.sort_unstable();
+        assert!(keys.into_iter().eq(numbers.map(key)));
     }
 }

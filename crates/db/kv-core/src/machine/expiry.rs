@@ -327,10 +327,8 @@ fn needs_all(command: &Command<'_>, rules: Rules) -> bool {
         Command::Shift(shift) => matches!(shift.step, ShiftStep::Freeze { .. }),
         Command::Restore(_) => true,
         Command::Clear => false,
-        // A flush deletes its part of the backlog with the other keys. Only a view answers `Keys`.
-        Command::Database(DatabaseCommand::Flush(_)) | Command::Keys { .. } => {
-            rules < Rules::RecentRemovals
-        }
+        // A flush deletes its part of the backlog with the other keys.
+        Command::Database(DatabaseCommand::Flush(_)) => rules < Rules::RecentRemovals,
         other => !other.is_count() && other.is_keyspace_wide() || other.reads_unnamed_keys(),
     }
 }

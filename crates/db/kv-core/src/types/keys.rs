@@ -4,14 +4,18 @@ use bytes::{Bytes, BytesMut};
 
 use crate::collections::{refusal, transact};
 use crate::command::{Command, ExpireCondition};
+use crate::database::DATABASES;
 use crate::execution::{Execution, NewDeadline, integer, refuse};
-use crate::limits::LIST_ITEMS_MAX;
-use crate::listing::{ListPage, ListQuery};
+use crate::glob::Glob;
+use crate::limits::{ANSWER_BYTES_MAX, LIST_ITEMS_MAX};
+use crate::listing::{ListItem, ListPage, ListQuery};
 use crate::opcode::{Description, KeyAccess, Keys, Permission, Records, Shown, opcodes};
 use crate::options::{Condition, ConditionField, Deadline, DeadlineField, Expiry};
 use crate::remap::Remap;
 use crate::reply::{Reply, ReplyError, Seen};
-use crate::table::{Record, Table};
+use crate::rules::Rules;
+use crate::slot::hash_slot;
+use crate::table::{KeyRange, Record, Table};
 use crate::value::{Kind, Meta};
 use crate::versions::Versions;
 use crate::wire::{
@@ -96,7 +100,7 @@ opcodes! {
                 .needs("dbsize", KeyAccess::Metadata),
             Ok(execution.count());
 
-        // Only a view answers these two. A cursor names one slot, so a scan runs in one group.
+        // Only a view answers this. A cursor names one slot, so a scan runs in one group.
         33 => [Command::Scan { cursor, count, pattern }]
             (cursor: Number("a cursor"), count: Number("a count"), pattern: KEY),
             Description::reads("SCAN", "scan"),
@@ -104,7 +108,38 @@ opcodes! {
 
         34 => [Command::Keys { pattern }] (pattern: VALUE),
             Description::reads("SCAN", "scan").keys(Keys::All),
-            Ok(Reply::Nil);
+            matching(execution, pattern);
+    }
+}
+
+/// The keys that [`matching`] examines at once.
+const MATCHED_KEYS_AIM: usize = 1 << 16;
+
+/// `KEYS` in a transaction that writes. It goes by slot, since a follower has no key index.
+fn matching<T: Table>(execution: &mut Execution<'_, T>, pattern: &[u8]) -> Result<Reply, T::Error> {
+    if execution.allowance.rules < Rules::RecentRemovals {
+        return Ok(Reply::Nil);
+    }
+    let slots: Vec<_> = execution.table.scope().iter().collect();
+    let databases: Vec<_> = (0..DATABASES).collect();
+    let (glob, mut after, mut bytes) = (Glob::for_keys(pattern), None::<Box<[u8]>>, 0);
+    let mut page = ListPage { time: execution.time, ..ListPage::default() };
+    loop {
+        let first = after.as_deref().map_or(0, hash_slot);
+        let slots = &slots[slots.partition_point(|slot| *slot < first)..];
+        let range = KeyRange { slots, databases: &databases, after: after.as_deref() };
+        let keys = execution.table.first_keys(&range, MATCHED_KEYS_AIM)?;
+        after = keys.get(MATCHED_KEYS_AIM - 1).cloned();
+        for key in keys.into_iter().filter(|key| glob.matches(key)) {
+            bytes += key.len();
+            page.items.push(ListItem::of_key(key.into()));
+        }
+        if bytes > ANSWER_BYTES_MAX {
+            return Ok(Reply::Error(ReplyError::AnswerTooLarge));
+        }
+        if after.is_none() {
+            return Ok(Reply::Listing(Box::new(page)));
+        }
     }
 }
 

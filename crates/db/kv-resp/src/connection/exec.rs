@@ -2,9 +2,8 @@
 //! recorded.
 //!
 //! The commands become one `Transaction`. If it writes, it goes through the log, and its reads run
-//! when it is applied; of the keyspace-wide reads, only `DBSIZE` can run there. A read-only
-//! transaction runs on one snapshot. With a single group that is a `ReadView`, from which the
-//! replies are written without a copy.
+//! when it is applied. A read-only transaction runs on one snapshot. With a single group that is a
+//! `ReadView`, from which the replies are written without a copy.
 
 use std::sync::Arc;
 
@@ -50,7 +49,7 @@ struct Plan {
     count: usize,
     bytes: usize,
     writes: bool,
-    /// The name of a listing that cannot run in the log.
+    /// The name of a listing that needs feature level 11 to run in the log.
     listing: Option<&'static str>,
     /// It must not run under a view: `KEYS` would block writes, and a command such as `INFO` takes
     /// a view of its own, which deadlocks with a waiting write.
@@ -178,6 +177,18 @@ impl Plan {
             && database.supports(Feature::Level11)
     }
 
+    /// Whether the executor can run it, and does so better: in the log, a scan would delay all
+    /// writes for as long as `KEYS`.
+    fn prefers_executor(&self, database: &Database, terms: &KeptTerms) -> bool {
+        let is_scan = |part: &&Part| matches!(part, Part::Listing(_, it) if it.is_scan());
+        let scans = self.parts.iter().filter(is_scan).count();
+        (self.writes && scans > 0)
+            && terms.is_empty()
+            && self.tail.is_none()
+            && database.supports(Feature::Level11)
+            && self.commands.each().filter(|it| it.0.first_key().is_none()).count() == scans
+    }
+
     /// Registers it if it `is_plain`: the executor knows neither of tokens nor of `NOLOOP`.
     fn contend<'f>(
         &self,
@@ -254,6 +265,7 @@ impl Connection {
         let contender =
             plan.contend(&frontend, watched, terms.is_empty() && !self.mode.is_tracking);
         if plan.has_script
+            || plan.prefers_executor(database, terms)
             || plan.overflows(database, terms).await
             || contender.as_ref().is_some_and(|it| it.is_contended)
         {
@@ -268,15 +280,15 @@ impl Connection {
         if fits_a_view && self.answer_from_a_view(queue, &plan, watched).await? {
             return Ok(());
         }
-        if let Some(name) = plan.listing.filter(|_| writes) {
+        let is_upgraded = database.supports(Feature::Level11);
+        if let Some(name) = plan.listing.filter(|_| writes && !is_upgraded) {
             return Err(CommandError::new(format!(
                 "EXECABORT Transaction discarded: '{name}' reads the whole keyspace and is not \
-                 supported in a transaction that writes"
+                 supported in a transaction that writes until all nodes are upgraded"
             )));
         }
         // A read becomes one command per key.
-        let may_stage = database.supports(Feature::Level11);
-        if plan.count > if may_stage { STAGED_KEYS_MAX } else { BATCH_COMMANDS_MAX } {
+        if plan.count > if is_upgraded { STAGED_KEYS_MAX } else { BATCH_COMMANDS_MAX } {
             return Err(CommandError::TOO_MANY_KEYS);
         }
         if plan.database_changes > 0 {

@@ -381,7 +381,10 @@ async fn transactions_run_at_one_moment_or_not_at_all() {
         MULTI => +OK
         SET a 7 => +QUEUED
         KEYS * => +QUEUED
-        EXEC => -EXECABORT Transaction discarded: 'keys' reads the whole keyspace and is not supported in a transaction that writes
+        FLUSHALL => +QUEUED
+        KEYS * => +QUEUED
+        SET a 2 => +QUEUED
+        EXEC => *5 +OK *1 $1 a +OK *0 +OK
         GET a => $1 2
         MULTI => +OK
         SET a 3000 EX 100 => +QUEUED

@@ -7,7 +7,7 @@ use crate::database::{DATABASES, Qualified};
 use crate::execution::Execution;
 use crate::limits::KEY_BYTES_MAX;
 use crate::remap::{LAYERS_MAX, Remap};
-use crate::shards::{PartStep, StagedStep};
+use crate::shards::{PartStep, StagedStep, UNIQUE_BYTES};
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
 use crate::table::{KeyRange, Table};
@@ -40,7 +40,14 @@ pub(crate) fn must_wait(remap: &Remap, records: u64, command: &Command<'_>) -> b
         Command::Once(once) => return waits(&once.command),
         Command::Fenced(fenced) => return waits(&fenced.command),
         Command::Part(part) => {
+            let has_plain_id = part.id.len() <= UNIQUE_BYTES;
             return match &part.step {
+                // A cross-shard read only takes locks, and matches keys in a view.
+                PartStep::Prepare { part, .. }
+                    if has_plain_id && part.commands().all(Command::is_read) =>
+                {
+                    part.commands().filter(|it| !matches!(it, Command::Keys { .. })).any(waits)
+                }
                 PartStep::Prepare { part, .. }
                 | PartStep::Staged(StagedStep::Add { chunk: part, .. }) => {
                     part.commands().any(waits)
@@ -52,6 +59,7 @@ pub(crate) fn must_wait(remap: &Remap, records: u64, command: &Command<'_>) -> b
         Command::Database(DatabaseCommand::Flush(_) | DatabaseCommand::Swap(..))
             if remap.depth() >= LAYERS_MAX / 2 => {}
         Command::List(query) if remap.overlaps(query.prefix) => {}
+        Command::Keys { .. } => {}
         _ => return false,
     }
     let old: u64 = remap.old().iter().sum();
@@ -85,6 +93,7 @@ pub(crate) fn before<T: Table>(
     let mut keys = Vec::new();
     match (command, Versions::remap(execution.versions.as_ref())) {
         (Command::List(query), Some(remap)) if remap.overlaps(query.prefix) => finish(execution)?,
+        (Command::Keys { .. }, Some(_)) => finish(execution)?,
         _ if command.is_read() || command.describe().is_none() => {}
         _ => command.for_each_key(&mut |key| keys.push(key)),
     }

@@ -169,10 +169,8 @@ async fn run_wrapped(
     requests: &[Request],
 ) -> Option<Vec<Value>> {
     let is_write = |request: &Request| table.find(request).is_some_and(|it| it.is_write);
-    // A listing cannot run in a transaction that writes.
-    let has_listing = requests.iter().any(|it| it[0] == "KEYS");
     let (mode, mut sent, mut answers) = (prng.below(4), Vec::new(), Vec::new());
-    let is_transaction = mode == 0 && !has_listing;
+    let is_transaction = mode == 0;
     sent.extend(is_transaction.then(|| words("MULTI")));
     for request in requests {
         if mode == 1 && is_write(request) {

@@ -330,7 +330,7 @@ impl Model {
 }
 
 /// Whether a command returns key names from the whole keyspace.
-pub(super) fn is_listing(name: &str) -> bool {
+fn is_listing(name: &str) -> bool {
     matches!(name, "keys" | "scan" | "randomkey") || name.ends_with("keysinslot")
 }
 

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use kv_core::{digest, hash_slot};
 use stdx::Prng;
 
-use super::commands::is_listing;
 use super::model::{Model, now_ms};
 use super::table::{CommandTable, EXTENDED, FAILING, PORTABLE, Request, SERVER, UNQUEUED, words};
 
@@ -96,7 +95,7 @@ impl Generator {
         let cards = self.decks.iter().enumerate();
         let cards: Vec<_> = cards.flat_map(|(at, it)| vec![at; it.templates.len()]).collect();
         let deck = &mut self.decks[*self.prng.choose(&cards)?];
-        let (mode, mut is_portable) = (deck.mode, deck.is_portable);
+        let (mode, is_portable) = (deck.mode, deck.is_portable);
         let count = match mode {
             Mode::Alone => 1,
             _ => 2 + self.prng.index(8),
@@ -105,15 +104,6 @@ impl Generator {
         // Most commands do little on a missing key.
         if mode != Mode::Alone && model.records.len() < KEYS.len() / 2 {
             templates.insert(0, "MSET K V K V K V K V K V");
-        }
-        if let Mode::Multi | Mode::GuardedMulti = mode {
-            // A listing may abort its transaction, so the other commands get another chance.
-            if let Some(at) = templates.iter().position(|it| lists(it, table)) {
-                let listing = templates.remove(at);
-                deck.templates.append(&mut templates);
-                templates.push(listing);
-                is_portable = false;
-            }
         }
         let mut requests: Vec<_> = templates.iter().map(|it| self.fill(it, model)).collect();
         match mode {
@@ -306,8 +296,4 @@ impl Generator {
 fn is_invalid(template: &str) -> bool {
     let ends = [" N", "NX XX", "EX 0", "-1 V", "MSET K V K", "FLOAT K V"];
     ends.iter().any(|end| template.ends_with(end))
-}
-
-fn lists(template: &str, table: &CommandTable) -> bool {
-    is_listing(&table.find(&words(template)).unwrap().name)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use resp::Value;
 
-use super::commands::{is_listing, lock_name, lock_ttl, wrong_arity};
+use super::commands::{lock_name, lock_ttl, wrong_arity};
 use super::expect::{Expect, is_error};
 use super::model::{MIB, Model, OWNER_BYTES_MAX, TOKEN_BYTES_MAX, VALUE_BYTES_MAX, parse_integer};
 use super::table::{CommandTable, Request, server_reply};
@@ -202,10 +202,6 @@ impl<'a> Session<'a> {
         let (requests, table) = (&transaction.requests, self.table);
         let commands = || requests.iter().map(|it| table.find(it).unwrap());
         let may_refuse = self.model.is_sharded || commands().any(|it| it.is_write);
-        let lists = commands().any(|it| is_listing(&it.name));
-        if may_refuse && lists && is_error(found, "EXECABORT") {
-            return Expect::Error("EXECABORT");
-        }
         let costs = commands().zip(requests);
         let costs = costs.map(|(it, words)| if it.is_write { 1 } else { words.len() - 1 });
         if may_refuse && costs.sum::<usize>() > READ_KEYS_MAX && is_operation_limit(found) {
