@@ -20,7 +20,7 @@ use stdx::GroupId;
 
 pub use self::plan::safe_to_retry;
 use self::plan::{Route, Step, place, plan};
-pub use self::shared::{is_shareable, route_shared, shareable_groups};
+pub use self::shared::{is_shareable, ordered_groups, route_shared, shareable_groups};
 use self::split::Split;
 use crate::cross_shard::{Coordinator, is_moving, run_across};
 use crate::join::join_all;

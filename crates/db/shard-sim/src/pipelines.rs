@@ -9,7 +9,7 @@ use futures_util::future::join;
 use kv_core::{
     AppendReturning, Batch, Command, MapTable, Reply, ReplyError, StateMachine, Transaction,
 };
-use shard_core::{Order, route};
+use shard_core::{Order, is_shareable, route, route_shared};
 use stdx::Prng;
 
 use crate::coordinator::Router;
@@ -78,6 +78,13 @@ async fn send(world: &Shared, commands: &[Command<'_>], order: Order) -> Option<
     let run = async |commands: &[Command<'_>]| {
         let mut batch = Batch::new();
         commands.iter().for_each(|command| batch.push(command));
+        if order == Order::Strict
+            && commands.iter().all(is_shareable)
+            && let Some(replies) =
+                route_shared(&router, core::slice::from_ref(&batch)).await.ok()?
+        {
+            return Some(replies.concat());
+        }
         route(&router, &batch, order).await.ok()
     };
     if lock(world).settings.planted == Some(Planted::PipelineReordered) {

@@ -12,7 +12,7 @@ use std::hash::BuildHasher as _;
 
 use foldhash::fast::FixedState;
 use kv_core::{Batch, Reply};
-use shard_core::{route_shared, shareable_groups};
+use shard_core::{Order, ordered_groups, route_shared, shareable_groups};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -36,12 +36,16 @@ const WINDOW_MAX: Duration = Duration::from_millis(1);
 
 impl Router {
     /// Runs a batch in a shared transaction. `None` if it did not run, and must be routed.
-    pub(super) async fn execute_shared(&self, batch: &Batch) -> Outcome {
+    pub(super) async fn execute_shared(&self, batch: &Batch, order: Order) -> Outcome {
         let shards = &self.node().shards;
         if batch.bytes().len() > SHARED_BYTES_AIM {
             return None;
         }
-        let groups = shareable_groups(batch, &shards.known()?.configuration)?;
+        let groups = shards.known().and_then(|known| {
+            let ordered =
+                (order == Order::Strict).then(|| ordered_groups(batch, &known.configuration));
+            ordered.flatten().or_else(|| shareable_groups(batch, &known.configuration))
+        })?;
         let (mut keys, since) = (Vec::new(), Instant::now());
         for (command, _) in batch.each() {
             command.for_each_key(&mut |key| keys.push(FixedState::default().hash_one(key)));

@@ -54,7 +54,7 @@ impl Router {
     pub(crate) fn execute_anywhere(&self, batch: Batch, order: Order) -> Boxed<'_, Outcome> {
         Box::pin(async move {
             self.wait_for_configuration().await?;
-            if let Some(outcome) = self.execute_shared(&batch).await {
+            if let Some(outcome) = self.execute_shared(&batch, order).await {
                 return outcome;
             }
             route(self, &batch, order).await

@@ -77,4 +77,16 @@ async fn line_requests_and_strict_pipelines_take_effect_in_order_across_groups()
     let pipeline = format!("APPEND {a} x\r\nAPPEND {b} x\r\nAPPEND {c} x\r\nPING\r\n");
     let write = || send_rounds(strict.local_addr(), &pipeline, "+PONG");
     assert_ordered(reader.local_addr(), &keys("resp-"), write);
+
+    // These change their group so often that they become one transaction.
+    let [hash, list, set] = &keys("job-");
+    let jobs = format!("HSET {hash} f v\r\nLPUSH {list} j\r\nSADD {set} j\r\n").repeat(3);
+    for (prefix, last) in [("shared-", String::new()), ("bundle-", format!("LPOP {list}\r\n"))] {
+        let appends = keys(prefix).map(|key| format!("APPEND {key} x\r\n")).concat();
+        let pipeline = format!("{jobs}{appends}{last}PING\r\n");
+        let write = || send_rounds(strict.local_addr(), &pipeline, "+PONG");
+        assert_ordered(reader.local_addr(), &keys(prefix), write);
+    }
+    let length = Client::connect(reader.local_addr()).call(&["LLEN", list]);
+    assert_eq!(length, Value::Integer(i64::try_from(5 * ROUNDS).unwrap()));
 }

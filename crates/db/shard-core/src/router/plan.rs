@@ -17,7 +17,7 @@ const BUNDLE_BYTES_MAX: usize = 1 << 20;
 const PAIR_BYTES: usize = 2;
 
 /// With more changes of group than this, one two-phase commit is faster than a commit per group.
-const BUNDLE_GROUP_CHANGES_MAX: usize = 6;
+pub(super) const BUNDLE_GROUP_CHANGES_MAX: usize = 6;
 
 /// Where a command runs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -205,6 +205,10 @@ fn bundle<'c, 'a: 'c>(
             Command::Put(put) if put.returning != Returning::Old => put.value,
             Command::Append { value, returning, .. } if *returning != AppendReturning::OldValue => {
                 value
+            }
+            Command::Call(call) if call.op().is_bounded => {
+                bytes += call.args().iter().map(|it| it.len() + PAIR_BYTES).sum::<usize>();
+                &[][..]
             }
             Command::Delete { keys } if keys.len() == 1 => &[][..],
             Command::Increment { .. } | Command::Expire { .. } | Command::Persist { .. } => &[],

@@ -9,6 +9,7 @@ use kv_core::{
 };
 use stdx::GroupId;
 
+use super::plan::BUNDLE_GROUP_CHANGES_MAX;
 use super::{NOT_RUN, Router};
 use crate::configuration::Configuration;
 use crate::cross_shard::{is_moving, run_shared};
@@ -54,6 +55,23 @@ pub fn shareable_groups(batch: &Batch, configuration: &Configuration) -> Option<
     groups.dedup();
     // Without a two-phase commit, there is nothing to save.
     is_cross_shard.then_some(groups)
+}
+
+/// The same for a batch that needs a transaction to keep [strict order](super::Order::Strict).
+/// Internal.
+#[doc(hidden)]
+#[must_use]
+pub fn ordered_groups(batch: &Batch, configuration: &Configuration) -> Option<Vec<GroupId>> {
+    let mut groups = Vec::new();
+    for (command, _) in batch.each() {
+        is_shareable(&command).then_some(())?;
+        command.for_each_key(&mut |key| groups.push(configuration.holder(hash_slot(key))));
+    }
+    groups.dedup();
+    let needs_transaction = groups.len() > BUNDLE_GROUP_CHANGES_MAX + 1;
+    groups.sort_unstable();
+    groups.dedup();
+    needs_transaction.then_some(groups)
 }
 
 /// Runs batches that have [`shareable_groups`] in one transaction. Returns the replies of each,
@@ -111,6 +129,9 @@ fn nest(replies: Vec<Reply>, lengths: &[Option<usize>]) -> Vec<Reply> {
 
 fn need_the_same_groups<R: Router>(router: &R, batches: &[Batch]) -> bool {
     let known = router.known();
-    let groups = |batch| shareable_groups(batch, &known.as_ref()?.configuration);
+    let groups = |batch| {
+        let configuration = &known.as_ref()?.configuration;
+        shareable_groups(batch, configuration).or_else(|| ordered_groups(batch, configuration))
+    };
     batches.windows(2).all(|pair| groups(&pair[0]) == groups(&pair[1]))
 }
