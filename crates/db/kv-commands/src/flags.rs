@@ -55,6 +55,9 @@ impl Flags {
     /// It reads only metadata, which does not protect a key from eviction.
     #[doc(hidden)]
     pub const NO_TOUCH: Self = Self(1 << 28);
+    /// It reads the accesses to its key, which all nodes record.
+    #[doc(hidden)]
+    pub const READS_ACCESSES: Self = Self(1 << 29);
 
     const NAMES: [(Self, &'static str); 12] = [
         (Self::WRITE, "write"),

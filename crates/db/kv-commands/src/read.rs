@@ -60,11 +60,16 @@ pub struct Hits {
     pub misses: u64,
 }
 
-/// The source of `OBJECT FREQ`. Internal.
+/// The source of `OBJECT FREQ` and `IDLETIME`. Internal.
 #[doc(hidden)]
 pub trait AccessCounts {
     /// The recent accesses to a key; `None` if they are not counted.
     fn frequency(&self, key: &[u8]) -> Option<u64>;
+
+    /// A lower bound on the time since the last access; `None` if accesses are counted instead.
+    fn idle_ms(&self, key: &[u8]) -> Option<u64> {
+        self.frequency(key).is_none().then_some(0)
+    }
 }
 
 impl AccessCounts for () {

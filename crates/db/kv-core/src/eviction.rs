@@ -136,7 +136,7 @@ impl Limit {
     /// Whether nodes record accesses.
     #[must_use]
     pub const fn needs_usage(self) -> bool {
-        self.policy.is_lfu() || self.bytes > 0 && matches!(self.policy.1, Order::Recency)
+        matches!(self.policy.1, Order::Recency | Order::Frequency)
     }
 
     /// The bytes that must be freed.

@@ -659,6 +659,12 @@ fn outside_batch(
     request: &Request<'_>,
     is_waiting: bool,
 ) -> Option<Next> {
+    if command.spec.flags.has(Flags::READS_ACCESSES)
+        && frontend.handle.database().supports(Feature::Level11)
+    {
+        // Only the executor can wait for other nodes in the middle of a read.
+        return Some(if is_waiting { Next::Execute } else { Next::Scripts(command) });
+    }
     match blocking_command(command, request) {
         Some(_) if is_waiting => Some(Next::Execute),
         Some(blocking) => Some(Next::Block(command, blocking)),

@@ -46,6 +46,7 @@ impl Frontend {
     }
 }
 
+/// For a request that the executor cannot run, and that so cannot ask the other nodes.
 impl AccessCounts for Frontend {
     fn frequency(&self, key: &[u8]) -> Option<u64> {
         self.eviction().frequency(key)

@@ -13,6 +13,7 @@
 //! usage     10 | hash u64 ..
 //! pressure  11 | version u64 | pressure u64 | used bytes u64 | evicted keys u64
 //! clients   12 | encoded request
+//! inspect   13 | hash u64
 //! response   number of counts u32 | count u64 .. | name ..
 //! ticket     stamp u64 | node u64
 //! ```
@@ -57,6 +58,9 @@ pub enum Request {
     /// A `CLIENT LIST` or `CLIENT KILL`. Response: the number of matches, and their lines.
     #[doc(hidden)]
     Clients(Bytes),
+    /// Response: a lower bound on the idle time of a hashed key, and its access count.
+    #[doc(hidden)]
+    Inspect(u64),
 }
 
 /// A peer's response.
@@ -106,6 +110,7 @@ impl Request {
                 out.put_u8(12);
                 put_strings(out, [request]);
             }
+            Self::Inspect(hash) => put_numbers(out, 13, &[*hash]),
             Self::Sizes(step) => put_numbers(out, 9, &[*step]),
             Self::Usage(hashes) => put_numbers(out, 10, hashes),
             Self::Pressure(numbers) => put_numbers(out, 11, numbers),
@@ -139,6 +144,7 @@ impl Request {
             10 => Self::Usage(take_all(input, take_number)?),
             11 => Self::Pressure(take_all(input, take_number)?.try_into().ok()?),
             12 => Self::Clients(take_string(input)?),
+            13 => Self::Inspect(take_number(input)?),
             _ => return None,
         };
         input.is_empty().then_some(request)

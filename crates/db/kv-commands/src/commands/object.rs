@@ -17,10 +17,14 @@ fn refcount(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<
     Ok(())
 }
 
-/// Access times are not tracked.
 fn idletime(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    const UNTRACKED: CommandError = CommandError::fixed(
+        "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when \
+         switching between policies at runtime LRU and LFU data will take some time to adjust.",
+    );
     if results.meta(&request[2])?.is_some() {
-        out.integer(0);
+        let idle_ms = results.accesses.idle_ms(&request[2]).ok_or(UNTRACKED)?;
+        out.integer((idle_ms / 1_000).cast_signed());
     } else {
         out.null();
     }
@@ -55,14 +59,13 @@ const OBJECT: &[Spec] = &[
         .keys(Keys::SECOND)
         .docs("generic", "2.2.3", "How many keys share the value: one."),
     Spec::read("object|idletime", 3, meta, idletime)
-        .flags(Flags::NO_TOUCH)
+        .flags(Flags::NO_TOUCH.with(Flags::READS_ACCESSES))
         .keys(Keys::SECOND)
-        .docs("generic", "2.2.3", "Not tracked."),
-    Spec::read("object|freq", 3, meta, freq).flags(Flags::NO_TOUCH).keys(Keys::SECOND).docs(
-        "generic",
-        "4.0.0",
-        "The frequency of accesses at this node.",
-    ),
+        .docs("generic", "2.2.3", "The seconds since the last access."),
+    Spec::read("object|freq", 3, meta, freq)
+        .flags(Flags::NO_TOUCH.with(Flags::READS_ACCESSES))
+        .keys(Keys::SECOND)
+        .docs("generic", "4.0.0", "The frequency of accesses."),
     Spec::local("object|help", 2).docs("generic", "6.2.0", "The subcommands."),
 ];
 

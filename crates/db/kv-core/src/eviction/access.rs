@@ -97,6 +97,15 @@ impl AccessTable {
         Usage::of(self.find(hash).map_or(0, |it| it.load(Ordering::Relaxed)), now_ms)
     }
 
+    /// A lower bound on the time since a key's last access; the maximum if it had none.
+    #[must_use]
+    pub fn idle_ms_min(&self, hash: u64, now_ms: u64) -> u64 {
+        let idle_ms = |cell: &AtomicU64| Usage::of(cell.load(Ordering::Relaxed), now_ms).idle_ms;
+        // A key that has lost its cell was the least recently used of its set.
+        self.find(hash)
+            .map_or_else(|| self.set(hash).iter().map(idle_ms).fold(0, u64::max), idle_ms)
+    }
+
     fn set(&self, hash: u64) -> &[AtomicU64; WAYS] {
         &self.0[usize::try_from(hash & (self.0.len() as u64 - 1)).unwrap_or(0)]
     }
@@ -123,6 +132,10 @@ mod tests {
         }
         assert_eq!(table.usage(key(1), 10), Usage { idle_ms: 2, count: 2 });
         assert_eq!(table.usage(key(2), 10), Usage::NEVER);
+        assert_eq!(
+            [key(1), key(2), key(2) + 1].map(|it| table.idle_ms_min(it, 10)),
+            [2, 8, u64::MAX]
+        );
         assert_eq!(table.usage(key(9), 8), Usage { idle_ms: 0, count: 1 });
     }
 

@@ -13,6 +13,9 @@ use crate::clock;
 /// A decision that writes must wait lapses unless it is repeated within this time.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
+/// The data that the access table covers without a limit: a million keys, in 8 MiB.
+const UNLIMITED_DATA_BYTES: u64 = 64 << 20;
+
 /// A node's part in eviction.
 #[derive(Debug, Default)]
 pub struct Eviction {
@@ -20,6 +23,10 @@ pub struct Eviction {
     accesses: RwLock<Option<AccessTable>>,
     /// Whether there is a table, so that a request takes no lock otherwise.
     is_recording: AtomicBool,
+    /// When the table was allocated.
+    recording_since_ms: AtomicU64,
+    /// A client has asked for an idle time, so accesses are recorded under any policy.
+    is_inspected: AtomicBool,
     pressure: AtomicU64,
     decided: Notify,
     used_bytes: AtomicU64,
@@ -92,6 +99,20 @@ impl Eviction {
         self.limit().policy.is_lfu().then(|| self.usage(&[hash_key(key)])[1])
     }
 
+    /// A lower bound on the idle time of a hashed key, and its count. Recording slows every
+    /// request, so unless the policy needs it, it begins with the first call.
+    pub(crate) fn inspect(&self, hash: u64) -> Usage {
+        if !self.limit().policy.is_lfu() && !self.is_inspected.swap(true, Ordering::Relaxed) {
+            self.fit_table();
+        }
+        let (accesses, now_ms) = (self.accesses.read(), now_ms());
+        let recorded_ms = now_ms.saturating_sub(self.recording_since_ms.load(Ordering::Relaxed));
+        accesses.as_ref().map_or(Usage { idle_ms: 0, count: 0 }, |table| Usage {
+            idle_ms: table.idle_ms_min(hash, now_ms).min(recorded_ms),
+            count: table.usage(hash, now_ms).count,
+        })
+    }
+
     /// The idle time and the count of each hashed key.
     pub(crate) fn usage(&self, hashes: &[u64]) -> Vec<u64> {
         let (accesses, now_ms) = (self.accesses.read(), now_ms());
@@ -114,8 +135,11 @@ impl Eviction {
     pub(crate) fn fit_table(&self) {
         let mut accesses = self.accesses.write();
         let limit = self.limit();
-        if !limit.needs_usage() || !accesses.as_ref().is_some_and(|it| it.covers(limit.bytes)) {
-            *accesses = limit.needs_usage().then(|| AccessTable::new(limit.bytes));
+        let is_needed = limit.needs_usage() || self.is_inspected.load(Ordering::Relaxed);
+        let bytes = if limit.bytes == 0 { UNLIMITED_DATA_BYTES } else { limit.bytes };
+        if !is_needed || !accesses.as_ref().is_some_and(|it| it.covers(bytes)) {
+            *accesses = is_needed.then(|| AccessTable::new(bytes));
+            self.recording_since_ms.store(now_ms(), Ordering::Relaxed);
         }
         self.is_recording.store(accesses.is_some(), Ordering::Relaxed);
     }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kv_core::eviction::{Usage, hash_key};
 use kv_core::system::KEYSPACE_EVENTS;
 use kv_core::{Batch, Command, EventFilter, Reply, SystemChange};
 use push_core::wire::{Request, Response};
@@ -43,6 +44,24 @@ impl<'a> Cluster<'a> {
     #[must_use]
     pub fn eviction(self) -> &'a Eviction {
         &self.0.home.node().push.eviction
+    }
+
+    /// The accesses to a key at all nodes. Clients delete idle keys, so the idle time is never too
+    /// long: it is 0 if some node cannot tell.
+    pub async fn usage(self, key: &[u8]) -> Usage {
+        const UNKNOWN: Usage = Usage { idle_ms: 0, count: 0 };
+        if !self.0.supports(Feature::Level11) {
+            return UNKNOWN;
+        }
+        let hash = hash_key(key);
+        let mut usage = self.eviction().inspect(hash);
+        for response in self.ask_peers(&Request::Inspect(hash)) {
+            usage.add(match response.await.unwrap_or_default().counts[..] {
+                [idle_ms, count] => Usage { idle_ms, count },
+                _ => UNKNOWN,
+            });
+        }
+        usage
     }
 
     /// The size of this node's replicas, as `maxmemory` counts it.

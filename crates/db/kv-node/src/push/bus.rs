@@ -269,6 +269,10 @@ async fn respond(
         }
         Request::Sizes(step) => response.counts = sizes::report(home.node(), step),
         Request::Usage(hashes) => response.counts = hub.eviction.usage(&hashes),
+        Request::Inspect(hash) => {
+            let usage = hub.eviction.inspect(hash);
+            response.counts = vec![usage.idle_ms, usage.count];
+        }
         Request::Pressure(decision) => hub.eviction.decide(decision),
         // A node that is too slow applies the settings once it has caught up.
         Request::Sync => drop(timeout(home.node().config.leader_wait / 2, feed::sync(home)).await),

@@ -25,9 +25,9 @@ fn object_help(
         "ENCODING <key>",
         "    Return the encoding that Redis would use for the value.",
         "FREQ <key>",
-        "    Fails: access frequencies are not tracked.",
+        "    Return the access frequency, under an LFU policy.",
         "IDLETIME <key>",
-        "    Return 0: idle times are not tracked.",
+        "    Return the seconds since the last access.",
         "REFCOUNT <key>",
         "    Return 1: values are not shared.",
     ];

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use engine::ReadView;
 use kv_commands::{
-    Command, Context, Control, Handler, Listing, Method, REPLY_BYTES_MAX, Read, Shape, Source,
-    Walk, write_reply,
+    Command, Context, Control, Flags, Handler, Listing, Method, REPLY_BYTES_MAX, Read, Shape,
+    Source, Walk, write_reply,
 };
 use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, STAGED_KEYS_MAX};
 use kv_core::staging::Tail;
@@ -178,11 +178,12 @@ impl Plan {
     }
 
     /// Whether the executor can run it, and does so better: in the log, a scan would delay all
-    /// writes for as long as `KEYS`.
+    /// writes for as long as `KEYS`, and only the executor asks other nodes for accesses.
     fn prefers_executor(&self, database: &Database, terms: &KeptTerms) -> bool {
         let is_scan = |part: &&Part| matches!(part, Part::Listing(_, it) if it.is_scan());
         let scans = self.parts.iter().filter(is_scan).count();
-        (self.writes && scans > 0)
+        let asks = |part: &Part| matches!(part, Part::Read(it, ..) if it.spec.flags.has(Flags::READS_ACCESSES));
+        (self.writes && scans > 0 || self.parts.iter().any(asks))
             && terms.is_empty()
             && self.tail.is_none()
             && database.supports(Feature::Level11)
@@ -233,7 +234,7 @@ impl Plan {
             Handler::Local => {
                 self.database = selected_by(frontend.handle.database(), command.spec, request)
                     .unwrap_or(self.database);
-                self.excludes_view |= !command.spec.flags.has(kv_commands::Flags::UNDER_VIEW);
+                self.excludes_view |= !command.spec.flags.has(Flags::UNDER_VIEW);
                 Part::Local(command)
             }
             Handler::Control(Control::Unwatch) => Part::Unwatch,

@@ -149,7 +149,7 @@ impl Connection {
             // These need `step`, which has seen only the first read.
             let is_special = self.mode.is_tracking
                 || self.mute.is_skipping()
-                || command.spec.flags.has(Flags::BLOCKING);
+                || command.spec.flags.has(Flags::BLOCKING.with(Flags::READS_ACCESSES));
             let may_wait = last.is_some() && !is_special && !command.spec.flags.has(Flags::FAST);
             is_late = may_wait && began.elapsed() >= VIEW_TIME_MAX;
             if is_late || is_special && last.is_some() {

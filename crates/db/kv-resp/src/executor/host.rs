@@ -8,12 +8,13 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use kv_commands::databases::{number, qualify};
 use kv_commands::{
-    Command, Context, Flags, Handler, Listing, Lookup, Method, Placement, Role, write_reply,
+    AccessCounts, Command, Context, Flags, Handler, Listing, Lookup, Method, Placement, Role,
+    write_reply,
 };
 use kv_core::eviction::Pressure;
 use kv_core::overlay::{Interrupt, OVERLAY_BYTES_MAX, Overlay, Source};
 use kv_core::{Batch, Reply, ReplyError, SlotSet};
-use kv_node::api::push::{Kind, Message};
+use kv_node::api::push::{Cluster, Kind, Message};
 use kv_node::api::{Feature, Freshness, LocalReads, Staging, WorkingMemory};
 use kv_script::Abort;
 use resp::{Decoder, Encoder, Request, encode_request};
@@ -168,6 +169,20 @@ impl Node {
                  cross-shard collection command; nothing was written",
             ),
         })
+    }
+}
+
+impl AccessCounts for Node {
+    fn frequency(&self, key: &[u8]) -> Option<u64> {
+        let cluster = Cluster(self.frontend.handle.database());
+        let is_lfu = cluster.eviction().limit().policy.is_lfu();
+        is_lfu.then(|| self.runtime.block_on(cluster.usage(key)).count)
+    }
+
+    fn idle_ms(&self, key: &[u8]) -> Option<u64> {
+        let cluster = Cluster(self.frontend.handle.database());
+        let is_lfu = cluster.eviction().limit().policy.is_lfu();
+        (!is_lfu).then(|| self.runtime.block_on(cluster.usage(key)).idle_ms)
     }
 }
 
@@ -326,7 +341,7 @@ impl Host {
                     let replies = self.read_each(&commands)?;
                     let source = kv_commands::Source::Replies(&replies);
                     // The replies carry the script's own time, which is frozen.
-                    let mut context = Context::new(&|| 0).with_accesses(&*self.node().frontend);
+                    let mut context = Context::new(&|| 0).with_accesses(self.node());
                     read.answer(spec, request, source, &mut context, out)
                 }
                 Err(error) => Err(error),

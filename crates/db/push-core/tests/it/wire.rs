@@ -21,6 +21,7 @@ fn requests() -> Vec<Request> {
         Request::Sync,
         Request::Clients("CLIENT LIST\r\n".into()),
         Request::Sizes(32),
+        Request::Inspect(7),
         Request::Usage(vec![1, u64::MAX]),
         Request::Pressure([1, 2, 3, 4]),
     ];

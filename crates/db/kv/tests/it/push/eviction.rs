@@ -121,15 +121,45 @@ async fn a_new_leader_evicts_a_large_collection_and_no_other_key() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_lfu_policy_reports_hot_keys() {
-    let site = Site::of(1).await;
+    let site = Site::of(3).await;
     let mut client = site.connect(n(1)).await;
     client.retry("MSET hot 1 cold 1").await;
     assert!(client.call("OBJECT FREQ hot").await.starts_with("-ERR An LFU"));
     client.retry("CONFIG SET maxmemory-policy allkeys-lfu").await;
-    client.retry(&format!("MGET{}", " hot".repeat(100))).await;
+    assert!(client.call("OBJECT IDLETIME hot").await.starts_with("-ERR An LFU"));
+    let mut other = site.connect(n(2)).await;
+    other.retry("SET probe 1").await;
+    let is_counted = async || {
+        other.retry("GET probe").await;
+        client.retry("OBJECT FREQ probe").await != "5"
+    };
+    eventually(DEADLINE, "the other node's accesses", is_counted).await;
+    other.retry(&format!("MGET{}", " hot".repeat(100))).await;
     assert_eq!(client.call("OBJECT FREQ cold").await, "5");
     for line in ["OBJECT FREQ hot", "EVAL return(redis.call('object','freq','hot')) 0"] {
         // The count may have halved.
         assert!(matches!(&*client.call(line).await, "8" | "9"), "{line}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_access_at_any_node_ends_the_idle_time() {
+    let site = Site::sharded().await;
+    let (mut client, mut other) = (site.connect(n(1)).await, site.connect(n(2)).await);
+    client.retry("SELECT 1").await;
+    other.retry("SELECT 1").await;
+    client.retry("MSET used 1 idle 1").await;
+    let is_idle = async || client.retry("OBJECT IDLETIME used").await != "0";
+    eventually(DEADLINE, "an idle second", is_idle).await;
+    other.retry("GET used").await;
+    other.retry("TTL idle").await;
+    let script = "EVAL return(redis.call('object','idletime','idle')) 0";
+    let idle = "OBJECT IDLETIME idle";
+    let lines = ["OBJECT IDLETIME used", "TYPE used", idle, script, "MULTI", idle, "EXEC"];
+    client.send(&lines.join("\n")).await;
+    let mut seconds = Vec::new();
+    for _ in lines {
+        seconds.extend(client.next().await.trim_matches(['[', ']']).parse::<u64>().ok());
+    }
+    assert!(seconds.len() == 4 && seconds[1..].iter().all(|it| *it > seconds[0]), "{seconds:?}");
 }

@@ -117,7 +117,8 @@ impl Model {
             "object|encoding" if value.len() <= 44 => Expect::bulk(Some("embstr".into())),
             "object|encoding" => Expect::bulk(Some("raw".into())),
             "object|refcount" => Expect::integer(1),
-            "object|idletime" => Expect::integer(0),
+            // From zero to an hour.
+            "object|idletime" => Expect::Near(1_800, 1_800),
             "object|freq" => Expect::Error("ERR An LFU maxmemory policy is not selected"),
             _ => Expect::Near(i64::try_from(key.len() + value.len() + 64).unwrap(), 64),
         }
