@@ -176,10 +176,24 @@ impl Deadlines {
 
     /// Extends the window by a chunk. No checkpoint may have ended since that was read.
     pub(crate) fn add(&mut self, chunk: Chunk, disk: &Disk) -> Result<(), EngineError> {
-        let Chunk { from, mut deadlines, mut end } = chunk;
-        if self.horizon.as_ref() != Some(&from) {
+        if self.horizon.as_ref() != Some(&chunk.from) {
             return Ok(());
         }
+        let (mut live, end) = self.merge(chunk);
+        let is_all = (self.window.len() + live.len()) as u64 == self.count;
+        if end.is_none() && !is_all {
+            return Err(disk.corrupt("the number of deadlines differs from its summary's"));
+        }
+        self.window_bytes += live.iter().map(bytes_of).sum::<u64>();
+        self.window.append(&mut live);
+        self.horizon = end.filter(|_| !is_all);
+        self.trim_window();
+        Ok(())
+    }
+
+    /// Applies the unwritten changes to a chunk. Returns its deadlines, and its new end.
+    pub(crate) fn merge(&self, chunk: Chunk) -> (BTreeSet<Deadline>, Option<Deadline>) {
+        let Chunk { from, mut deadlines, mut end } = chunk;
         if self.is_index_obsolete {
             (deadlines, end) = (Vec::new(), None);
         }
@@ -196,15 +210,7 @@ impl Deadlines {
                 };
             }
         }
-        let is_all = (self.window.len() + live.len()) as u64 == self.count;
-        if end.is_none() && !is_all {
-            return Err(disk.corrupt("the number of deadlines differs from its summary's"));
-        }
-        self.window_bytes += live.iter().map(bytes_of).sum::<u64>();
-        self.window.append(&mut live);
-        self.horizon = end.filter(|_| !is_all);
-        self.trim_window();
-        Ok(())
+        (live, end)
     }
 
     /// Oldest first.

@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::sync::Arc;
 
+use kv_core::eviction::{ExpiringKeys, ExpiryCursor};
 use kv_core::{Effect, Effects, Reply, SlotSet, Touched};
 use stdx::{LogIndex, Term};
 
@@ -153,6 +154,17 @@ pub trait Engine: Send + Sync {
     /// The earliest deadline of any key or lock, in cluster time. A leader whose time has passed it
     /// should propose a `Tick`. During a warm-up it may be too early, which that `Tick` corrects.
     fn next_deadline(&self) -> Option<u64>;
+
+    /// A page of the expiry index, or an empty one if there is no index. It may wait for the disk,
+    /// but delays no write meanwhile. Internal.
+    ///
+    /// # Errors
+    ///
+    /// When the storage cannot be read.
+    #[doc(hidden)]
+    fn expiring_keys(&self, _from: ExpiryCursor) -> Result<ExpiringKeys, EngineError> {
+        Ok(ExpiringKeys::default())
+    }
 
     /// Sizes and counters.
     fn stats(&self) -> EngineStats;

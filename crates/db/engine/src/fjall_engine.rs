@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use kv_core::eviction::{ExpiringKeys, ExpiryCursor};
 use kv_core::machine::{EXPIRE_CHUNK, Sweep};
 use kv_core::once::answer_key;
+use kv_core::value::may_be_hidden;
 use kv_core::{Command, Effects, Recorded, Recording, Reply, SlotSet, Touched};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use stdx::{ByteSize, LogIndex, Term};
@@ -16,6 +18,7 @@ use crate::cache::{Cache, limit_filters};
 use crate::checkpoint::Cut;
 use crate::cold::ColdRecords;
 use crate::cursor::hash_key;
+use crate::deadlines;
 use crate::disk::Disk;
 use crate::disk_snapshot::{DiskSnapshot, receive};
 use crate::engine::{Engine, EngineStats};
@@ -583,6 +586,24 @@ impl Engine for FjallEngine {
         let applying = self.apply_lock.lock();
         let with_version = |key: &&'k [u8]| Some((*key, applying.changes.unreported_expiry(key)?));
         keys.iter().filter_map(with_version).collect()
+    }
+
+    fn expiring_keys(&self, (from_ms, key): ExpiryCursor) -> Result<ExpiringKeys, EngineError> {
+        let _open = self.fetches.read();
+        let state = self.state.read();
+        let (disk, earliest_ms) =
+            (Arc::clone(&state.store.disk), state.store.deadlines.earliest_ms());
+        drop(state);
+        // Before the earliest deadline, the index has only deleted entries.
+        let from = (from_ms, Box::<[u8]>::from(&*key))
+            .max((earliest_ms.unwrap_or(u64::MAX), Box::default()));
+        let chunk = deadlines::Chunk::read(&disk, from, None)?;
+        let (live, end) = self.state.read().store.deadlines.merge(chunk);
+        let visible = live.into_iter().filter(|(_, key)| !may_be_hidden(key));
+        Ok(ExpiringKeys {
+            keys: visible.map(|(_, key)| key.into()).collect(),
+            next: end.map(|(deadline_ms, key)| (deadline_ms, key.into())),
+        })
     }
 
     fn next_deadline(&self) -> Option<u64> {

@@ -7,6 +7,8 @@ mod access;
 
 use core::time::Duration;
 
+use bytes::Bytes;
+
 pub use self::access::{AccessTable, Usage, hash_key};
 use crate::machine::StateMachine;
 use crate::system::{MAXMEMORY, SystemRecords};
@@ -46,6 +48,18 @@ pub struct Limit {
     pub policy: Policy,
     /// Rises with every change.
     pub version: u64,
+}
+
+/// A position in a group's expiry index: a deadline and a key.
+pub type ExpiryCursor = (u64, Bytes);
+
+/// A page of a group's expiry index, without hidden records. It may be slightly out of date.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct ExpiringKeys {
+    /// The keys, in the order of their deadlines.
+    pub keys: Vec<Bytes>,
+    /// Where the next page begins.
+    pub next: Option<ExpiryCursor>,
 }
 
 /// What happens to a command that adds data.

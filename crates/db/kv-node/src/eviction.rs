@@ -5,5 +5,6 @@
 //! at all nodes, and deletes the coldest through the log ([`evictor`]).
 
 pub(crate) mod evictor;
+pub(crate) mod expiring;
 pub(crate) mod sizes;
 pub(crate) mod state;

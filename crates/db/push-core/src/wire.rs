@@ -14,6 +14,7 @@
 //! pressure  11 | version u64 | pressure u64 | used bytes u64 | evicted keys u64
 //! clients   12 | encoded request
 //! inspect   13 | hash u64
+//! expiring  14 | group u64 | deadline u64 | key
 //! response   number of counts u32 | count u64 .. | name ..
 //! ticket     stamp u64 | node u64
 //! ```
@@ -21,7 +22,7 @@
 //! Integers are little-endian, and a string follows its length, a `u32`.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use stdx::NodeId;
+use stdx::{GroupId, NodeId};
 
 use crate::subscriptions::{Kind, Message};
 use crate::waiters::{Ticket, Waiter, Wanted};
@@ -61,6 +62,10 @@ pub enum Request {
     /// Response: a lower bound on the idle time of a hashed key, and its access count.
     #[doc(hidden)]
     Inspect(u64),
+    /// Response, from the group's leader only: a page of its expiry index from a deadline and a
+    /// key on. If there is a count, it and the last name are the start of the next page.
+    #[doc(hidden)]
+    Expiring(GroupId, (u64, Bytes)),
 }
 
 /// A peer's response.
@@ -111,6 +116,10 @@ impl Request {
                 put_strings(out, [request]);
             }
             Self::Inspect(hash) => put_numbers(out, 13, &[*hash]),
+            Self::Expiring(group, (deadline_ms, key)) => {
+                put_numbers(out, 14, &[group.get(), *deadline_ms]);
+                put_strings(out, [key]);
+            }
             Self::Sizes(step) => put_numbers(out, 9, &[*step]),
             Self::Usage(hashes) => put_numbers(out, 10, hashes),
             Self::Pressure(numbers) => put_numbers(out, 11, numbers),
@@ -145,6 +154,10 @@ impl Request {
             11 => Self::Pressure(take_all(input, take_number)?.try_into().ok()?),
             12 => Self::Clients(take_string(input)?),
             13 => Self::Inspect(take_number(input)?),
+            14 => Self::Expiring(
+                GroupId::new(take_number(input)?),
+                (take_number(input)?, take_string(input)?),
+            ),
             _ => return None,
         };
         input.is_empty().then_some(request)

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kv_core::collections::{Call, Op};
-use kv_core::eviction::{Limit, Pressure, SAMPLES_PER_VICTIM, Usage, hash_key};
+use kv_core::eviction::{
+    ExpiringKeys, ExpiryCursor, Limit, Pressure, SAMPLES_PER_VICTIM, Usage, hash_key,
+};
 use kv_core::{Batch, Command, Compare, Meta, Operand, Relation, Reply, Transaction};
 use stdx::{GroupId, Instant, Prng};
 
@@ -28,6 +30,16 @@ const SAMPLE_BYTES_AIM: usize = 2 << 20;
 
 /// How often a round asks for more cursors if few keys are eligible.
 const SAMPLE_ATTEMPTS_MAX: usize = 8;
+
+/// Keys are sampled from the expiry index if at most one in this many is eligible, and one pass
+/// over the index is short.
+const SPARSE_PART: u64 = 4;
+const INDEXED_KEYS_MAX: u64 = 1 << 20;
+const INDEX_PAGES_MAX: usize = 2_048;
+
+/// What one pass keeps for later samples.
+const POOL_KEYS_AIM: u64 = 4 * SAMPLE_KEYS_MAX;
+const POOL_BYTES_AIM: usize = 4 * SAMPLE_BYTES_AIM;
 
 /// A collection of this size has enough pages that the next round waits until they are freed.
 const PAGED_BYTES_MIN: u64 = 16 << 10;
@@ -87,6 +99,13 @@ pub trait EvictionHost: Send + Sync {
         count: u64,
     ) -> impl Future<Output = Result<Vec<Bytes>, Self::Error>> + Send;
 
+    /// A page of a group's expiry index; empty if no leader responds.
+    fn expiring(
+        &self,
+        group: GroupId,
+        from: ExpiryCursor,
+    ) -> impl Future<Output = ExpiringKeys> + Send;
+
     /// Runs reads in one group, without retries.
     fn ask(
         &self,
@@ -115,12 +134,21 @@ pub struct Evictor<H> {
     used_bytes: u64,
     /// When a key was last evicted, or none had to be.
     progressed: Instant,
+    /// Random keys of the expiry indexes that no sample has used yet.
+    pool: Vec<(GroupId, Bytes)>,
 }
 
 impl<H: EvictionHost> Evictor<H> {
     /// An evictor that has measured nothing yet.
     pub fn new(host: H, limit: Limit, seed: u64) -> Self {
-        Self { progressed: host.now(), host, limit, prng: Prng::from_seed(seed), used_bytes: 0 }
+        Self {
+            progressed: host.now(),
+            host,
+            limit,
+            prng: Prng::from_seed(seed),
+            used_bytes: 0,
+            pool: Vec::new(),
+        }
     }
 
     /// Measures, decides on writes, and evicts once. Returns the pause before the next round.
@@ -145,7 +173,7 @@ impl<H: EvictionHost> Evictor<H> {
         }
         let key_bytes = self.used_bytes / groups.iter().map(|it| it.keys).sum::<u64>().max(1);
         let wanted = 2 * SAMPLES_PER_VICTIM as u64 * (excess / key_bytes.max(1));
-        let count = self.evict(wanted.clamp(SAMPLE_KEYS_MIN, SAMPLE_KEYS_MAX), eligible).await?;
+        let count = self.evict(wanted.clamp(SAMPLE_KEYS_MIN, SAMPLE_KEYS_MAX), &groups).await?;
         if count > 0 {
             self.host.evicted(count);
             self.progressed = self.host.now();
@@ -169,10 +197,18 @@ impl<H: EvictionHost> Evictor<H> {
     }
 
     /// Evicts the coldest keys of one sample, and returns their number.
-    async fn evict(&mut self, wanted: u64, eligible: u64) -> Result<u64, H::Error> {
+    async fn evict(&mut self, wanted: u64, groups: &[GroupSize]) -> Result<u64, H::Error> {
+        let eligible: u64 = groups.iter().map(|it| self.eligible(it)).sum();
+        let keys: u64 = groups.iter().map(|it| it.keys).sum();
         // Short scans would find most of a small keyspace many times before they found all of it.
         let step = if eligible <= 2 * wanted { SAMPLE_KEYS_MAX } else { wanted / CURSORS as u64 };
-        let mut victims = self.sample(step, wanted.min(eligible)).await?;
+        let mut victims = match eligible <= INDEXED_KEYS_MAX.min(keys / SPARSE_PART) {
+            true => self.sample_indexes(groups, wanted.min(eligible)).await?,
+            false => Vec::new(),
+        };
+        if victims.is_empty() {
+            victims = self.sample(step, wanted.min(eligible)).await?;
+        }
         if victims.is_empty() {
             return Ok(0);
         }
@@ -225,14 +261,87 @@ impl<H: EvictionHost> Evictor<H> {
         Ok(sample.into_values().collect())
     }
 
-    /// The eligible keys of one step of `SCAN`. Keys that are migrating or locked are skipped.
+    /// Collects about `wanted` keys that have a deadline.
+    async fn sample_indexes(
+        &mut self,
+        groups: &[GroupSize],
+        wanted: u64,
+    ) -> Result<Vec<Candidate>, H::Error> {
+        if self.pool.len() as u64 >= wanted {
+            let sample = self.draw(wanted).await?;
+            // Otherwise the pool is out of date.
+            if sample.len() as u64 > wanted / 2 {
+                return Ok(sample);
+            }
+        }
+        self.fill_pool(groups).await;
+        self.draw(wanted).await
+    }
+
+    /// Passes over the whole indexes. One page would be a poor sample: keys with similar deadlines
+    /// are often all hot or all cold.
+    async fn fill_pool(&mut self, groups: &[GroupSize]) {
+        let total: u64 = groups.iter().map(|it| it.expiring).sum();
+        let (mut pool, mut bytes) = (BTreeMap::new(), 0);
+        for size in groups {
+            let (mut next, mut seen) = (Some(ExpiryCursor::default()), 0);
+            for _ in 0..INDEX_PAGES_MAX {
+                let Some(from) = next.filter(|_| seen < size.expiring && bytes < POOL_BYTES_AIM)
+                else {
+                    break;
+                };
+                let page = self.host.expiring(size.group, from).await;
+                (next, seen) = (page.next, seen + page.keys.len() as u64);
+                for key in page.keys.into_iter().filter(|_| self.prng.below(total) < POOL_KEYS_AIM)
+                {
+                    bytes += key.len();
+                    pool.insert(key, size.group);
+                }
+            }
+        }
+        self.pool = pool.into_iter().map(|(key, group)| (group, key)).collect();
+        self.prng.shuffle(&mut self.pool);
+    }
+
+    /// Takes keys from the pool, and returns those that are still eligible.
+    async fn draw(&mut self, count: u64) -> Result<Vec<Candidate>, H::Error> {
+        let (mut groups, mut bytes) = (BTreeMap::<_, Vec<_>>::new(), 0);
+        for _ in 0..count {
+            let Some((group, key)) = self.pool.pop_if(|_| bytes < SAMPLE_BYTES_AIM) else { break };
+            bytes += key.len();
+            groups.entry(group).or_default().push(key);
+        }
+        let (mut sample, mut failure) = (Vec::new(), None);
+        for (group, keys) in groups {
+            match self.candidates(group, keys).await {
+                Ok(candidates) => sample.extend(candidates),
+                Err(error) => {
+                    self.pool.retain(|it| it.0 != group);
+                    failure = Some(error);
+                }
+            }
+        }
+        failure.filter(|_| sample.is_empty()).map_or(Ok(sample), Err)
+    }
+
+    /// The eligible keys of one step of `SCAN`.
     async fn scan(
         &self,
         group: GroupId,
         cursor: u64,
         count: u64,
     ) -> Result<Vec<Candidate>, H::Error> {
-        let (keys, mut reads) = (self.host.scan(group, cursor, count).await?, Batch::new());
+        let keys = self.host.scan(group, cursor, count).await?;
+        self.candidates(group, keys).await
+    }
+
+    /// Those of a group's keys that are eligible, and neither migrating nor locked.
+    async fn candidates(
+        &self,
+        group: GroupId,
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<Candidate>, H::Error> {
+        let mut reads = Batch::new();
         for key in &keys {
             if reads.bytes().len() < SAMPLE_BYTES_AIM && (reads.len() as u64) < SAMPLE_KEYS_MAX {
                 reads.push(&Command::Look { key, with_value: false });

@@ -6,7 +6,9 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_core::eviction::{Limit, Policy, Pressure, Usage, counted_bytes};
+use kv_core::eviction::{
+    ExpiringKeys, ExpiryCursor, Limit, Policy, Pressure, Usage, counted_bytes,
+};
 use kv_core::rollout::Rollout;
 use kv_core::{Batch, Command, Deadline, Expiry, Meta, Put, Reply, View as _, hash_slot};
 use shard_core::eviction::{CURSORS, EvictionHost, Evictor, GroupSize, IDLE_PERIOD};
@@ -21,6 +23,7 @@ use crate::runs::{TRANSACTION_FAULT_DURATION, without_counters};
 use crate::world::{HOME, World, servers_of};
 use crate::{Lost, Shared, lock, rest, turn};
 
+const PAGE_KEYS: usize = 3;
 const CLIENTS: usize = 5;
 const KEYS_PER_CLIENT: u64 = 4;
 
@@ -51,9 +54,12 @@ pub fn run_eviction(seed: u64, ignores_versions: bool) -> Result<u64, String> {
     let volatile: Vec<_> = Policy::ALL.into_iter().filter(|it| it.eligible(2, 1) == 1).collect();
     let policy = volatile[lock(&shared).prng.index(volatile.len())];
     let limit = Limit { bytes: LIMIT_BYTES, policy, version: 1 };
+    let is_sparse = seed.is_multiple_of(2);
     for server in servers_of(HOME) {
         let evicted = Arc::clone(&evicted);
-        story.add_client(|world| evict(Host { world, server, limit, evicted, ignores_versions }));
+        story.add_client(|world| {
+            evict(Host { world, server, limit, evicted, ignores_versions, is_sparse })
+        });
     }
     for client in 0..CLIENTS {
         story.add_client(|world| persist(world, client));
@@ -130,6 +136,8 @@ struct Host {
     limit: Limit,
     evicted: Arc<AtomicU64>,
     ignores_versions: bool,
+    /// It reports so many keys without a deadline that scans find no other.
+    is_sparse: bool,
 }
 
 impl EvictionHost for Host {
@@ -156,6 +164,7 @@ impl EvictionHost for Host {
         let mut sizes = sizes(&lock(&self.world));
         turn().await;
         sizes.retain(|it| lock(&self.world).reaches(self.server, it.group));
+        sizes.iter_mut().filter(|_| self.is_sparse).for_each(|it| it.keys *= 1_000);
         sizes
     }
 
@@ -179,7 +188,21 @@ impl EvictionHost for Host {
     async fn scan(&self, group: GroupId, _: u64, _: u64) -> Result<Vec<Bytes>, Lost> {
         turn().await;
         let world = lock(&self.world);
-        Ok(served(world.groups[&group].led()).map(|it| Bytes::copy_from_slice(it.0)).collect())
+        Ok(served(world.groups[&group].led())
+            .filter(|_| !self.is_sparse)
+            .map(|it| Bytes::copy_from_slice(it.0))
+            .collect())
+    }
+
+    async fn expiring(&self, group: GroupId, from: ExpiryCursor) -> ExpiringKeys {
+        turn().await;
+        let world = lock(&self.world);
+        let index = served(world.groups[&group].led())
+            .map(|it| (it.1.expires_ms, Bytes::copy_from_slice(it.0)));
+        let mut index: Vec<_> = index.filter(|it| it.0 != 0 && *it >= from).collect();
+        index.sort_unstable();
+        let next = index.get(PAGE_KEYS).cloned();
+        ExpiringKeys { keys: index.into_iter().take(PAGE_KEYS).map(|it| it.1).collect(), next }
     }
 
     async fn ask(&self, group: GroupId, reads: Batch) -> Result<Vec<Reply>, Lost> {

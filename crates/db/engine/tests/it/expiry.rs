@@ -4,6 +4,7 @@ use bytes::BytesMut;
 use engine::{Engine, FjallEngine, MemoryEngine, Options};
 use kv_core::batch::{PayloadHeader, Rules};
 use kv_core::collections::{Call, Op};
+use kv_core::eviction::ExpiryCursor;
 use kv_core::machine::SWEEP_RECORDS_MIN;
 use kv_core::{
     Batch, Command, DatabaseCommand, Deadline, Expiry, ListQuery, Once, Put, Reply, RequestName,
@@ -210,4 +211,28 @@ fn keys_in_an_entry_lists_live_keys_under_their_current_names() {
         keys.sort_unstable();
         assert!(keys.into_iter().eq(numbers.map(key)));
     }
+}
+
+#[test]
+fn pages_of_the_expiry_index_have_the_keys_with_a_deadline() {
+    let dir = temporary();
+    let engine = FjallEngine::open(dir.path(), Options::default()).unwrap();
+    let listed = || {
+        let (mut keys, mut next) = (Vec::new(), Some(ExpiryCursor::default()));
+        while let Some(from) = next {
+            let page = engine.expiring_keys(from).unwrap();
+            assert!(page.keys.len() < KEYS / 2);
+            keys.extend(page.keys);
+            next = page.next;
+        }
+        keys.into_iter()
+    };
+    assert_eq!(listed().len(), 0);
+    apply(&engine, 0, &expiring_keys());
+    assert!(listed().eq((0..KEYS).map(key)));
+    engine.checkpoint().unwrap();
+    let mut batch = Batch::new();
+    (0..KEYS).step_by(2).for_each(|number| batch.put(&key(number), b""));
+    apply(&engine, 0, &batch);
+    assert!(listed().eq((1..KEYS).step_by(2).map(key)));
 }

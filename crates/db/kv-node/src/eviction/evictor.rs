@@ -4,14 +4,14 @@ use core::sync::atomic::Ordering;
 use core::time::Duration;
 
 use bytes::Bytes;
-use kv_core::eviction::{Limit, Pressure, Usage};
+use kv_core::eviction::{ExpiringKeys, ExpiryCursor, Limit, Pressure, Usage};
 use kv_core::{Batch, Command, Reply};
 use push_core::wire::Request;
 use shard_core::eviction::{EvictionHost, Evictor, GroupSize, IDLE_PERIOD};
 use stdx::{GroupId, Instant};
 use tokio::time::sleep;
 
-use super::sizes;
+use super::{expiring, sizes};
 use crate::api::{Database, Freshness, QueryError};
 use crate::clock;
 use crate::node::handle::ReplicaHandle;
@@ -112,6 +112,18 @@ impl EvictionHost for Host {
         let [Reply::Transaction(step)] = &replies[..] else { return Ok(Vec::new()) };
         let [_, Reply::Listing(page)] = &step.replies[..] else { return Ok(Vec::new()) };
         Ok(page.items.iter().map(|it| it.key.clone()).collect())
+    }
+
+    async fn expiring(&self, group: GroupId, from: ExpiryCursor) -> ExpiringKeys {
+        let own = expiring::report(self.home.node(), group, from.clone()).await;
+        if own.names.is_empty() {
+            for response in self.home.node().push.broadcast(&Request::Expiring(group, from)) {
+                if let Some(report) = response.await.ok().filter(|it| !it.names.is_empty()) {
+                    return expiring::parse(report);
+                }
+            }
+        }
+        expiring::parse(own)
     }
 
     async fn ask(&self, group: GroupId, reads: Batch) -> Result<Vec<Reply>, QueryError> {

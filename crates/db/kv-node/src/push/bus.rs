@@ -25,7 +25,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::clock;
-use crate::eviction::sizes;
+use crate::eviction::{expiring, sizes};
 use crate::features::level::Feature;
 use crate::node::handle::ReplicaHandle;
 use crate::push::feed;
@@ -272,6 +272,9 @@ async fn respond(
         Request::Inspect(hash) => {
             let usage = hub.eviction.inspect(hash);
             response.counts = vec![usage.idle_ms, usage.count];
+        }
+        Request::Expiring(group, from) => {
+            response = expiring::report(home.node(), group, from).await;
         }
         Request::Pressure(decision) => hub.eviction.decide(decision),
         // A node that is too slow applies the settings once it has caught up.

@@ -163,3 +163,16 @@ async fn an_access_at_any_node_ends_the_idle_time() {
     }
     assert!(seconds.len() == 4 && seconds[1..].iter().all(|it| *it > seconds[0]), "{seconds:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_few_expiring_keys_among_many_are_evicted_by_their_rank() {
+    let site = Site::sharded().await;
+    let mut client = site.connect(n(1)).await;
+    let [durable, late, early] = [keys("d", 2_000), keys("late", 30), keys("early", 170)];
+    client.retry(&format!("MSET {} 1", durable.join(" 1 "))).await;
+    fill(&mut client, &late, "EX 9000").await;
+    fill(&mut client, &early, "EX 5000").await;
+    client.retry("CONFIG SET maxmemory 230k maxmemory-policy volatile-ttl").await;
+    until_at_most(&mut client, 2_110).await;
+    assert_eq!(existing(&mut client, &[durable, late].concat()).await, 2_030);
+}
