@@ -40,7 +40,7 @@ pub struct StagingLimits {
     pub copy_bytes_max: usize,
     /// The bytes of a chunk, unless it has a single command.
     pub chunk_bytes: usize,
-    /// The comparisons, commands, keys or elements of a chunk, likewise.
+    /// The comparisons, commands or keys of a chunk, likewise. A long command counts as several.
     pub chunk_steps: usize,
     /// A script that loses a conflict after this time locks its keys: it may outlast a reservation.
     pub optimistic_time_max: Duration,

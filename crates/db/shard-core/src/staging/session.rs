@@ -24,6 +24,9 @@ use crate::known::Known;
 
 pub(super) const NOT_KEPT: Reply = Reply::Error(ReplyError::AnswerNotKept);
 
+/// This many arguments of a collection command count as one step of a chunk.
+const ARGUMENTS_PER_STEP: usize = 8;
+
 /// A step outlasts this many of the coordinator's timeouts, because to give up wastes much work.
 const TIMEOUTS_MAX: usize = 3;
 
@@ -187,7 +190,7 @@ impl<'a, C: Coordinator> Session<'a, C> {
         self.scratch.clear();
         command.encode(&mut self.scratch);
         let steps = match command {
-            Command::Call(call) => call.args().len().div_ceil(2),
+            Command::Call(call) => call.args().len().div_ceil(ARGUMENTS_PER_STEP),
             _ => 1,
         };
         let part = &self.parts[&group];
