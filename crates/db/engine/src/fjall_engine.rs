@@ -233,6 +233,7 @@ impl FjallEngine {
         }
         let mut state = self.state.write();
         (state.applied, state.term, state.is_applying) = (index, term, false);
+        state.store.lock_bytes = kv_core::staged_lock_bytes(&state.machine);
         self.evict_some(&mut state.store);
         let hides = (was_restoring, state.machine.is_restoring());
         if self.barriers.is_open() {

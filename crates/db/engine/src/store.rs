@@ -82,6 +82,8 @@ pub(crate) struct Store {
     /// The number and size of the entries in memory.
     pub(crate) resident_keys: u64,
     pub(crate) resident_bytes: u64,
+    /// The memory of a staged transaction's locks after the last entry.
+    pub(crate) lock_bytes: u64,
     /// The dirty bit of the current epoch.
     epoch: u8,
     /// The changes of the current epoch: at least every entry that carries its bit.
@@ -134,6 +136,7 @@ impl Store {
             recent_replies: RecentReplies::default(),
             resident_keys,
             resident_bytes,
+            lock_bytes: 0,
             epoch: DIRTY_EVEN,
             changed: Vec::new(),
             dirty_bytes: 0,
@@ -156,6 +159,7 @@ impl Store {
     /// The memory that counts against the budget. Only that of the records can be evicted.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.resident_bytes
+            + self.lock_bytes
             + self.deadlines.memory_bytes()
             + self.index.memory_bytes()
             + self.disk.memory_bytes()

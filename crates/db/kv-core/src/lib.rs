@@ -118,6 +118,8 @@ pub use history::{
 };
 pub use listing::{KeyPattern, ListItem, ListPage, ListQuery};
 pub use lock::{Claimant, Fence, Fenced, HeldLock, LockCommand, Passed, Turn};
+#[doc(hidden)]
+pub use machine::staged_lock_bytes;
 pub use machine::{ApplyError, StateMachine};
 pub use map_table::MapTable;
 pub use matching::{Match, digest};

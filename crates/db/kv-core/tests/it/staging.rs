@@ -105,7 +105,9 @@ fn an_abort_unlocks_at_once_and_then_frees_every_chunk() {
     for number in 0..20 {
         replica.add(number, INCREMENT);
     }
+    assert!(kv_core::staged_lock_bytes(&replica.machine) > 0);
     assert_eq!(replica.staged(finishing(Decision::Forget)), Reply::Integer(12));
+    assert_eq!(kv_core::staged_lock_bytes(&replica.machine), 0);
     assert_eq!(replica.apply(&GET), Reply::Value(None));
     assert_eq!((replica.add(20, INCREMENT), replica.run(8)), (Reply::Nil, Reply::Nil));
     replica.finish(Decision::Forget);

@@ -25,6 +25,10 @@ impl LockSet {
         self.0.iter().map(|table| table.len()).sum()
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.0.iter().map(|table| table.allocation_size()).sum()
+    }
+
     pub(super) fn contains(&self, key: &[u8]) -> bool {
         let hash = Self::hash(key);
         let table = self.0.get(table_of(hash));

@@ -232,3 +232,11 @@ impl<T: Table> StagedPart<'_, T> {
         self.machine.shards_mut().stage.as_deref_mut().expect("the caller checked that it exists")
     }
 }
+
+/// The memory of the locks of a group's staged transaction. Internal.
+#[doc(hidden)]
+#[must_use]
+pub fn staged_lock_bytes(machine: &StateMachine) -> u64 {
+    let stage = machine.shards.as_ref().and_then(|it| it.stage.as_ref());
+    stage.map_or(0, |it| it.locks.memory_bytes() as u64)
+}
