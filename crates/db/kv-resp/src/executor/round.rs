@@ -116,8 +116,11 @@ impl Rounds {
         let mut reserved = if locks.is_some() { BTreeSet::new() } else { self.reserve(database) };
         let may_split = database.is_sharded() && reserved.is_empty() && !self.jobs[0].needs.is_slow;
         let is_busy = || may_split && database.reads(Freshness::Any).is_busy(None);
-        let barrier =
-            self.worker.runtime.block_on(unless_stalled(pin!(database.read_barrier()), is_busy));
+        let barrier = self.worker.runtime.block_on(unless_stalled(
+            pin!(database.read_barrier()),
+            is_busy(),
+            is_busy,
+        ));
         if let Some(Err(error)) = barrier {
             for job in self.jobs.drain(..) {
                 job.done.send(Err(CommandError::of_read(error)));
@@ -397,7 +400,8 @@ impl Rounds {
         let fetching = pin!(database.reads(Freshness::Any).query(batch));
         let is_busy = || may_split && self.jobs.iter().any(needs_busy_group);
         let may_wait_long = || is_busy() || Staging(database).is_active();
-        let Some(fetched) = self.worker.runtime.block_on(unless_stalled(fetching, may_wait_long))
+        let Some(fetched) =
+            self.worker.runtime.block_on(unless_stalled(fetching, false, may_wait_long))
         else {
             return !is_busy();
         };
@@ -538,7 +542,9 @@ fn await_commits<T>(
     let mut commits = pin!(commits);
     loop {
         let is_busy = || ran.iter().any(|it| needs_busy_group(&it.0));
-        if let Some(output) = worker.runtime.block_on(unless_stalled(commits.as_mut(), is_busy)) {
+        if let Some(output) =
+            worker.runtime.block_on(unless_stalled(commits.as_mut(), false, is_busy))
+        {
             return output;
         }
         let units = core::mem::take(&mut *succeeded.lock());

@@ -14,12 +14,13 @@ use super::job::{Job, Outcome};
 /// A group is stalled if it applies a long command both before and after a wait of this length.
 const STALL_TIME: Duration = Duration::from_millis(5);
 
-/// Polls a future; `None` if it stalls first.
+/// Polls a future; `None` if it stalls first. A caller for which the check is cheap passes its
+/// result in `was_busy`, and saves one wait.
 pub(super) async fn unless_stalled<F: Future>(
     mut future: Pin<&mut F>,
+    mut was_busy: bool,
     is_busy: impl Fn() -> bool,
 ) -> Option<F::Output> {
-    let mut was_busy = false;
     loop {
         if let Ok(output) = timeout(STALL_TIME, future.as_mut()).await {
             return Some(output);
