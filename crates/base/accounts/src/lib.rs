@@ -1,5 +1,7 @@
-//! Authentication and authorization logic. It does no I/O and has no clock or randomness: the
-//! caller supplies connections, time, random bytes and threads.
+//! Internal: authentication and authorization logic. It does no I/O and has no clock or randomness:
+//! the caller supplies connections, time, random bytes and threads.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! There are two kinds of accounts:
 //!

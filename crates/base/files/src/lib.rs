@@ -1,4 +1,7 @@
-//! Crash-safe creation of directories and small files, private files, and paced I/O for large ones.
+//! Internal: crash-safe creation of directories and small files, private files, and paced I/O for
+//! large ones.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! A file's name is part of its directory, and is lost in a power failure unless that directory is
 //! synced. Every function here that creates or renames something also syncs its parent.

@@ -1,4 +1,7 @@
-//! A replacement for `#[tonic::async_trait]` on service implementations, which compiles faster.
+//! Internal: a replacement for `#[tonic::async_trait]` on service implementations, which compiles
+//! faster.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! `async_trait` adds lifetime bounds to every method. Under such bounds rustc does not share its
 //! trait cache between queries, so it proves again for every future that the server's whole state

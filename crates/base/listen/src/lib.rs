@@ -1,4 +1,6 @@
-//! TCP listeners, TLS and per-client limits, shared by every server.
+//! Internal: TCP listeners, TLS and per-client limits, shared by every server.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! [`bind`] refuses addresses that other machines can reach, unless TLS is on or the operator has
 //! opted out ([`Reach`]); no other crate binds a TCP port. Errors name the cause, and

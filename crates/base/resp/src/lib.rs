@@ -1,4 +1,6 @@
-//! A sans-I/O decoder and encoder for the Redis serialization protocol, versions 2 and 3.
+//! Internal: a sans-I/O decoder and encoder for the Redis serialization protocol, versions 2 and 3.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! A server holds one [`Decoder`] and one read buffer per connection. It decodes requests until
 //! none is left, and writes the replies with an [`Encoder`] into one output buffer, so that a

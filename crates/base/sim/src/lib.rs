@@ -1,5 +1,7 @@
-//! Deterministic simulation for pure cores: clocks, network, disks, processes, faults, traces and
-//! checkers.
+//! Internal: deterministic simulation for pure cores: clocks, network, disks, processes, faults,
+//! traces and checkers.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! A core that takes its inputs and the time as arguments runs here a thousand times faster than on
 //! real machines, under faults that are rare in practice. Every run is reproducible from its seed.

@@ -1,4 +1,6 @@
-//! Fixtures shared by the integration tests of all crates.
+//! Internal: fixtures shared by the integration tests of all crates.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! They keep tests independent of machine load and of each other:
 //!
