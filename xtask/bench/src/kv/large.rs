@@ -92,7 +92,7 @@ pub(super) fn run(programs: &Programs, args: &BenchArgs) -> Result<Table> {
 
 fn measure(programs: &Programs, product: Product, args: &BenchArgs) -> Result<Figures> {
     let (mut figures, bytes) = (Figures::default(), args.data_mb * 1_000_000);
-    ensure!(has_room(programs, "the data", 2 * bytes)?, "lower --data-mb");
+    ensure!(has_room(programs, "the data", bytes + bytes / 3)?, "lower --data-mb");
     let mut node = Node::start(programs, product, args.memory_mib, None)?;
     let is_ready = |node: &Node<'_>| ask(node.port, &["SET", MARKER, "first"]).is_ok();
     node.wait_until(is_ready)?;
