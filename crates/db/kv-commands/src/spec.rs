@@ -86,6 +86,15 @@ pub enum Growth {
     Unbounded,
 }
 
+/// How the reply to a string read is made of stored values, which can then be streamed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Streamed {
+    /// It is the value of its key, or a part of it.
+    Value,
+    /// It is an array with the value of each key.
+    Values,
+}
+
 /// One command.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -122,6 +131,9 @@ pub struct Spec {
     option_access: fn(&Request<'_>) -> Option<Access>,
     /// See [`Self::offset_written`].
     offset: fn(&Request<'_>) -> u64,
+    /// Whether the argument at a position may be a large string.
+    pub(crate) is_value: fn(usize) -> bool,
+    pub(crate) streamed: Option<Streamed>,
 }
 
 impl Spec {
@@ -143,6 +155,8 @@ impl Spec {
             fallback: None,
             option_access: |_| None,
             offset: |_| 0,
+            is_value: |_| false,
+            streamed: None,
         }
     }
 
@@ -234,6 +248,16 @@ impl Spec {
     pub(crate) const fn writes_at(mut self, offset: fn(&Request<'_>) -> u64) -> Self {
         self.offset = offset;
         self.growth(Growth::Unbounded)
+    }
+
+    pub(crate) const fn values(mut self, is_value: fn(usize) -> bool) -> Self {
+        self.is_value = is_value;
+        self
+    }
+
+    pub(crate) const fn streamed(mut self, streamed: Streamed) -> Self {
+        self.streamed = Some(streamed);
+        self
     }
 
     pub(crate) const fn growth(mut self, growth: Growth) -> Self {

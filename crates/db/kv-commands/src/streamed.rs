@@ -10,7 +10,7 @@ use crate::error::CommandError;
 use crate::read::{Context, Read, Source};
 use crate::reply::{Shape, write_reply};
 use crate::role::Role;
-use crate::spec::Spec;
+use crate::spec::{Spec, Streamed};
 
 /// The reply to one request, from the pieces of the replies to its [`Read::commands`].
 #[derive(Debug)]
@@ -40,12 +40,12 @@ impl<'a> StreamedReply<'a> {
         request: Request<'a>,
         out: &mut Encoder<'_>,
     ) -> Self {
-        let layout = match spec.name {
-            "mget" => {
+        let layout = match spec.streamed {
+            Some(Streamed::Values) => {
                 out.array(request.len() - 1);
                 Layout::Values(0)
             }
-            "get" | "getrange" | "substr" if is_key(&request[1]) => Layout::Single,
+            Some(Streamed::Value) if is_key(&request[1]) => Layout::Single,
             _ if spec.op.is_some() && spec.role == Role::Ordinary => Layout::Single,
             _ => Layout::Computed(read, Vec::new()),
         };

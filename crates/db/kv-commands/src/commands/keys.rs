@@ -145,7 +145,11 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(Keys::ONE)
         .docs("generic", "1.0.0", "The type of a value."),
     call!("dump").fetching().docs("generic", "2.6.0", "Serializes a value in Redis's format."),
-    call!("restore").docs("generic", "2.6.0", "Creates a key from the result of DUMP."),
+    call!("restore").values(|at| at == 3).docs(
+        "generic",
+        "2.6.0",
+        "Creates a key from the result of DUMP.",
+    ),
     Spec::listing("keys", 2, keys).docs(
         "generic",
         "1.0.0",

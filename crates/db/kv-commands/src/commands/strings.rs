@@ -9,7 +9,7 @@ use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::read::{Done, Queried, Results, plain, value, zero_if_absent};
 use crate::reply::REPLY_BYTES_MAX;
-use crate::spec::Spec;
+use crate::spec::{Spec, Streamed};
 
 /// An `MGET` that has written this much measures its other values before it copies them.
 const UNMEASURED_BYTES_MAX: usize = 16 << 20;
@@ -51,16 +51,16 @@ fn mget(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::read("get", 2, value, get).flags(Flags::FAST).keys(Keys::ONE).docs(
-        "string",
-        "1.0.0",
-        "The value of a key.",
-    ),
-    Spec::read("mget", -2, value, mget).flags(Flags::FAST).keys(Keys::ALL).docs(
-        "string",
-        "1.0.0",
-        "The values of several keys, read atomically.",
-    ),
+    Spec::read("get", 2, value, get)
+        .streamed(Streamed::Value)
+        .flags(Flags::FAST)
+        .keys(Keys::ONE)
+        .docs("string", "1.0.0", "The value of a key."),
+    Spec::read("mget", -2, value, mget)
+        .streamed(Streamed::Values)
+        .flags(Flags::FAST)
+        .keys(Keys::ALL)
+        .docs("string", "1.0.0", "The values of several keys, read atomically."),
     Spec::read("strlen", 2, length, zero_if_absent).flags(Flags::FAST).keys(Keys::ONE).docs(
         "string",
         "2.2.0",
@@ -71,12 +71,12 @@ pub(crate) const SPECS: &[Spec] = &[
         "8.4.0",
         "The XXH3 digest of a value.",
     ),
-    Spec::read("getrange", 4, range, plain).keys(Keys::ONE).docs(
+    Spec::read("getrange", 4, range, plain).streamed(Streamed::Value).keys(Keys::ONE).docs(
         "string",
         "2.4.0",
         "A part of a value.",
     ),
-    Spec::read("substr", 4, range, plain).keys(Keys::ONE).docs(
+    Spec::read("substr", 4, range, plain).streamed(Streamed::Value).keys(Keys::ONE).docs(
         "string",
         "1.0.0",
         "The old name of GETRANGE.",

@@ -280,49 +280,47 @@ fn put_pairs(
 #[doc(hidden)]
 #[must_use]
 pub fn has_valid_lengths(spec: &Spec, request: &Request<'_>) -> bool {
-    let is_value = |at: usize| match spec.name {
-        "set" | "setnx" | "getset" | "append" => at == 2,
-        "setex" | "psetex" | "setrange" | "restore" => at == 3,
-        "mset" | "msetnx" => at.is_multiple_of(2),
-        "msetex" => at > 1 && !at.is_multiple_of(2),
-        _ => {
-            spec.runs_script()
+    let is_value = |at: usize| {
+        (spec.is_value)(at)
+            || spec.runs_script()
                 && at > 2
                 && unsigned(&request[2]).is_ok_and(|keys| at as u64 - 2 > keys)
-        }
     };
     request.iter().enumerate().all(|(at, it)| it.len() <= VALUE_BYTES_MAX || is_value(at))
 }
 
 /// Below feature level 11 a string is one record.
 const APPEND_TO_RECORD: Spec = Spec::write("append", 3, append_to_record)
+    .values(|at| at == 2)
     .flags(Flags::DENYOOM.with(Flags::FAST))
     .keys(Keys::ONE);
 
 pub(crate) const SPECS: &[Spec] = &[
     Spec::write("set", -3, set)
+        .values(|at| at == 2)
         .role(Role::Set)
         .option_access(set_access)
         .growth(Growth::Replaces)
         .flags(Flags::DENYOOM)
         .keys(Keys::ONE)
         .docs("string", "1.0.0", "Stores a value, conditionally and with an expiry if asked."),
-    Spec::write("setnx", 3, setnx).flags(Flags::DENYOOM.with(Flags::FAST)).keys(Keys::ONE).docs(
-        "string",
-        "1.0.0",
-        "Stores a value if the key does not exist.",
-    ),
-    Spec::write("setex", 4, setex).flags(Flags::DENYOOM).keys(Keys::ONE).docs(
+    Spec::write("setnx", 3, setnx)
+        .values(|at| at == 2)
+        .flags(Flags::DENYOOM.with(Flags::FAST))
+        .keys(Keys::ONE)
+        .docs("string", "1.0.0", "Stores a value if the key does not exist."),
+    Spec::write("setex", 4, setex).values(|at| at == 3).flags(Flags::DENYOOM).keys(Keys::ONE).docs(
         "string",
         "2.0.0",
         "Stores a value that expires after seconds.",
     ),
-    Spec::write("psetex", 4, psetex).flags(Flags::DENYOOM).keys(Keys::ONE).docs(
-        "string",
-        "2.6.0",
-        "Stores a value that expires after milliseconds.",
-    ),
+    Spec::write("psetex", 4, psetex)
+        .values(|at| at == 3)
+        .flags(Flags::DENYOOM)
+        .keys(Keys::ONE)
+        .docs("string", "2.6.0", "Stores a value that expires after milliseconds."),
     Spec::write("getset", 3, getset)
+        .values(|at| at == 2)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(Keys::ONE)
         .fetching()
@@ -352,29 +350,32 @@ pub(crate) const SPECS: &[Spec] = &[
         "Returns the value and changes the expiry.",
     ),
     Spec::write("append", 3, append)
+        .values(|at| at == 2)
         .level(11)
         .fallback(&APPEND_TO_RECORD)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(Keys::ONE)
         .docs("string", "2.0.0", "Adds to the end of a value."),
     Spec::write("setrange", 4, setrange)
+        .values(|at| at == 3)
         .writes_at(|request| unsigned(&request[2]).unwrap_or(0))
         .flags(Flags::DENYOOM)
         .keys(Keys::ONE)
         .docs("string", "2.2.0", "Overwrites a part of a value, padding with zero bytes."),
     Spec::write("mset", -3, mset)
+        .values(|at| at.is_multiple_of(2))
         .growth(Growth::Replaces)
         .flags(Flags::DENYOOM)
         .keys(Keys::PAIRS)
         .docs("string", "1.0.1", "Stores several values atomically."),
-    call!("msetex").level(5).docs(
+    call!("msetex").values(|at| at > 1 && !at.is_multiple_of(2)).level(5).docs(
         "string",
         "8.4.0",
         "Stores several values, conditionally and with an expiry if asked.",
     ),
-    Spec::write("msetnx", -3, msetnx).flags(Flags::DENYOOM).keys(Keys::PAIRS).docs(
-        "string",
-        "1.0.1",
-        "Stores several values if none of the keys exists.",
-    ),
+    Spec::write("msetnx", -3, msetnx)
+        .values(|at| at.is_multiple_of(2))
+        .flags(Flags::DENYOOM)
+        .keys(Keys::PAIRS)
+        .docs("string", "1.0.1", "Stores several values if none of the keys exists."),
 ];
