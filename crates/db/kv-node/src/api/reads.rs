@@ -13,7 +13,7 @@ use shard_core::Order;
 use thiserror::Error;
 
 use crate::api::database::answer_batch;
-use crate::api::{Database, LeasedReads, Staging};
+use crate::api::{Database, Feature, LeasedReads, Staging};
 use crate::error::{ExecuteError, ReadError};
 use crate::ids::HOME_GROUP;
 use crate::node::cold::{Fetching, is_cold};
@@ -74,6 +74,12 @@ impl<'a> Reads<'a> {
         let basis = replica.basis(freshness).ok_or(Fallback::Wait)?;
         let view = database.complete_view().ok_or(Fallback::Route)?;
         Ok(PipelineGuard(Source::Home { replica, basis, view }))
+    }
+
+    /// Whether a listing must be a series of scans, because no one read can cover the keyspace.
+    #[must_use]
+    pub fn must_list_by_scans(self) -> bool {
+        self.database.is_sharded() && !self.database.supports(Feature::ScopedRequests)
     }
 
     /// Whether local reads should call [`Self::fetch`] first. Routed ones fetch their own records.

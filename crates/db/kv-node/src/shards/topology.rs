@@ -204,8 +204,12 @@ impl Monitor {
 
     /// The slots that `KEYS` and `DBSIZE` cover at this node when clients ask every primary: those
     /// that it leads, and those of groups without a leader that it is shown as the primary of.
+    /// Every node of an unsharded cluster covers all slots.
     #[must_use]
     pub fn listed_slots(&self) -> SlotSet {
+        if !self.home.is_sharded() {
+            return SlotSet::all();
+        }
         let mut slots = self.led_slots();
         if let Some(topology) = self.topology() {
             let runs = topology.led_by(self.node_id());

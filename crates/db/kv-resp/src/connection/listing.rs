@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use kv_commands::{Command, Listing, ListingHandler, Method, Walk};
 use kv_core::SlotSet;
 use kv_node::api::accounts::Known;
-use kv_node::api::{Database, Feature, Freshness};
+use kv_node::api::{Database, Freshness};
 use resp::{Encoder, Protocol};
 
 use super::Connection;
@@ -67,9 +67,8 @@ impl Job {
         user: Option<&Known>,
     ) -> Result<BytesMut, CommandError> {
         let (database, monitor) = (frontend.handle.database(), frontend.handle.monitor());
-        let is_sharded = database.is_sharded();
         // Cluster clients ask every node, so each lists only the slots that it leads.
-        let is_partial = is_sharded && frontend.shows_leaders;
+        let is_partial = frontend.shows_leaders;
         let cursor = self.listing.cursor().filter(|_| is_partial);
         let slots = match cursor {
             Some(0) => monitor.scanned_slots(),
@@ -78,7 +77,7 @@ impl Job {
             None => SlotSet::all(),
         };
         let iteration = cursor.map(|cursor| (cursor, slots.clone()));
-        let method = if is_sharded && !database.supports(Feature::ScopedRequests) {
+        let method = if database.reads(self.freshness).must_list_by_scans() {
             Method::Scans
         } else {
             Method::Any
