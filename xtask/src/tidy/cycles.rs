@@ -11,9 +11,6 @@ use crate::tidy::Report;
 /// The files of one cycle can only be understood together.
 const CYCLE_FILES_MAX: usize = 10;
 
-/// `raft` is one state machine, spread over its files.
-const EXEMPT: &str = "raft";
-
 type Graph<'w> = BTreeMap<&'w str, BTreeSet<&'w str>>;
 
 pub(crate) fn check(workspace: &Workspace, report: &mut Report) {
@@ -21,7 +18,7 @@ pub(crate) fn check(workspace: &Workspace, report: &mut Report) {
     let reach: Graph<'_> = graph.keys().map(|it| (*it, reachable(&graph, it))).collect();
     for (file, reached) in &reach {
         let cycle: Vec<_> = reached.iter().filter(|it| reach[*it].contains(file)).collect();
-        if cycle.len() > CYCLE_FILES_MAX && cycle[0] == file && crate_of(file) != EXEMPT {
+        if cycle.len() > CYCLE_FILES_MAX && cycle[0] == file {
             let names = cycle.iter().filter_map(|it| it.split("/src/").nth(1));
             let text = format!(
                 "is in an import cycle of {} files; the limit is {CYCLE_FILES_MAX}: {}",
@@ -31,11 +28,6 @@ pub(crate) fn check(workspace: &Workspace, report: &mut Report) {
             report.add(file, 0, text);
         }
     }
-}
-
-fn crate_of(path: &str) -> &str {
-    let directory = path.split_once("/src/").map_or("", |(it, _)| it);
-    directory.rsplit('/').next().unwrap_or(directory)
 }
 
 /// For each file, the files that define what it uses. A re-export is not a use.

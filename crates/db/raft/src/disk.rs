@@ -2,20 +2,20 @@
 //!
 //! There are two cases. If a write stalls, the core detects it, transfers leadership and does not
 //! campaign (trap 17 in `TRAPS.md`). If the disk is full or slow, the driver reports it
-//! ([`Raft::set_disk_fit`]).
+//! ([`crate::Raft::set_disk_fit`]).
 //!
 //! In the second case the node may still lead, since it can serve reads, but it must not beat a
 //! healthier node. It skips the first election timeout. At the second, it requests pre-votes while
 //! understating its log by one entry: nodes with an equal log refuse and can win themselves, while
 //! nodes with a shorter log agree. Only at the third does it report its real log. As leader, it
-//! transfers leadership as soon as it knows a voter with a healthy disk ([`Raft::better_disk`]).
+//! transfers leadership as soon as it knows a voter with a healthy disk
+//! ([`crate::Raft::better_disk`]).
 
-use stdx::{LogIndex, NodeId, Term};
+mod roles;
 
-use crate::event::{Event, RoleReason};
+use stdx::{LogIndex, Term};
+
 use crate::node::Node;
-use crate::raft::Raft;
-use crate::role::Role;
 
 /// The maximum lag of a successor, in entries. It catches up before it takes over.
 const LAG_MAX: u64 = 1_000;
@@ -60,54 +60,6 @@ impl DiskHealth {
     pub(crate) const fn lets_others_campaign(&mut self) -> bool {
         self.chances = self.chances.wrapping_add(1);
         matches!(self.election_policy(), ElectionPolicy::Wait)
-    }
-}
-
-impl Raft {
-    /// Sets whether this node's disk is fit for a leader. If not, the node leaves elections to
-    /// members that can win them, and leaders prefer other targets for a transfer.
-    pub const fn set_disk_fit(&mut self, fit: bool) {
-        self.node.disk.unfit = !fit;
-        if fit {
-            self.node.disk.forget_chances();
-        }
-    }
-
-    /// A voter to transfer leadership to, because this leader's disk is unfit: one that has
-    /// persisted an entry of this term and does not report an unfit disk.
-    #[must_use]
-    pub fn better_disk(&self) -> Option<NodeId> {
-        let Role::Leader(leader) = &self.role else {
-            return None;
-        };
-        let last = self.node.log.last_index();
-        let better = leader.peers.iter().filter(|peer| {
-            peer.seat.incoming
-                && !peer.unfit
-                && peer.matched >= leader.term_start
-                && last.distance_from(peer.matched) <= LAG_MAX
-                && self.node.now.since(peer.last_contact) < self.node.config.election_timeout_min
-        });
-        better.max_by_key(|peer| (peer.matched, core::cmp::Reverse(peer.id))).map(|peer| peer.id)
-    }
-}
-
-impl Role {
-    /// Detects an unresponsive disk (trap 17), so that another member can lead.
-    pub(crate) fn check_disk(&mut self, node: &mut Node) {
-        let Some(since) = node.persister.waiting_since() else {
-            return;
-        };
-        if node.disk.stalled || !node.is_disk_stalled() {
-            return;
-        }
-        node.disk.stalled = true;
-        node.emit(Event::DiskStalled { since });
-        if let Self::Leader(leader) = self
-            && leader.start_transfer(node, None).is_err()
-        {
-            self.step_down(node, RoleReason::DiskStalled);
-        }
     }
 }
 

@@ -1,4 +1,6 @@
 //! The state that a member has in every role.
+//!
+//! Its parts import no role: what a role does with a part is in that part's `roles` module.
 
 use std::collections::VecDeque;
 
