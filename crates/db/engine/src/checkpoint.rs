@@ -231,7 +231,9 @@ impl FjallEngine {
                 if let Some(deadline_ms @ 1..) = header.map(|(meta, _)| meta.expires_ms) {
                     deadlines.push((deadline_ms, Box::from(key)));
                 }
-                sink.hurries = dirty_bytes > self.options.dirty_bytes_max.get() / HURRY_PART;
+                // A staged transaction waits for checkpoints instead of adding dirty bytes.
+                sink.hurries = cut.saved.machine.is_staging()
+                    || dirty_bytes > self.options.dirty_bytes_max.get() / HURRY_PART;
                 sink.put(changed[0].slot(), key, stored)
             })?;
             if !is_written {

@@ -6,8 +6,9 @@ use std::sync::LazyLock;
 use crate::batch::take_payload_header;
 use crate::collections::{Call, Op};
 use crate::command::Command;
-use crate::opcode::CALL;
-use crate::wire::{DecodeError, take_number};
+use crate::limits::PART_NAME_BYTES_MAX;
+use crate::opcode::{CALL, PART};
+use crate::wire::{DecodeError, take_number, take_string};
 
 /// The collection commands that visit a few pages for each argument.
 const BOUNDED: &str = "\
@@ -59,6 +60,16 @@ pub fn is_bounded(command: &Command<'_>) -> bool {
         Command::Rename { .. } => false,
         other => other.describe().is_some() && !other.is_keyspace_wide(),
     }
+}
+
+/// Whether encoded commands begin with a step of a staged transaction. Internal.
+#[doc(hidden)]
+#[inline]
+#[must_use]
+pub fn is_staged_step(commands: &[u8]) -> bool {
+    commands.strip_prefix(&[PART]).is_some_and(|mut part| {
+        take_string(&mut part, "an id", PART_NAME_BYTES_MAX).is_ok_and(crate::shards::is_staged)
+    })
 }
 
 /// Skips a call instead of decoding it, which may allocate.

@@ -45,6 +45,7 @@ mod roster;
 mod runner;
 pub(crate) mod shared;
 mod show;
+mod staged_throttle;
 pub(crate) mod staleness;
 pub(crate) mod start;
 pub(crate) mod status;

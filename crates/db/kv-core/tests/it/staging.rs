@@ -32,7 +32,10 @@ impl Replica {
         let (mut entry, mut state, mut replies) = (BytesMut::new(), BytesMut::new(), Vec::new());
         let stamp = Stamp { now_ms: self.machine.now_ms() + 100, calendar_ahead_ms: None };
         PayloadHeader { rules: Rules::NEWEST, stamp }.encode(&mut entry);
+        let header = entry.len();
         command.encode(&mut entry);
+        let is_staged = matches!(command, Command::Part(part) if part.id != b"other");
+        assert_eq!(kv_core::cost::is_staged_step(&entry[header..]), is_staged);
         self.machine.apply_entry(&mut self.table, &entry, Some(&mut replies)).unwrap();
         self.machine.encode(&mut state);
         self.machine = StateMachine::decode(&state).unwrap();

@@ -20,6 +20,12 @@ const OTHER_MEMORY: ByteSize = ByteSize::mib(1 << 10);
 /// checkpoints cost more per byte.
 const CHECKPOINTS_WAITING: u64 = 4;
 
+/// Nothing is evicted while a checkpoint is written, so dirty data then exceeds the memory budget.
+/// It may grow to half of that, within these multiples of the checkpoint threshold, and always to
+/// the minimum below.
+const DIRTY_MAX_TIMES: [u64; 2] = [2, 8];
+const DIRTY_MAX_LEAST: ByteSize = ByteSize::mib(32);
+
 /// Each group's limits until the next check.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shares {
@@ -53,6 +59,12 @@ impl Shares {
             log_bytes: level(config.checkpoint_log.get(), logged),
         }
     }
+}
+
+/// The dirty bytes at which an engine applies nothing more.
+pub(super) fn dirty_bytes_max(config: &Config) -> u64 {
+    let [least, most] = DIRTY_MAX_TIMES.map(|it| config.checkpoint_dirty.get().saturating_mul(it));
+    (config.engine_memory.get() / 2).clamp(least, most).max(DIRTY_MAX_LEAST.get())
 }
 
 impl Cluster {

@@ -263,7 +263,10 @@ pub(crate) fn apply(
 /// Ends a task of the apply pool, with the same effects.
 pub(super) fn finish(group: &mut Group, task: ApplyTask, now: Instant) {
     group.host.is_offloaded = false;
-    group.host.replica.is_applying_long.store(false, Ordering::Release);
+    if group.host.replica.is_applying_long.swap(false, Ordering::AcqRel) {
+        // A follower may go from one staged step straight to the next.
+        group.host.replica.check_backlog();
+    }
     let count = task.committed().entries.len();
     trace_apply(group, task.committed());
     let took = task.finish(group, now);

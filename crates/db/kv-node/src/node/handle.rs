@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use engine::ReadView;
 use group_core::{Leadership, Outcome};
+use kv_core::cost::is_staged_step;
 use kv_core::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
 use kv_core::{Batch, DecodeError, Reply};
 use raft::MembershipChange;
@@ -22,6 +23,7 @@ use crate::node::inbox::{Admin, Control, Reader, Refusal};
 use crate::node::publish::LeaseEpoch;
 use crate::node::replica::Replica;
 use crate::node::shared::Shared;
+use crate::node::staged_throttle::throttle;
 use crate::node::status::Role;
 use crate::transport::Transport;
 use crate::transport::reply::ReplySender;
@@ -124,6 +126,9 @@ impl ReplicaHandle {
         }
         check_size(batch)?;
         let replica = &*self.replica;
+        if is_staged_step(batch.bytes()) {
+            Box::pin(throttle(&replica.node.config, || replica.check_backlog())).await;
+        }
         let mut leadership = None;
         let mut pause = RETRY_PAUSE;
         let deadline = Deadline::new(replica.node.config.leader_wait);

@@ -6,6 +6,7 @@ use core::sync::atomic::Ordering;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kv_core::cost::is_staged_step;
 use kv_core::{ClockReport, ReplyError};
 use listen::{Boxed, ReadHalf, WriteHalf};
 use stdx::{LogIndex, NodeId};
@@ -21,6 +22,7 @@ use crate::node::handle::ReplicaHandle;
 use crate::node::inbox::Refusal;
 use crate::node::listings::has_listing;
 use crate::node::replica::Replica;
+use crate::node::staged_throttle::throttle;
 use crate::push::bus;
 use crate::shards::controller_sync::replace;
 use crate::shards::follow::remote::answer_follow;
@@ -66,7 +68,11 @@ impl PeerEndpoint {
 /// listings. This runs on the Raft thread, and so takes no view.
 fn propose_prepared(handle: &ReplicaHandle, submission: Submission) {
     let fetching = Fetching::of_commands(&handle.replica, submission.batch.bytes());
-    if fetching.is_none() && !submission.batch.each_except_calls().any(|it| has_listing(&it)) {
+    let is_staged = is_staged_step(submission.batch.bytes());
+    if fetching.is_none()
+        && !is_staged
+        && !submission.batch.each_except_calls().any(|it| has_listing(&it))
+    {
         return propose(&handle.replica, submission);
     }
     let leader = handle.clone();
@@ -74,6 +80,9 @@ fn propose_prepared(handle: &ReplicaHandle, submission: Submission) {
         // A write must not be proposed long after its sender has given up on it.
         let limit = leader.node().config.execute_timeout / 2;
         let prepare = async {
+            if is_staged {
+                throttle(&leader.node().config, || leader.replica.check_backlog()).await;
+            }
             if let Some(fetching) = fetching {
                 fetching.wait().await;
             }

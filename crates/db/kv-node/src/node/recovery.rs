@@ -26,12 +26,6 @@ use crate::transport::Identity;
 const REOPEN_ATTEMPTS: u32 = 200;
 const REOPEN_PAUSE: Duration = Duration::from_millis(10);
 
-/// Nothing is evicted while a checkpoint is written, so dirty data then exceeds the memory budget.
-/// It may grow to half of that, within these multiples of the checkpoint threshold, and always to
-/// the minimum below.
-const DIRTY_MAX_TIMES: [u64; 2] = [2, 8];
-const DIRTY_MAX_LEAST: ByteSize = ByteSize::mib(32);
-
 /// Records that a start reads before the node serves, in all groups together: a quarter of a second.
 /// The engines of the others warm up in the background.
 const EAGER_BYTES_MAX: ByteSize = ByteSize::mib(32);
@@ -280,12 +274,10 @@ fn open_engine_lazily(
     memory: ByteSize,
     eager_bytes_max: ByteSize,
 ) -> Result<Arc<FjallEngine>, StartError> {
-    let [least, most] = DIRTY_MAX_TIMES.map(|it| config.checkpoint_dirty.get().saturating_mul(it));
-    let dirty_max = (config.engine_memory.get() / 2).clamp(least, most);
     let options = engine::Options {
         group: u32::try_from(group.get()).expect("no group with a larger number may join"),
         memory_bytes_max: memory,
-        dirty_bytes_max: ByteSize::bytes(dirty_max.max(DIRTY_MAX_LEAST.get())),
+        dirty_bytes_max: ByteSize::bytes(super::budget::dirty_bytes_max(config)),
         history_bytes_max: config.watch_history,
         photo_bytes_max: ByteSize::bytes(config.engine_memory.get() / 2),
         ..engine::Options::default()

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::task::block_in_place;
 
 use crate::node::blocking_permits::BlockingPermits;
+use crate::node::budget::dirty_bytes_max;
 use crate::node::full_disk::Refusal;
 use crate::node::publish::Published;
 use crate::node::shared::Shared;
@@ -39,6 +40,8 @@ pub(crate) struct Replica {
     /// A snapshot is being installed, which holds the engine's checkpoint lock.
     pub(crate) is_installing: AtomicBool,
     pub(super) is_applying_long: AtomicBool,
+    /// The last result of [`Self::check_backlog`].
+    has_backlog: AtomicBool,
     /// The group has moved to other nodes: this replica must get no requests.
     is_retired: AtomicBool,
     pub(super) needs_full_peer: AtomicBool,
@@ -78,6 +81,7 @@ impl Replica {
             applied_bytes: AtomicU64::new(0),
             is_installing: AtomicBool::new(false),
             is_applying_long: AtomicBool::new(false),
+            has_backlog: AtomicBool::new(false),
             is_retired: AtomicBool::new(false),
             needs_full_peer: AtomicBool::new(false),
             used: watch::Sender::new(()),
@@ -96,6 +100,16 @@ impl Replica {
     /// also serve other groups should take none.
     pub(crate) fn is_applying_long(&self) -> bool {
         self.is_applying_long.load(Ordering::Acquire)
+    }
+
+    /// Whether the engine has over half of its dirty limit, and a checkpoint can help. During a long
+    /// apply it repeats the last result instead of waiting.
+    pub(super) fn check_backlog(&self) -> bool {
+        if !self.is_applying_long() {
+            let is_over = self.engine.stats().dirty_bytes > dirty_bytes_max(&self.node.config) / 2;
+            self.has_backlog.store(is_over && !self.node.full_disk.is_full(), Ordering::Relaxed);
+        }
+        self.has_backlog.load(Ordering::Relaxed)
     }
 
     /// Reads the engine for a spawned task of the node. If that may wait, the thread's other tasks
