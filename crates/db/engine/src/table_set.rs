@@ -9,6 +9,8 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use kv_core::layout::split_key;
+use kv_core::{SLOT_COUNT, SlotSet};
 use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, SeqNo, Slice, Table};
 use parking_lot::RwLock;
 
@@ -31,6 +33,9 @@ struct Member {
     has_room_for_filter: bool,
     /// Read by the first look-up. `None` if that failed.
     filter: OnceLock<Option<TableFilter>>,
+    /// Slots that look-ups have shown to have no key. A false positive of the filter reads the block of
+    /// the next key, which has megabytes in a table of staged chunks or locks.
+    empty_slots: RwLock<SlotSet>,
     /// The sum over all members.
     filter_bytes: Arc<AtomicU64>,
 }
@@ -99,6 +104,7 @@ impl TableSet {
                     table: table.clone(),
                     has_room_for_filter,
                     filter: OnceLock::new(),
+                    empty_slots: RwLock::default(),
                     filter_bytes: Arc::clone(&self.filter_bytes),
                 }),
             }
@@ -122,11 +128,17 @@ impl Member {
         let Some(Some(filter)) = filter else {
             return self.table.get(probe.key, SeqNo::MAX, probe.hash);
         };
-        if !filter.may_contain(probe)? {
+        let slot = slot_of(probe.key);
+        if !filter.may_contain(probe)? || self.empty_slots.read().contains(slot) {
             return Ok(None);
         }
         // `Table::get` would read the filter again.
         let next = self.table.range(Slice::from(probe.key)..).next().transpose()?;
+        let skipped =
+            slot + 1..next.as_ref().map_or(0, |it| slot_of(&it.key.user_key)).min(SLOT_COUNT);
+        if !skipped.is_empty() {
+            self.empty_slots.write().add(&skipped.collect());
+        }
         Ok(next.filter(|it| *it.key.user_key == *probe.key))
     }
 
@@ -139,6 +151,10 @@ impl Member {
         self.filter_bytes.fetch_add(filter.memory_bytes(), Ordering::Relaxed);
         Some(filter)
     }
+}
+
+fn slot_of(stored_key: &[u8]) -> u16 {
+    split_key(stored_key).map_or(0, |(_, slot, ..)| slot)
 }
 
 impl Drop for Member {

@@ -251,3 +251,24 @@ fn a_look_up_in_a_new_checkpoint_reads_only_a_part_of_its_filter_and_index() {
     let bytes = (bytes_read() - before) / look_ups;
     assert!((1..16 << 10).contains(&bytes), "{bytes}");
 }
+
+#[test]
+fn false_positives_stop_reading_the_large_values_of_other_slots() {
+    const VALUE_BYTES: usize = 32 << 10;
+    let dir = temporary();
+    let options = Options { cache_bytes: ByteSize::bytes(0), ..Options::default() };
+    let (engine, mut batch) = (FjallEngine::open(dir.path(), options).unwrap(), Batch::new());
+    let keys: Vec<_> = (0..200).map(|it| format!("{{{}}}{it}", it % 3)).collect();
+    keys.iter().for_each(|key| batch.put(key.as_bytes(), &[1; VALUE_BYTES]));
+    apply(&engine, &batch);
+    engine.checkpoint().unwrap();
+    evict_all(&engine);
+    let exists = |key: &str| engine.view().get(key.as_bytes()).unwrap().is_some();
+    let [_, again] = [(); 2].map(|()| {
+        let before = bytes_read();
+        assert!(!(0..100_000).any(|it| exists(&it.to_string())));
+        bytes_read() - before
+    });
+    assert!(again < 10 * VALUE_BYTES as u64, "{again}");
+    assert!(keys.iter().all(|key| exists(key)));
+}
