@@ -34,6 +34,10 @@ const STEP_KEPT_RECORDS: usize = 4_096;
 /// a checkpoint. No larger record is admitted.
 const EXCESS_PART: u64 = 16;
 
+/// After a step that evicted nothing, entries take none until memory has changed by this fraction of
+/// the budget. While all records are dirty, each entry would otherwise scan thousands of them.
+const RETRY_PART: u64 = 128;
+
 /// The longest wait for the write lock, during which other readers wait too.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 
@@ -49,6 +53,8 @@ pub(crate) struct Cache {
     /// Some records were only on disk after the last entry or eviction.
     is_partial: AtomicBool,
     evictions: AtomicU64,
+    /// The memory at the last step of an entry if that evicted nothing, or else 0.
+    stalled_at_bytes: AtomicU64,
 }
 
 /// One byte for each hash, allocated on first use.
@@ -200,6 +206,16 @@ impl FjallEngine {
     }
 }
 
+/// Takes a step of eviction, unless that has just been in vain.
+pub(crate) fn evict_after_entry(engine: &FjallEngine, store: &mut Store) {
+    let (stalled_at, before) = (&engine.cache.stalled_at_bytes, store.memory_bytes());
+    let change = before.abs_diff(stalled_at.load(Ordering::Relaxed));
+    if !engine.must_evict(store) || change >= engine.memory_bytes_max() / RETRY_PART {
+        let is_stalled = engine.evict_some(store) > 0 && store.memory_bytes() == before;
+        stalled_at.store(if is_stalled { before } else { 0 }, Ordering::Relaxed);
+    }
+}
+
 /// Passes an engine's memory budget to its LSM.
 pub(crate) fn limit_filters(engine: &FjallEngine) {
     let _open = engine.fetches.read();
@@ -208,5 +224,29 @@ pub(crate) fn limit_filters(engine: &FjallEngine) {
         && lsm.tables.set_budget(engine.memory_bytes_max())
     {
         lsm.refresh();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_core::Table as _;
+    use stdx::ByteSize;
+
+    use super::*;
+    use crate::options::Options;
+
+    #[test]
+    fn few_entries_scan_records_that_are_all_dirty() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options { memory_bytes_max: ByteSize::mib(1), ..Options::default() };
+        let engine = FjallEngine::open(dir.path(), options).unwrap();
+        let (mut state, mut steps) = (engine.state.write(), 0);
+        for number in 0..14_000_u64 {
+            let (key, hand) = (number.to_le_bytes(), state.store.clock_hand.slot);
+            state.store.overwrite(Located::new(&key), &[0; 100], || 1).unwrap();
+            evict_after_entry(&engine, &mut state.store);
+            steps += u64::from(state.store.clock_hand.slot != hand);
+        }
+        assert!((RETRY_PART / 2..2 * RETRY_PART).contains(&steps), "{steps}");
     }
 }

@@ -14,7 +14,7 @@ use kv_core::{Command, Effects, Recorded, Recording, Reply, SlotSet, Touched};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use stdx::{ByteSize, LogIndex, Term};
 
-use crate::cache::{Cache, limit_filters};
+use crate::cache::{Cache, evict_after_entry, limit_filters};
 use crate::checkpoint::Cut;
 use crate::cold::ColdRecords;
 use crate::cursor::hash_key;
@@ -234,7 +234,7 @@ impl FjallEngine {
         let mut state = self.state.write();
         (state.applied, state.term, state.is_applying) = (index, term, false);
         state.store.lock_bytes = kv_core::staged_lock_bytes(&state.machine);
-        self.evict_some(&mut state.store);
+        evict_after_entry(self, &mut state.store);
         let hides = (was_restoring, state.machine.is_restoring());
         if self.barriers.is_open() {
             let barrier = state.machine.halt().map(<[u8]>::to_vec);
