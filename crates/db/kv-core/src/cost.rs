@@ -8,6 +8,7 @@ use crate::collections::{Call, Op};
 use crate::command::Command;
 use crate::limits::PART_NAME_BYTES_MAX;
 use crate::opcode::{CALL, PART};
+use crate::shards::PartStep;
 use crate::wire::{DecodeError, take_number, take_string};
 
 /// The collection commands that visit a few pages for each argument.
@@ -51,7 +52,11 @@ pub fn count_if_bounded(mut payload: &[u8]) -> Option<usize> {
 pub fn is_bounded(command: &Command<'_>) -> bool {
     match command {
         Command::Put(_) | Command::System(_) => true,
-        Command::Part(part) => !crate::shards::is_staged(part.id),
+        Command::Part(part) => match &part.step {
+            // Its commit may be applied together with it.
+            PartStep::Prepare { part, .. } if part.matches_keys() => false,
+            _ => !crate::shards::is_staged(part.id),
+        },
         Command::Call(call) => admits(call.op().number.into(), call.args().len() as u64 - 1),
         Command::Transaction(transaction) => transaction.commands().all(is_bounded),
         Command::Once(once) => is_bounded(&once.command),

@@ -455,6 +455,13 @@ impl StateMachine {
     }
 }
 
+/// Whether a prepared transaction has `KEYS`, so that its commit may take long. Internal.
+#[doc(hidden)]
+#[must_use]
+pub fn has_prepared_matching(machine: &StateMachine) -> bool {
+    machine.shards.as_deref().is_some_and(Shards::has_prepared_matching)
+}
+
 fn holds_collection<T: Table>(table: &mut T, key: T::Key<'_>) -> Result<bool, T::Error> {
     Ok(table.get(key)?.is_some_and(|it| it.meta.kind.is_collection()))
 }

@@ -23,6 +23,11 @@ pub struct Transaction<'a> {
 }
 
 impl<'a> Transaction<'a> {
+    /// Whether it matches all keys against a pattern.
+    pub(crate) fn matches_keys(&self) -> bool {
+        self.commands().any(|it| matches!(it, Command::Keys { .. }))
+    }
+
     /// The first key that it names.
     #[must_use]
     pub fn first_key(&self) -> Option<&'a [u8]> {

@@ -10,6 +10,9 @@ use crate::table::Table;
 use crate::transaction::{Compare, Transaction};
 use crate::types::databases::settle;
 
+/// The memory of a key in the reply to `KEYS`, besides its name.
+const MATCHED_KEY_BYTES: usize = 96;
+
 impl<T: Table> Execution<'_, T> {
     pub(super) fn transaction(mut self, transaction: &Transaction<'_>) -> Result<Reply, T::Error> {
         let succeeded = self.all_hold(&transaction.compares)?;
@@ -23,9 +26,12 @@ impl<T: Table> Execution<'_, T> {
         };
         let mut bytes_left = bytes_max;
         for command in commands {
+            let is_keys = may_be_large && matches!(command, Command::Keys { .. });
             // Skip a read that won't fit in the reply, because its values would take memory.
             let is_read = command.is_read()
-                && (command.first_key().is_some() || matches!(command, Command::List(_)));
+                && (command.first_key().is_some()
+                    || is_keys
+                    || matches!(command, Command::List(_)));
             let reply = if is_read && bytes_left == 0 {
                 // Not every replica skips it. On the others, a listing ends a remap.
                 settle::before(&mut self, command)?;
@@ -39,7 +45,11 @@ impl<T: Table> Execution<'_, T> {
             if !self.wanted {
                 continue;
             }
-            let bytes = reply.payload_bytes();
+            let matched = match &reply {
+                Reply::Listing(page) if is_keys => page.items.len(),
+                _ => 0,
+            };
+            let bytes = reply.payload_bytes() + matched * MATCHED_KEY_BYTES;
             if bytes > bytes_left {
                 bytes_left = 0;
                 // A write that has run must not look refused.

@@ -7,7 +7,7 @@ use crate::command::{Command, ExpireCondition};
 use crate::database::DATABASES;
 use crate::execution::{Execution, NewDeadline, integer, refuse};
 use crate::glob::Glob;
-use crate::limits::{ANSWER_BYTES_MAX, LIST_ITEMS_MAX};
+use crate::limits::{ANSWER_BYTES_MAX, COMMAND_KEYS_MAX, LIST_ITEMS_MAX};
 use crate::listing::{ListItem, ListPage, ListQuery};
 use crate::opcode::{Description, KeyAccess, Keys, Permission, Records, Shown, opcodes};
 use crate::options::{Condition, ConditionField, Deadline, DeadlineField, Expiry};
@@ -134,7 +134,10 @@ fn matching<T: Table>(execution: &mut Execution<'_, T>, pattern: &[u8]) -> Resul
             bytes += key.len();
             page.items.push(ListItem::of_key(key.into()));
         }
-        if bytes > ANSWER_BYTES_MAX {
+        // A peer decodes no more items.
+        if page.items.len() > COMMAND_KEYS_MAX
+            || bytes > execution.allowance.reply_bytes_max(ANSWER_BYTES_MAX)
+        {
             return Ok(Reply::Error(ReplyError::AnswerTooLarge));
         }
         if after.is_none() {

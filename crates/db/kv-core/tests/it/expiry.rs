@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use kv_core::collections::{Op, is_reserved};
-use kv_core::machine::Sweep;
+use kv_core::machine::{Sweep, has_prepared_matching};
 use kv_core::overlay::OptimisticCommand;
 use kv_core::shards::{Decision, PartStep, ShiftStep};
 use kv_core::{
@@ -206,7 +206,10 @@ fn a_cross_shard_read_frees_no_backlog_and_sees_the_keys_that_it_locked_in_time(
         Command::Part(Box::new(Part { id, step }))
     };
     sweeper.apply(0, &hold(b"key", SlotSet::default(), call("scard s")));
-    sweeper.apply(5, &hold(b"t", SlotSet::all(), Command::Keys { pattern: b"*" }));
+    assert!(!has_prepared_matching(&sweeper.replica.0));
+    let keys = hold(b"t", SlotSet::all(), Command::Keys { pattern: b"*" });
+    sweeper.apply(5, &keys);
+    assert!(has_prepared_matching(&sweeper.replica.0) && !kv_core::cost::is_bounded(&keys));
     assert!(sweeper.shows(b"s") && !sweeper.shows(b"other"));
     let release = PartStep::Finish { slot: 0, decision: Decision::Forget, keep_ms: 1 };
     sweeper.part(0, release);

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use group_core::ApplyTask;
 use kv_core::batch::take_payload_header;
 use kv_core::cost::count_if_bounded;
+use kv_core::machine::has_prepared_matching;
 use raft::{Committed, Entry, Payload};
 use stdx::{GroupId, Instant, LogIndex};
 
@@ -59,6 +60,9 @@ impl Reason {
             let Some(commands) = is_small.then(count).flatten() else {
                 return Some(Self::Long);
             };
+            if has_prepared_matching(replica.engine.view().machine()) {
+                return Some(Self::Long);
+            }
             if commands == 0 && has_backlog(replica) {
                 return Some(Self::Sweep);
             }

@@ -36,6 +36,10 @@ impl Shards {
         !self.slot_locks.is_empty()
     }
 
+    pub(in crate::machine) fn has_prepared_matching(&self) -> bool {
+        self.slot_locks.keys().filter_map(|id| self.prepared(id)).any(|it| it.matches_keys())
+    }
+
     pub(super) fn is_locked(&self, slot: u16) -> bool {
         self.slot_locks.values().any(|it| it.slots.contains(slot))
     }
