@@ -18,6 +18,7 @@ mod scan;
 mod sort;
 mod tables;
 mod top;
+mod verbatim;
 mod wordcount;
 mod words;
 

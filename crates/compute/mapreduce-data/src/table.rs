@@ -51,7 +51,7 @@ pub(crate) use json::cell as json_cell;
 pub(crate) use json::suggested_kind;
 pub(crate) use keys::KeyCheck;
 pub use layout::Layout;
-pub(crate) use manifest::keep_rows_whole;
+pub(crate) use manifest::{are_recorded, keep_rows_whole};
 pub(crate) use mapper::{RowMapper, RowOf, RowView, Rows, SingleRow, TableMapper};
 pub(crate) use sample::{
     first_part, first_record, keep_headers_whole, may_have_header, skip_headers,

@@ -1,53 +1,114 @@
-//! `distinct`: every line once.
+//! `distinct`: every line once. The rows of a table keep their header and types.
 
 use std::sync::Arc;
 
 use crate::builtin::Arguments;
-use crate::error::{SpecError, UserError};
-use crate::function::{Combiner, Emit, Job, Mapper, Output, Record, Reducer, TaskContext, Values};
+use crate::builtin::tables::HeaderLine;
+use crate::builtin::verbatim::{self, Lines, VerbatimPlan};
+use crate::error::{InputError, SpecError, TaskError, UserError};
+use crate::function::{
+    Combiner, Emit, InputPlan, Job, Mapper, Output, Record, Reducer, TaskContext, Values,
+};
+use crate::spec::{Args, plan_args, read_plan};
+use crate::split::{Format, Split};
+use crate::table::{Decoder, Field, Layout};
 
-pub(crate) fn make(_: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
-    Ok(Arc::new(Distinct))
+pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
+    Ok(Arc::new(Distinct { table: read_plan(arguments.args)? }))
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Distinct;
+#[derive(Debug)]
+struct Distinct {
+    table: Option<VerbatimPlan>,
+}
 
 impl Job for Distinct {
     fn mapper(&self, _: &TaskContext) -> Result<Box<dyn Mapper>, UserError> {
-        Ok(Box::new(*self))
+        Ok(Box::new(LineKeys(None)))
     }
 
-    fn reducer(&self, _: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
-        Ok(Box::new(*self))
+    fn split_mapper(&self, split: &Split, _: &TaskContext) -> Result<Box<dyn Mapper>, TaskError> {
+        let open = |table: &VerbatimPlan| Decoder::open(Arc::new(table.schema.clone()), split);
+        Ok(Box::new(LineKeys(self.table.as_ref().map(open).transpose()?)))
+    }
+
+    fn reducer(&self, context: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
+        let header = self.table.as_ref().and_then(VerbatimPlan::header);
+        let detected = header.clone().filter(|_| self.output_fields().is_none());
+        Ok(Box::new(Unique { header: HeaderLine::new(header, context), detected }))
     }
 
     fn combiner(&self) -> Option<Box<dyn Combiner>> {
-        Some(Box::new(*self))
+        Some(Box::new(KeepFirst))
+    }
+
+    fn output_layout(&self) -> Option<Layout> {
+        self.table.as_ref().map(VerbatimPlan::layout)
+    }
+
+    fn output_fields(&self) -> Option<Vec<Field>> {
+        self.table.as_ref()?.fields.clone()
+    }
+
+    fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
+        let lines = plan.lines()?;
+        // The user has asked to drop the header.
+        if lines.iter().any(|split| matches!(split.format, Format::Csv(csv) if csv.header)) {
+            return Ok((lines, Args::new()));
+        }
+        match verbatim::classify(plan, &lines) {
+            Ok(Lines::Table(splits, table)) => Ok((splits, plan_args(&table))),
+            // Files that are refused as a table still have lines.
+            Ok(Lines::Plain | Lines::Mismatched)
+            | Err(TaskError::Spec(_) | TaskError::Input(InputError::Unsupported { .. })) => {
+                Ok((lines, Args::new()))
+            }
+            Err(error) => Err(error),
+        }
     }
 }
 
-impl Mapper for Distinct {
+/// Emits each line as a key, except for a table's header.
+struct LineKeys(Option<Decoder>);
+
+impl Mapper for LineKeys {
     fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
-        out.emit(record.bytes, b"")?;
+        if !self.0.as_ref().is_some_and(|decoder| decoder.is_header(record.position)) {
+            out.emit(record.bytes, b"")?;
+        }
         Ok(())
     }
 }
 
-impl Combiner for Distinct {
+struct KeepFirst;
+
+impl Combiner for KeepFirst {
     fn merge(&mut self, _: &[u8], _: &mut Vec<u8>, _: &[u8]) -> Result<(), UserError> {
         Ok(())
     }
 }
 
-impl Reducer for Distinct {
+struct Unique {
+    header: HeaderLine,
+    /// A detected header may really be a row, so a line that equals it is a duplicate.
+    detected: Option<Vec<u8>>,
+}
+
+impl Reducer for Unique {
     fn reduce(
         &mut self,
         key: &[u8],
         _: &mut dyn Values,
         out: &mut dyn Output,
     ) -> Result<(), UserError> {
-        out.write_line(key)?;
+        self.header.write(out)?;
+        if self.detected.as_deref() != Some(key) {
+            out.write_line(key)?;
+        }
         Ok(())
+    }
+
+    fn finish(&mut self, out: &mut dyn Output) -> Result<(), UserError> {
+        Ok(self.header.write(out)?)
     }
 }

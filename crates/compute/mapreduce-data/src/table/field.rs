@@ -57,6 +57,15 @@ impl Schema {
         })
     }
 
+    /// A column whose values are passed on without their cast. If they need one, it has no type.
+    pub(crate) fn uncast_field(&self, at: usize) -> Field {
+        let field = self.field(at);
+        if self.casts.contains(&at) && !matches!(field.data_type, Type::Decimal { .. }) {
+            return Field { kind: Kind::Null, data_type: Type::Inferred, ..field };
+        }
+        field
+    }
+
     pub(crate) fn fields(&self) -> Vec<Field> {
         (0..self.columns.len()).map(|at| self.field(at)).collect()
     }

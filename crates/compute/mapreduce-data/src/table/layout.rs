@@ -12,10 +12,17 @@ pub struct Layout {
     pub dialect: Dialect,
     /// Whether the first output file starts with a header.
     pub has_header: bool,
+    /// Whether decimals may be JSON strings, as in the lines of a Parquet file.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) has_quoted_decimals: bool,
 }
 
 impl Layout {
     pub(crate) fn new(dialect: Dialect, is_named: bool) -> Self {
-        Self { dialect, has_header: is_named && dialect != Dialect::Json }
+        Self {
+            dialect,
+            has_header: is_named && dialect != Dialect::Json,
+            has_quoted_decimals: false,
+        }
     }
 }

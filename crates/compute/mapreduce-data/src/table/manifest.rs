@@ -30,6 +30,12 @@ pub(crate) fn keep_rows_whole(splits: &[Split]) -> Result<Vec<Split>, InputError
     Ok(out)
 }
 
+/// Whether every file is the output of a table job.
+pub(crate) fn are_recorded(splits: &[Split]) -> Result<bool, InputError> {
+    let mut manifests = Manifests::default();
+    sample::files(splits).try_fold(true, |all, file| Ok(all && manifests.of(&file[0])?.is_some()))
+}
+
 /// The prefix that the location of a job's output file shares with the job's other files.
 pub(super) fn output_of(location: &str) -> &str {
     location.trim_end_matches(|character: char| character.is_ascii_digit())

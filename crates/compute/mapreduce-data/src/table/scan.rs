@@ -77,6 +77,8 @@ struct File<'a> {
     titles: usize,
     /// Whether `format` comes from a job's manifest, so that no detection may change it.
     is_recorded: bool,
+    /// As [`Layout::has_quoted_decimals`].
+    has_quoted_decimals: bool,
 }
 
 #[derive(Debug)]
@@ -360,6 +362,7 @@ impl<'a> File<'a> {
             literals: BTreeSet::new(),
             titles: 0,
             is_recorded: false,
+            has_quoted_decimals: false,
         }
     }
 
@@ -371,6 +374,7 @@ impl<'a> File<'a> {
     ) -> Result<Self, InputError> {
         let (split, mut file, layout) = (&splits[0], Self::new(splits), manifest.table);
         file.is_recorded = true;
+        file.has_quoted_decimals = layout.has_quoted_decimals;
         let Dialect::Csv(delimiter) = layout.dialect else {
             let names = manifest.columns.iter().map(|field| field.name.as_str());
             file.read_json(names, &sample::records(split, &Format::JsonLines, sample::ROWS_MAX)?);

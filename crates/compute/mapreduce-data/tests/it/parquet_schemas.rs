@@ -90,6 +90,24 @@ fn types_and_values_survive_every_job() {
 }
 
 #[test]
+fn types_survive_jobs_that_pass_lines_on() {
+    let world = &mut World::new();
+    let input = [copy(world, "types", "types.parquet")];
+    let lines = builtin("sort", &[]);
+    let expected = (columns(&input[0]), world.lines(&lines, &input));
+    for name in ["distinct", "sort"] {
+        for format in ["parquet", "jsonl", "csv"] {
+            let top = builtin("top", &[("by", "whole"), ("output", format)]);
+            let rows =
+                if format == "parquet" { input.clone() } else { [step(world, &top, &input)] };
+            let result = to_parquet(world, &builtin(name, &[]), &rows);
+            let found = (columns(&result), world.lines(&lines, &[result]));
+            assert_eq!(found, expected, "{name} of {format}");
+        }
+    }
+}
+
+#[test]
 fn null_and_empty_lists_stay_apart() {
     let world = &mut World::new();
     let input = [copy(world, "int96", "int96.parquet")];

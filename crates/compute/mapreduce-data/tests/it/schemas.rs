@@ -182,6 +182,18 @@ fn a_key_may_be_frequent_in_both_inputs() {
 }
 
 #[test]
+fn distinct_keeps_a_common_header_first() {
+    let world = &mut World::new();
+    let job = builtin("distinct", &[]);
+    let inputs = [world.write("a.csv", "n,s\n1,a\n1,a\n"), world.write("b.csv", "n,s\n1,a\n")];
+    assert_eq!(output(world, &job, &inputs), "n,s\n1,a\n");
+    world.write("b.csv", "s,n\na,1\n");
+    assert_eq!(world.lines(&job, &inputs), ["1,a", "a,1", "n,s", "s,n"]);
+    let headerless = [world.write("c.csv", "a,b\nc,d\na,b\n")];
+    assert_eq!(world.lines(&job, &headerless), ["a,b", "c,d"]);
+}
+
+#[test]
 fn sort_keeps_the_header_first() {
     let world = &mut World::new();
     let months = world.write("a.csv", "month,name\n2,February\n10,October\n");

@@ -7,15 +7,16 @@ use std::sync::Arc;
 use crate::builtin::Arguments;
 use crate::builtin::sort::{self, Line, Ranges};
 use crate::builtin::tables::{self, HeaderLine, TableArgs, TablePlan, unplanned};
+use crate::builtin::verbatim::{self, Lines, VerbatimPlan};
 use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{
     Emit, InputPlan, Job, Mapper, Output, Partitioner, Record, Reducer, TaskContext, Values,
 };
 use crate::progress::Cancel;
-use crate::spec::{Args, plan_args};
-use crate::split::{Format, Split};
+use crate::spec::{Args, plan_args, read_plan};
+use crate::split::Split;
 use crate::streaming::Verbatim;
-use crate::table::{Decoder, Field, Header, Kind, Layout, Row, Scan, Schema};
+use crate::table::{Decoder, Field, Kind, Layout, Row, Schema};
 
 #[derive(Debug)]
 pub(super) struct TableSort {
@@ -23,6 +24,8 @@ pub(super) struct TableSort {
     /// The key columns, each with whether it is descending. Without any, lines are sorted.
     by: Vec<(String, bool)>,
     plan: Option<Arc<TablePlan>>,
+    /// The plan of a sort of lines.
+    verbatim: Option<VerbatimPlan>,
     boundaries: Arc<Vec<Vec<u8>>>,
 }
 
@@ -49,6 +52,7 @@ impl TableSort {
         let orders = orders.ok_or_else(|| arguments.error("order", reason))?;
         let sort = Self {
             table: TableArgs::parse(arguments)?,
+            verbatim: if names.is_empty() { read_plan(arguments.args)? } else { None },
             by: names.into_iter().zip(orders.into_iter().cycle()).collect(),
             plan: TablePlan::read(arguments)?,
             boundaries: Arc::clone(boundaries),
@@ -78,37 +82,21 @@ fn wrong(reason: &str) -> SpecError {
     SpecError::argument("sort", "by", reason)
 }
 
-/// Plans a sort of lines. CSV files that have a header are planned as a table, to keep it first.
+/// Plans a sort of lines. The rows of a table keep their header and types.
 pub(super) fn plan_lines(plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
     let lines = plan.lines()?;
-    let is_csv = |split: &Split| matches!(split.format, Format::Csv(_));
     if !plan.types.is_empty() || plan.decimal.is_some() {
         return Err(wrong("it is missing: --schema and --decimal need --arg by=COLUMN").into());
     }
-    if plan.header != Header::Auto || !lines.iter().all(is_csv) {
-        return Ok((lines, Args::new()));
+    match verbatim::classify(plan, &lines)? {
+        Lines::Plain => Ok((lines, Args::new())),
+        Lines::Table(splits, table) => Ok((splits, plan_args(&table))),
+        Lines::Mismatched => {
+            let reason = "it is missing, and the files have different headers: add --arg \
+                          by=COLUMN, or pass --header none to sort all lines";
+            Err(wrong(reason).into())
+        }
     }
-    let mut scan = Scan::read(plan.splits, plan.scan_options(), plan.cancel)?;
-    // A single column of text is as likely a plain list.
-    if scan.possible_name(1).is_some() {
-        scan.assume_header();
-    }
-    let Some(dialect) = scan.dialect().filter(|_| !scan.names().is_empty()) else {
-        return Ok((lines, Args::new()));
-    };
-    let (schema, splits) = scan.finish()?;
-    let schema = Arc::new(schema);
-    let mut layouts = BTreeSet::new();
-    for split in splits.iter().filter(|split| split.start == 0 && split.len > 0) {
-        let decoder = Decoder::open(Arc::clone(&schema), split)?;
-        layouts.extend(decoder.fields().map(|(delimiter, targets)| (delimiter, targets.to_vec())));
-    }
-    if layouts.len() > 1 {
-        let reason = "it is missing, and the files have different headers: add --arg by=COLUMN, or \
-                      pass --header none to sort all lines";
-        return Err(wrong(reason).into());
-    }
-    Ok((splits, plan_args(&TablePlan { schema: Arc::unwrap_or_clone(schema), dialect })))
 }
 
 impl Job for TableSort {
@@ -123,8 +111,10 @@ impl Job for TableSort {
     fn reducer(&self, context: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
         let plan = self.plan.as_ref().ok_or_else(unplanned)?;
         let (schema, is_by_lines) = (&plan.schema, self.by.is_empty());
-        let count = if is_by_lines { schema.stored_columns() } else { schema.columns().len() };
-        let header = plan.dialect.header(schema.names().take(count)).filter(|_| schema.is_named());
+        let header = match &self.verbatim {
+            Some(verbatim) => verbatim.header(),
+            None => plan.dialect.header(schema.names()).filter(|_| schema.is_named()),
+        };
         Ok(Box::new(Sorted { header: HeaderLine::new(header, context), is_by_lines }))
     }
 
@@ -133,12 +123,17 @@ impl Job for TableSort {
     }
 
     fn output_layout(&self) -> Option<Layout> {
-        Some(self.plan.as_ref()?.layout())
+        match &self.verbatim {
+            Some(verbatim) => Some(verbatim.layout()),
+            None => Some(self.plan.as_ref()?.layout()),
+        }
     }
 
     fn output_fields(&self) -> Option<Vec<Field>> {
-        let plan = self.plan.as_ref().filter(|_| !self.by.is_empty())?;
-        Some(plan.schema.fields())
+        match &self.verbatim {
+            Some(verbatim) => verbatim.fields.clone(),
+            None => Some(self.plan.as_ref()?.schema.fields()),
+        }
     }
 
     fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {

@@ -99,6 +99,14 @@ impl File<'_> {
 }
 
 impl Scan<'_> {
+    /// Whether table jobs wrote all files, with equally many columns and the same literal ones.
+    pub(crate) fn is_recorded_alike(&self) -> bool {
+        let files = self.files.iter().filter(|file| !file.columns.is_empty());
+        let mut shapes = files.map(|file| (file.columns.len(), &file.literals));
+        let first = shapes.next();
+        self.files.iter().all(|file| file.is_recorded) && shapes.all(|it| Some(it) == first)
+    }
+
     /// Completes a schema that has its columns and their kinds.
     pub(super) fn add_types(&self, schema: &mut Schema) {
         let index: BTreeMap<&str, usize> = schema.names().zip(0..).collect();
@@ -124,7 +132,10 @@ impl Scan<'_> {
             let field = Field::settled(String::new(), schema.columns[column].kind, common);
             schema.columns[column].kind = field.kind;
             schema.types.push(field.data_type.clone());
-            if field.data_type.needs_cast() && types.iter().any(|own| *own != field.data_type) {
+            let is_quoted = matches!(field.data_type, Type::Decimal { .. })
+                && sources.iter().any(|(file, _)| file.has_quoted_decimals);
+            let is_mixed = types.iter().any(|own| *own != field.data_type);
+            if is_quoted || (field.data_type.needs_cast() && is_mixed) {
                 schema.cast(column, field.data_type);
             }
             schema.notations.extend(notations(column, sources));
