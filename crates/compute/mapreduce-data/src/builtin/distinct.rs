@@ -11,7 +11,7 @@ use crate::function::{
 };
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::{Format, Split};
-use crate::table::{Decoder, Field, Layout};
+use crate::table::{Decoder, Field, Layout, are_recorded};
 
 pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
     Ok(Arc::new(Distinct { table: read_plan(arguments.args)? }))
@@ -58,9 +58,11 @@ impl Job for Distinct {
         }
         match verbatim::classify(plan, &lines) {
             Ok(Lines::Table(splits, table)) => Ok((splits, plan_args(&table))),
-            // Files that are refused as a table still have lines.
-            Ok(Lines::Plain | Lines::Mismatched)
-            | Err(TaskError::Spec(_) | TaskError::Input(InputError::Unsupported { .. })) => {
+            Ok(Lines::Plain | Lines::Mismatched) => Ok((lines, Args::new())),
+            // A file that is refused as a table still has lines, but a job's table must stay one.
+            Err(TaskError::Spec(_) | TaskError::Input(InputError::Unsupported { .. }))
+                if !are_recorded(plan.splits)? =>
+            {
                 Ok((lines, Args::new()))
             }
             Err(error) => Err(error),

@@ -234,6 +234,7 @@ fn a_lone_empty_text_in_csv_is_refused_and_a_lone_null_is_not() {
         let inputs = ["a.jsonl", "b.jsonl"].map(|it| world.write(it, "{\"k\":\"\"}\n"));
         let rows = [step(world, &job, &inputs)];
         refused(world, &count, &rows, "cannot tell from null");
+        refused(world, &builtin("distinct", &[]), &rows, "cannot tell from null");
         let inputs = ["a.jsonl", "b.jsonl"].map(|it| world.write(it, "{\"k\":null}\n"));
         let rows = [step(world, &job, &inputs)];
         assert_eq!(world.lines(&count, &rows), ["0", "count(1)"], "{name}");
