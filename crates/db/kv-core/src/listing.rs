@@ -9,6 +9,9 @@ use crate::slot_set::SlotSet;
 use crate::time::ClusterTime;
 use crate::value::{Kind, Meta};
 
+/// The memory of a key in the reply to `KEYS`, besides its name.
+pub(crate) const MATCHED_KEY_BYTES: usize = 96;
+
 /// A listing's parameters.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct ListQuery<'a> {

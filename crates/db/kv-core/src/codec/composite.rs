@@ -4,14 +4,14 @@ use core::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::limits::{BATCH_COMMANDS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{BATCH_COMMANDS_MAX, KEY_BYTES_MAX, MATCHING_KEYS_MAX, VALUE_BYTES_MAX};
 use crate::listing::{ListItem, ListPage};
 use crate::reply::{Reply, Seen, TransactionReply};
 use crate::time::ClusterTime;
 use crate::value::{Kind, Meta};
 use crate::wire::{
-    DecodeError, put_bool, put_number, put_string, take_bool, take_count, take_i64, take_number,
-    take_string, take_u8,
+    DecodeError, put_bool, put_number, put_string, take_bool, take_count, take_count_up_to,
+    take_i64, take_number, take_string, take_u8,
 };
 
 const SEEN: u8 = 9;
@@ -76,7 +76,7 @@ pub(super) fn decode(tag: u8, input: &mut Bytes) -> Result<Reply, DecodeError> {
         LISTING => {
             let more = take(input, take_bool)?;
             let time = take(input, take_time)?;
-            let count = take(input, |rest| take_count(rest, "records"))?;
+            let count = take(input, |rest| take_count_up_to(rest, "records", MATCHING_KEYS_MAX))?;
             let items = (0..count).map(|_| take_item(input)).collect::<Result<_, _>>()?;
             Ok(Reply::Listing(Box::new(ListPage { items, more, time })))
         }

@@ -4,14 +4,12 @@ use crate::batch::Rules;
 use crate::command::Command;
 use crate::execution::Execution;
 use crate::limits::{ANSWER_BYTES_MAX, LOGGED_REPLY_BYTES_MAX};
+use crate::listing::MATCHED_KEY_BYTES;
 use crate::planted::planted;
 use crate::reply::{Reply, ReplyError, TransactionReply};
 use crate::table::Table;
 use crate::transaction::{Compare, Transaction};
 use crate::types::databases::settle;
-
-/// The memory of a key in the reply to `KEYS`, besides its name.
-const MATCHED_KEY_BYTES: usize = 96;
 
 impl<T: Table> Execution<'_, T> {
     pub(super) fn transaction(mut self, transaction: &Transaction<'_>) -> Result<Reply, T::Error> {

@@ -7,8 +7,8 @@ use crate::command::{Command, ExpireCondition};
 use crate::database::DATABASES;
 use crate::execution::{Execution, NewDeadline, integer, refuse};
 use crate::glob::Glob;
-use crate::limits::{ANSWER_BYTES_MAX, COMMAND_KEYS_MAX, LIST_ITEMS_MAX};
-use crate::listing::{ListItem, ListPage, ListQuery};
+use crate::limits::{ANSWER_BYTES_MAX, LIST_ITEMS_MAX};
+use crate::listing::{ListItem, ListPage, ListQuery, MATCHED_KEY_BYTES};
 use crate::opcode::{Description, KeyAccess, Keys, Permission, Records, Shown, opcodes};
 use crate::options::{Condition, ConditionField, Deadline, DeadlineField, Expiry};
 use crate::remap::Remap;
@@ -131,13 +131,10 @@ fn matching<T: Table>(execution: &mut Execution<'_, T>, pattern: &[u8]) -> Resul
         let keys = execution.table.first_keys(&range, MATCHED_KEYS_AIM)?;
         after = keys.get(MATCHED_KEYS_AIM - 1).cloned();
         for key in keys.into_iter().filter(|key| glob.matches(key)) {
-            bytes += key.len();
+            bytes += key.len() + MATCHED_KEY_BYTES;
             page.items.push(ListItem::of_key(key.into()));
         }
-        // A peer decodes no more items.
-        if page.items.len() > COMMAND_KEYS_MAX
-            || bytes > execution.allowance.reply_bytes_max(ANSWER_BYTES_MAX)
-        {
+        if bytes > execution.allowance.reply_bytes_max(ANSWER_BYTES_MAX) {
             return Ok(Reply::Error(ReplyError::AnswerTooLarge));
         }
         if after.is_none() {

@@ -1,10 +1,12 @@
 //! A reply beyond the usual limit is complete, and the replicas that do not build it agree.
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use kv_core::batch::{PayloadHeader, Rules};
+use kv_core::limits::COMMAND_KEYS_MAX;
 use kv_core::machine::Sweep;
 use kv_core::shards::{Decision, PartStep};
-use kv_core::{Command, Once, Part, Reply, ReplyError, RequestName, Stamp, Transaction};
+use kv_core::view::key_only;
+use kv_core::{Command, ListPage, Once, Part, Reply, ReplyError, RequestName, Stamp, Transaction};
 use stdx::Prng;
 
 use crate::calls::{Replica, call};
@@ -76,4 +78,11 @@ fn a_large_pop_in_a_run_follows_the_rules_of_its_entry() {
         assert_eq!(replies[1].payload_bytes() > 33 << 20, left == 2);
         assert_eq!(replies[2], Reply::Integer(left));
     }
+}
+
+#[test]
+fn a_peer_decodes_more_matches_than_a_command_has_keys() {
+    let items = vec![key_only(Bytes::from_static(b"k")); COMMAND_KEYS_MAX + 1];
+    let reply = Reply::Listing(Box::new(ListPage { items, ..ListPage::default() }));
+    assert_eq!(Reply::decode(&mut reply.encoded()).unwrap().payload_bytes(), COMMAND_KEYS_MAX + 1);
 }
