@@ -26,7 +26,7 @@ pub use self::expiry::{EXPIRE_CHUNK, SWEEP_RECORDS_MIN, Sweep};
 pub(crate) use self::restore::decode_restorable;
 use self::restore::{Restorer, Restoring};
 use self::shards::Shards;
-pub use self::shards::staged_lock_bytes;
+pub use self::shards::{staged_bytes, staged_lock_bytes};
 use crate::allowance::{Allowance, ReplyState};
 use crate::batch::{Rules, take_payload_header};
 use crate::collections::{is_reserved, run_length};

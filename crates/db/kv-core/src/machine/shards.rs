@@ -18,7 +18,7 @@ use self::last_migrations::LastMigrations;
 use self::parts::Participant;
 use self::slot_lock::SlotLock;
 use self::stage::{Outcome, Stage};
-pub use self::staged::staged_lock_bytes;
+pub use self::staged::{staged_bytes, staged_lock_bytes};
 use super::StateMachine;
 use crate::batch::Rules;
 use crate::changes::Change;

@@ -12,10 +12,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// The permits that stand for the whole budget. Half of them exist.
 const SHARES: u32 = 256;
 
+/// What a replica needs beyond its engine's limit during a staged transaction: nothing is evicted
+/// during its many checkpoints, and the allocator keeps freed chunks for a while.
+const HEADROOM_MAX: ByteSize = ByteSize::mib(256);
+
 /// The large operations of a node.
 #[derive(Debug)]
 pub(crate) struct LargeOperations {
     bytes: Arc<AtomicU64>,
+    headroom: AtomicU64,
     sized: Arc<Semaphore>,
     growing: Arc<Semaphore>,
 }
@@ -31,7 +36,7 @@ pub struct WorkingMemory {
 impl Default for LargeOperations {
     fn default() -> Self {
         let [sized, growing] = [SHARES as usize / 2, 1].map(|it| Arc::new(Semaphore::new(it)));
-        Self { bytes: Arc::default(), sized, growing }
+        Self { bytes: Arc::default(), headroom: AtomicU64::new(0), sized, growing }
     }
 }
 
@@ -50,9 +55,15 @@ impl LargeOperations {
         self.acquire(&self.growing, 1).await
     }
 
+    /// Reports the size of the transactions that this node's replicas stage, for any coordinator.
+    pub(super) fn set_staged(&self, bytes: u64) {
+        self.headroom.store(bytes.min(HEADROOM_MAX.get()), Ordering::Relaxed);
+    }
+
     /// What they leave of a budget: at least a quarter, or other keys would all be read from disk.
     pub(super) fn left_of(&self, budget: ByteSize) -> u64 {
-        budget.get().saturating_sub(self.bytes.load(Ordering::Relaxed)).max(budget.get() / 4)
+        let taken = self.bytes.load(Ordering::Relaxed) + self.headroom.load(Ordering::Relaxed);
+        budget.get().saturating_sub(taken).max(budget.get() / 4)
     }
 
     async fn acquire(&self, permits: &Arc<Semaphore>, count: u32) -> WorkingMemory {
@@ -86,6 +97,15 @@ mod tests {
 
     fn waits(admission: impl Future) -> bool {
         pin!(admission).poll(&mut Context::from_waker(Waker::noop())).is_pending()
+    }
+
+    #[test]
+    fn a_replica_leaves_headroom_while_it_stages() {
+        let large = LargeOperations::default();
+        for (budget, staged, left) in [(256, 8, 248), (256, 512, 64), (900, 512, 644), (9, 0, 9)] {
+            large.set_staged(staged << 20);
+            assert_eq!(large.left_of(ByteSize::mib(budget)), ByteSize::mib(left).get());
+        }
     }
 
     #[tokio::test]

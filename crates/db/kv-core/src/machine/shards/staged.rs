@@ -18,6 +18,7 @@ use crate::once::{AnswerKey, answer_key};
 use crate::reply::{Reply, ReplyError};
 use crate::shards::{Decision, StagedStep, is_staged};
 use crate::slot_set::SlotSet;
+use crate::staging::StagingLimits;
 use crate::table::Table;
 use crate::transaction::Transaction;
 use crate::value::{Kind, Meta};
@@ -239,4 +240,12 @@ impl<T: Table> StagedPart<'_, T> {
 pub fn staged_lock_bytes(machine: &StateMachine) -> u64 {
     let stage = machine.shards.as_ref().and_then(|it| it.stage.as_ref());
     stage.map_or(0, |it| it.locks.memory_bytes() as u64)
+}
+
+/// The size of a group's staged transaction so far, if its chunks are full. Internal.
+#[doc(hidden)]
+#[must_use]
+pub fn staged_bytes(machine: &StateMachine) -> u64 {
+    let stage = machine.shards.as_ref().and_then(|it| it.stage.as_ref());
+    stage.map_or(0, |it| it.added.saturating_mul(StagingLimits::DEFAULT.chunk_bytes as u64))
 }
