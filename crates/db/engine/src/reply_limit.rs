@@ -1,4 +1,6 @@
 //! Bounds the memory of the replies of one log entry, which are all held until it is applied.
+//!
+//! From feature level 11 the state machine refuses writes earlier, but it cannot count reads.
 
 use kv_core::{Reply, ReplyError};
 

@@ -8,13 +8,23 @@
 //! depend on how a replica forms [runs](crate::StateMachine::execute_run). Commands that lengthen a
 //! string, or copy or compute a collection, always run alone, and count what they write. `RESTORE`
 //! and the delivery of stream entries count an estimate for each element.
+//!
+//! The replies of an entry are in memory together too, and that of a pop is the only copy of its
+//! elements. So every replica counts what writes return. Once the entry is *full*, it refuses all
+//! further commands on keys, as if those were locked, and their routers retry them in order.
 
 use crate::batch::Rules;
-use crate::limits::{CREATED_BYTES_MAX, LOGGED_REPLY_BYTES_MAX};
+use crate::limits::{BATCH_REPLY_BYTES_MAX, CREATED_BYTES_MAX, LOGGED_REPLY_BYTES_MAX};
 use crate::reply::{Reply, ReplyError};
 
 /// The size from which a reply is large in an entry that is scaled down.
 const SCALED_REPLY_BYTES_MAX: usize = 16 << 10;
+
+/// A reply counts this many times in such an entry.
+const SCALED_REPLY_WEIGHT: usize = 1 << 10;
+
+/// Shorter replies are not counted, so neither are those of direct insertions.
+const COUNTED_REPLY_BYTES_MIN: usize = 8 << 10;
 
 /// The bytes that the rest of the current entry may create.
 #[derive(Clone, Copy, Debug, Eq)]
@@ -24,6 +34,8 @@ pub(crate) struct Allowance {
     /// See [`crate::machine::Sweep::scaled_down`].
     pub(crate) is_scaled_down: bool,
     pub(crate) reply: ReplyState,
+    /// The bytes that writes may return before the entry is full.
+    pub(crate) reply_room: usize,
     bytes: usize,
 }
 
@@ -56,7 +68,22 @@ impl Allowance {
             true => CREATED_BYTES_MAX,
             false => usize::MAX,
         };
-        Self { rules, is_scaled_down: false, reply: ReplyState::default(), bytes }
+        let (reply, reply_room) = (ReplyState::default(), BATCH_REPLY_BYTES_MAX);
+        Self { rules, is_scaled_down: false, reply, reply_room, bytes }
+    }
+
+    /// Counts the reply of a write. The size must not depend on whether this replica builds it.
+    #[inline]
+    pub(crate) fn count_reply(&mut self, bytes: usize) {
+        if bytes >= COUNTED_REPLY_BYTES_MIN && self.rules >= Rules::RecentRemovals {
+            let weight = if self.is_scaled_down { SCALED_REPLY_WEIGHT } else { 1 };
+            self.reply_room = self.reply_room.saturating_sub(bytes.saturating_mul(weight));
+        }
+    }
+
+    #[inline]
+    pub(crate) const fn is_full(self) -> bool {
+        self.reply_room == 0
     }
 
     /// The limit on a reply, given the usual one.

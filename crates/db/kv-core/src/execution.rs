@@ -301,7 +301,9 @@ pub(crate) fn string(record: Record<'_>) -> Result<Record<'_>, ReplyError> {
     }
 }
 
-pub(crate) fn copy_if(wanted: bool, bytes: &[u8]) -> Option<Bytes> {
+/// Counts a value that a write returns, and copies it if the reply is wanted.
+pub(crate) fn returned(allowance: &mut Allowance, wanted: bool, bytes: &[u8]) -> Option<Bytes> {
+    allowance.count_reply(bytes.len());
     wanted.then(|| Bytes::copy_from_slice(bytes))
 }
 

@@ -391,7 +391,9 @@ impl StateMachine {
         if self.restoring.is_some() || matches!(command, Command::Restore(_)) {
             return Restorer { machine: self, table }.execute(command);
         }
-        if self.remap().is_some_and(|remap| settle::must_wait(remap, table.records(), command)) {
+        if self.allowance.is_full() && (key.is_some() || command.is_keyspace_wide())
+            || self.remap().is_some_and(|remap| settle::must_wait(remap, table.records(), command))
+        {
             return Ok(Reply::Error(ReplyError::Held));
         }
         if (self.shards.is_some() || matches!(command, Command::Shift(_) | Command::Part(_)))
@@ -430,7 +432,11 @@ impl StateMachine {
     ) -> Result<usize, T::Error> {
         let run = &commands[..run_length(commands)];
         // Writes to one key are all refused, or none is.
-        if run.len() < 2 || self.is_restoring() || self.execute_sharded(table, &run[0])?.is_some() {
+        if run.len() < 2
+            || self.allowance.is_full()
+            || self.is_restoring()
+            || self.execute_sharded(table, &run[0])?.is_some()
+        {
             return Ok(0);
         }
         self.allowance.reply = ReplyState::new(replies.is_some());

@@ -157,7 +157,7 @@ impl<'a> Call<'a> {
 
     /// Runs the command against any records, and discards its writes.
     pub(crate) fn read<R: Records + ?Sized>(&self, records: &mut R) -> Result<Reply, R::Error> {
-        Ok(self.evaluate(records, true)?.0)
+        Ok(self.evaluate(records, true)?.1)
     }
 
     /// Runs the command only for its look-ups, without writes or a reply. Internal.
@@ -179,7 +179,7 @@ impl<'a> Call<'a> {
         let mut out = Output::new(false).limited(bytes_max);
         Ok(match transact(records, &mut |keyspace| self.run(keyspace, &mut out))? {
             Err(Failure::Reply(ReplyError::AnswerTooLarge)) => usize::MAX,
-            _ => bytes_max - out.room(),
+            _ => out.bytes(),
         })
     }
 
@@ -212,8 +212,9 @@ impl<'a> Call<'a> {
         execution: &mut Execution<'_, T>,
     ) -> Result<Reply, T::Error> {
         let wanted = execution.wanted;
-        let (reply, writes) = self.evaluate(execution, wanted)?;
+        let (bytes, reply, writes) = self.evaluate(execution, wanted)?;
         if self.op.effect != Effect::Reads {
+            execution.allowance.count_reply(bytes);
             writes.apply(execution)?;
         }
         Ok(reply)
@@ -247,16 +248,17 @@ impl<'a> Call<'a> {
         out.check()
     }
 
+    /// Returns the size of the reply, the reply, and the writes.
     fn evaluate<R: Records + ?Sized>(
         &self,
         records: &mut R,
         wanted: bool,
-    ) -> Result<(Reply, Writes), R::Error> {
+    ) -> Result<(usize, Reply, Writes), R::Error> {
         let mut out = Output::new(wanted).limited(records.output_bytes_max());
         let outcome = transact(records, &mut |keyspace| self.run(keyspace, &mut out))?;
         Ok(match outcome {
-            Ok(writes) => (out.finish(), writes),
-            Err(failure) => (refusal(failure), Writes::default()),
+            Ok(writes) => (out.bytes(), out.finish(), writes),
+            Err(failure) => (0, refusal(failure), Writes::default()),
         })
     }
 }

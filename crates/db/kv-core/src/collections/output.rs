@@ -105,6 +105,11 @@ impl Output {
         self
     }
 
+    /// An upper bound on the size of the reply so far.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// The bytes by which the reply may still grow.
     pub(super) const fn room(&self) -> usize {
         self.bytes_max.saturating_sub(self.bytes)

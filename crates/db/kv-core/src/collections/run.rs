@@ -62,6 +62,9 @@ impl<T: Table> Execution<'_, T> {
             }
             self.apply_run(&commands[..1], replies.as_deref_mut())?;
             commands = &commands[1..];
+            if self.allowance.is_full() {
+                break;
+            }
         }
         self.apply_buffered(commands, replies)
     }
@@ -72,10 +75,13 @@ impl<T: Table> Execution<'_, T> {
         mut replies: Option<&mut Vec<Reply>>,
     ) -> Result<(), T::Error> {
         let mut count_max = commands.len();
-        while !commands.is_empty() {
+        while !commands.is_empty() && !self.allowance.is_full() {
             let count = self.apply_run(&commands[..count_max], replies.as_deref_mut())?;
             commands = &commands[count..];
             count_max = commands.len().min(2 * count + RETRY_COMMANDS);
+        }
+        if let Some(replies) = replies {
+            replies.extend(commands.iter().map(|_| Reply::Error(ReplyError::Held)));
         }
         Ok(())
     }
@@ -90,7 +96,7 @@ impl<T: Table> Execution<'_, T> {
         commands: &[Command<'_>],
         mut replies: Option<&mut Vec<Reply>>,
     ) -> Result<usize, T::Error> {
-        let (mut count, mut is_interrupted) = (0, false);
+        let (mut count, mut is_interrupted, mut allowance) = (0, false, *self.allowance);
         let outcome = transact(self, &mut |keyspace| {
             let mut out = Output::new(replies.is_some());
             let commands = look_ahead(keyspace, commands).unwrap_or(commands);
@@ -103,18 +109,22 @@ impl<T: Table> Execution<'_, T> {
                     return Err(Failure::fixed("ERR the command must run alone"));
                 }
                 count += 1;
+                allowance.count_reply(out.bytes());
                 let reply = out.finish();
                 if let Some(replies) = &mut replies {
                     replies.push(reply);
                 }
-                if !goes_on {
+                if !goes_on || allowance.is_full() {
                     break;
                 }
             }
             Ok(())
         })?;
         match (outcome, replies) {
-            (Ok(writes), _) => writes.apply(self)?,
+            (Ok(writes), _) => {
+                self.allowance.reply_room = allowance.reply_room;
+                writes.apply(self)?;
+            }
             (Err(_), _) if is_interrupted => self.apply_buffered(&commands[..count], None)?,
             (Err(Failure::Reply(ReplyError::AnswerTooLarge)), replies)
                 if count == 0

@@ -213,6 +213,9 @@ fn put<T: Table>(
     if let Some(Reply::Error(error)) = old {
         return Ok(Reply::Error(error));
     }
+    if put.returning == Returning::Old {
+        count_returned(execution, key)?;
+    }
     if let Some(refused) = failed(execution, key, put.condition)? {
         return Ok(old.unwrap_or(refused));
     }
@@ -258,8 +261,20 @@ fn get_retime<T: Table>(
     let deadline = expiry.map_or(Ok(NewDeadline::Past), |it| execution.resolve(it));
     match (deadline, read(&Command::Get { key }, execution)?.unwrap_or(Reply::Nil)) {
         (Err(error), _) | (_, Reply::Error(error)) => Ok(Reply::Error(error)),
-        (Ok(deadline), value) => retime(execution, key, deadline).map(|()| value),
+        (Ok(deadline), value) => {
+            count_returned(execution, key)?;
+            retime(execution, key, deadline).map(|()| value)
+        }
     }
+}
+
+/// Counts a string that a write returns. Not every replica has it in its reply.
+fn count_returned<T: Table>(execution: &mut Execution<'_, T>, key: &[u8]) -> Result<(), T::Error> {
+    let found = Command::String(StringCommand::Length { key }).read(execution).transpose()?;
+    if let Some(Reply::Integer(bytes)) = found {
+        execution.allowance.count_reply(size(bytes.unsigned_abs()));
+    }
+    Ok(())
 }
 
 fn retime<T: Table>(

@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::collections::{Failure, refusal};
 use crate::command::{AppendReturning, Command, Put, Returning};
-use crate::execution::{Execution, NewDeadline, copy_if, integer, refuse, string};
+use crate::execution::{Execution, NewDeadline, integer, refuse, returned, string};
 use crate::extended::Extended;
 use crate::limits::{STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::matching::digest;
@@ -297,7 +297,6 @@ impl<T: Table> Execution<'_, T> {
             Ok(deadline) => deadline,
             Err(error) => return Ok(Reply::Error(error)),
         };
-        let wants_old = self.wanted && put.returning == Returning::Old;
         let key = self.table.key(put.key);
         let current = self.table.get(key)?;
         if put.returning == Returning::Old
@@ -306,7 +305,8 @@ impl<T: Table> Execution<'_, T> {
             return Ok(Reply::Error(error));
         }
         let refusal = refuse(put.condition, current);
-        let old = current.and_then(|record| copy_if(wants_old, record.value));
+        let old = current.filter(|_| put.returning == Returning::Old);
+        let old = old.and_then(|record| returned(self.allowance, self.wanted, record.value));
         let meta = current.map(|record| record.meta);
         if let Some(refusal) = refusal {
             return Ok(if put.returning == Returning::Old { Reply::Value(old) } else { refusal });
@@ -329,7 +329,7 @@ impl<T: Table> Execution<'_, T> {
         let key = self.table.key(key);
         let value = match self.table.get(key)?.map(string) {
             Some(Err(error)) => return Ok(Reply::Error(error)),
-            Some(Ok(record)) => copy_if(self.wanted, record.value),
+            Some(Ok(record)) => returned(self.allowance, self.wanted, record.value),
             None => None,
         };
         if self.remove(key)? {
@@ -353,6 +353,7 @@ impl<T: Table> Execution<'_, T> {
             self.store(key, Some(meta), deadline, &value)?;
             self.notify_deadline(deadline, key);
         }
+        self.allowance.count_reply(value.len());
         Ok(Reply::Value(self.wanted.then(|| Bytes::from(value))))
     }
 
@@ -398,7 +399,9 @@ impl<T: Table> Execution<'_, T> {
         let reply = match returning {
             AppendReturning::NewLength | AppendReturning::LargeLength => integer(patch.length),
             AppendReturning::OldLength => integer(old.len()),
-            AppendReturning::OldValue => Reply::Value(meta.and_then(|_| copy_if(self.wanted, old))),
+            AppendReturning::OldValue => {
+                Reply::Value(meta.and_then(|_| returned(self.allowance, self.wanted, old)))
+            }
         };
         match meta {
             Some(meta) => self.patch(key, meta, patch)?,

@@ -6,7 +6,10 @@ use kv_core::limits::COMMAND_KEYS_MAX;
 use kv_core::machine::Sweep;
 use kv_core::shards::{Decision, PartStep};
 use kv_core::view::key_only;
-use kv_core::{Command, ListPage, Once, Part, Reply, ReplyError, RequestName, Stamp, Transaction};
+use kv_core::{
+    Command, ListPage, Once, Part, Put, Reply, ReplyError, RequestName, Returning, Stamp,
+    Transaction,
+};
 use stdx::Prng;
 
 use crate::calls::{Replica, call};
@@ -85,4 +88,48 @@ fn a_peer_decodes_more_matches_than_a_command_has_keys() {
     let items = vec![key_only(Bytes::from_static(b"k")); COMMAND_KEYS_MAX + 1];
     let reply = Reply::Listing(Box::new(ListPage { items, ..ListPage::default() }));
     assert_eq!(Reply::decode(&mut reply.encoded()).unwrap().payload_bytes(), COMMAND_KEYS_MAX + 1);
+}
+
+/// Applies an entry that is scaled down, with the longest possible runs.
+fn apply_in_runs(replica: &mut Replica, commands: &[Command<'_>]) -> Vec<Reply> {
+    let (header, mut replies) = (entry(Rules::NEWEST, &[]), Vec::new());
+    let sweep = Sweep::of(&entry(Rules::NEWEST, commands)).scaled_down();
+    replica.0.apply_entry_with(&mut replica.1, &header, sweep, None).unwrap();
+    while let rest @ [first, ..] = &commands[replies.len()..] {
+        if replica.0.execute_run(&mut replica.1, rest, Some(&mut replies)) == Ok(0) {
+            replies.extend(replica.0.execute(&mut replica.1, first, true));
+        }
+    }
+    replies
+}
+
+#[test]
+fn a_full_entry_refuses_the_same_commands_on_every_replica_and_their_retry_loses_nothing() {
+    let value = "v".repeat(30_000);
+    let push = format!("rpush a {value} {value}");
+    let lines: [&str; 7] =
+        [&push, &push, "lpop a", "rpop a 3", "rpush a x", "lset a 99 x", "lrange a 0 1"];
+    let mut choices: Vec<_> = lines.into_iter().map(call).collect();
+    let put = Put { returning: Returning::Old, ..Put::new(b"s", value.as_bytes()) };
+    choices.extend([Command::Put(put), Command::GetDelete { key: b"s" }]);
+    let [mut model, mut leader, mut follower] = <[Replica; 3]>::default();
+    let (mut prng, mut entries) = (Prng::from_seed(2), 0);
+    for round in 0..20 {
+        let drawn = (0..80).map(|_| prng.choose(&choices).unwrap().clone());
+        // A flush names no key, but must not overtake the refused commands either.
+        let commands: Vec<_> = drawn.chain((round >= 15).then_some(Command::Clear)).collect();
+        let (mut expected, mut found) = (Vec::new(), Vec::<Reply>::new());
+        let whole = entry(Rules::NEWEST, &commands);
+        model.0.apply_entry(&mut model.1, &whole, Some(&mut expected)).unwrap();
+        while let rest @ [_, ..] = &commands[found.len()..] {
+            let replies = apply_in_runs(&mut leader, rest).into_iter();
+            found.extend(replies.take_while(|it| *it != Reply::Error(ReplyError::Held)));
+            let payload = entry(Rules::NEWEST, rest);
+            let sweep = Sweep::of(&payload).scaled_down();
+            follower.0.apply_entry_with(&mut follower.1, &payload, sweep, None).unwrap();
+            entries += 1;
+        }
+        assert!(found == expected && leader == follower, "round {round}");
+    }
+    assert!(entries > 40, "{entries}");
 }
