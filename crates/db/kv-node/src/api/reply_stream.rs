@@ -2,6 +2,7 @@
 //!
 //! Each group pins its keys at its own instant. With several groups, one cross-shard read then
 //! checks that no version has changed, so all pins show the state at the instant of that read.
+//! Listings, which cannot be pinned, are a part of it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -24,6 +25,8 @@ pub struct ReplyStream {
     groups: BTreeMap<GroupId, GroupStream>,
     /// The group of each read that is not answered yet.
     order: VecDeque<GroupId>,
+    /// The replies to the listings.
+    listed: VecDeque<Reply>,
 }
 
 impl ReplyStream {
@@ -38,10 +41,25 @@ impl ReplyStream {
         reads: &'a [Command<'a>],
         freshness: Freshness,
     ) -> Boxed<'a, Result<Self, String>> {
+        Self::with_listings(database, reads, &[], freshness)
+    }
+
+    /// As [`Self::open`], and runs keyspace-wide reads at the same instant.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::open`].
+    #[must_use]
+    pub fn with_listings<'a>(
+        database: &'a Database,
+        reads: &'a [Command<'a>],
+        listings: &'a [Command<'a>],
+        freshness: Freshness,
+    ) -> Boxed<'a, Result<Self, String>> {
         Box::pin(async move {
             let (mut backoff, mut attempt) = (Backoff::new(database.execute_timeout()), 0);
             loop {
-                let opened = Self::attempt(database, reads, freshness, attempt).await;
+                let opened = Self::attempt(database, reads, listings, freshness, attempt).await;
                 if opened.is_ok() || !backoff.wait().await {
                     return opened;
                 }
@@ -64,9 +82,15 @@ impl ReplyStream {
         Ok(piece)
     }
 
-    async fn attempt(
+    /// The reply to the next listing.
+    pub fn next_listing(&mut self) -> Option<Reply> {
+        self.listed.pop_front()
+    }
+
+    async fn attempt<'a>(
         database: &Database,
-        reads: &[Command<'_>],
+        reads: &[Command<'a>],
+        listings: &[Command<'a>],
         freshness: Freshness,
         attempt: usize,
     ) -> Result<Self, String> {
@@ -83,7 +107,7 @@ impl ReplyStream {
             order.push_back(group);
         }
         let (is_single, mut groups, mut compares) =
-            (shares.len() == 1, BTreeMap::new(), Vec::new());
+            (shares.len() == 1 && listings.is_empty(), BTreeMap::new(), Vec::new());
         // In the order of the groups, so that two reads cannot wait for each other's threads.
         for (group, (keys, share)) in shares {
             let (keys, mut batch) = (if is_single { BTreeSet::new() } else { keys }, Batch::new());
@@ -99,10 +123,8 @@ impl ReplyStream {
             }
             groups.insert(group, stream);
         }
-        match Self::all_hold(database, compares).await? {
-            true => Ok(Self { groups, order }),
-            false => Err("keys in several shards keep changing".to_owned()),
-        }
+        let listed = read_if(database, compares, listings.to_vec()).await?;
+        Ok(Self { groups, order, listed: listed.ok_or("its keys keep changing")?.into() })
     }
 
     /// Evaluates comparisons at one instant.
@@ -111,25 +133,31 @@ impl ReplyStream {
     ///
     /// When their keys are unavailable.
     pub async fn all_hold(database: &Database, compares: Vec<Compare<'_>>) -> Result<bool, String> {
-        if compares.is_empty() {
-            return Ok(true);
-        }
-        let mut batch = Batch::new();
-        batch.push(&Command::Transaction(Box::new(Transaction {
-            compares,
-            ..Transaction::default()
-        })));
-        match database.reads(Freshness::Linearizable).query(batch).await.map_err(text)?.0.pop() {
-            Some(Reply::Transaction(done)) => Ok(done.succeeded),
-            Some(Reply::Error(error)) => Err(text(error)),
-            _ => Err("a comparison has no result".to_owned()),
-        }
+        Ok(read_if(database, compares, Vec::new()).await?.is_some())
     }
 }
 
 impl core::fmt::Debug for ReplyStream {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.debug_struct("ReplyStream").finish_non_exhaustive()
+    }
+}
+
+/// Runs reads at an instant at which some comparisons hold; `None` if they do not.
+async fn read_if<'a>(
+    database: &Database,
+    compares: Vec<Compare<'a>>,
+    then: Vec<Command<'a>>,
+) -> Result<Option<Vec<Reply>>, String> {
+    if compares.is_empty() && then.is_empty() {
+        return Ok(Some(Vec::new()));
+    }
+    let (mut batch, otherwise) = (Batch::new(), Vec::new());
+    batch.push(&Command::Transaction(Box::new(Transaction { compares, then, otherwise })));
+    match database.reads(Freshness::Linearizable).query(batch).await.map_err(text)?.0.pop() {
+        Some(Reply::Transaction(done)) => Ok(done.succeeded.then_some(done.replies)),
+        Some(Reply::Error(error)) => Err(text(error)),
+        _ => Err("a comparison has no result".to_owned()),
     }
 }
 

@@ -155,7 +155,7 @@ impl Plan {
 
     /// Whether its replies can be streamed if they turn out to be large.
     fn has_only_reads(&self) -> bool {
-        self.parts.iter().all(|part| matches!(part, Part::Read(..)))
+        self.parts.iter().all(|part| matches!(part, Part::Read(..) | Part::Listing(..)))
     }
 
     /// Whether the executor should run it: see [`overflow`].
@@ -173,7 +173,6 @@ impl Plan {
     fn needs_rerun(&self, database: &Database, replies: &[Reply]) -> bool {
         replies.contains(&Reply::Error(ReplyError::AnswerTooLarge))
             && !self.has_only_reads()
-            && !self.parts.iter().any(|part| matches!(part, Part::Listing(..)))
             && database.supports(Feature::Level11)
     }
 
@@ -330,21 +329,30 @@ impl Connection {
             frontend.handle.database().reads(Freshness::Linearizable).view(|| ReadSet::Everything);
         let Some(view) = view.await.map_err(CommandError::of_read)? else { return Ok(false) };
         match watched.holds(&view)? {
-            Some(true) => self.write_replies(queue, plan, Some(watched), Results::View(&view)),
+            Some(true) => {
+                let (start, selected) = (self.output.len(), self.client.database());
+                if !self.write_replies(queue, plan, Some(watched), Results::View(&view)) {
+                    // Of the commands that run under a view, only `SELECT` has an effect.
+                    self.output.truncate(start);
+                    self.client.select(selected);
+                    return Ok(false);
+                }
+            }
             Some(false) => Encoder::new(&mut self.output, self.protocol).null_array(),
             None => return Ok(false),
         }
         Ok(true)
     }
 
-    /// `watched` is given if the transaction may run again, to stream its replies.
+    /// `watched` is given if the transaction may run again, to stream its replies. Returns false
+    /// if one was too large, and only the executor can return it.
     fn write_replies(
         &mut self,
         queue: &Queue,
         plan: &Plan,
         watched: Option<&Watched>,
         mut results: Results<'_, '_>,
-    ) {
+    ) -> bool {
         let (frontend, user) = (&*self.frontend, self.auth.user());
         let mut out = Encoder::new(&mut self.output, self.protocol);
         let mut session = Session { frontend, client: &self.client, protocol: &mut self.protocol };
@@ -393,14 +401,13 @@ impl Connection {
                 out.error(error.text());
             }
         });
-        if let Some(watched) = watched.filter(|_| is_cut)
-            && plan.has_only_reads()
-            && frontend.handle.database().supports(Feature::Level11)
-        {
+        let is_cut = is_cut && frontend.handle.database().supports(Feature::Level11);
+        if let Some(watched) = watched.filter(|_| is_cut && plan.has_only_reads()) {
             out.truncate(start);
             self.owed.push(Owed::Transaction(queue.segments.concat().into(), watched.keys.clone()));
         }
         frontend.stats.thread(self.thread).add_hits(context.hits);
+        !is_cut || plan.has_only_reads()
     }
 }
 

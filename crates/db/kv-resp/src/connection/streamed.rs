@@ -6,17 +6,19 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_commands::{Context, Handler, Placement, StreamedReply};
-use kv_core::{Command, Compare};
+use kv_commands::{Context, Handler, Method, Placement, Read, Spec, StreamedReply, Walk};
+use kv_core::{Batch, Command, Compare, Reply, SlotSet};
 use kv_node::api::{Database, Feature, Freshness, ReplyStream};
 use resp::{Decoder, Encoder, Request};
 use tokio::time::timeout;
 
+use super::database::scoped;
 use super::owed::{Owed, States};
 use super::{Connection, check};
 use crate::error::CommandError;
 use crate::executor::Work;
-use crate::limits;
+use crate::session::Frontend;
+use crate::{limits, random};
 
 /// The time in which a client must take one buffer of its reply, which holds a thread and a pin.
 const STALL_MAX: Duration = Duration::from_secs(120);
@@ -32,6 +34,47 @@ impl From<String> for Failure {
     }
 }
 
+/// Some requests as commands of the state machine.
+#[derive(Default)]
+struct Plan {
+    /// One for each request.
+    parts: Vec<(&'static Spec, Part)>,
+    reads: Batch,
+    listings: Batch,
+}
+
+enum Part {
+    /// The next N reads.
+    Read(Read, usize),
+    /// The next listing.
+    Listing(Box<Walk>),
+}
+
+impl Plan {
+    fn of(frontend: &Frontend, database: u8, mut encoded: &[u8]) -> Result<Self, CommandError> {
+        let (mut plan, mut decoder) = (Self::default(), Decoder::new(limits::REQUEST));
+        while let Some(request) = take_request(&mut decoder, &mut encoded) {
+            let spec = check(frontend, &request).map_err(|_| CommandError::NO_REPLY)?.spec;
+            let part = match spec.handler {
+                Handler::Read(read) => {
+                    let reads = read.commands(spec, &request, Placement::AtData)?;
+                    reads.iter().for_each(|it| plan.reads.push(it));
+                    Part::Read(read, reads.len())
+                }
+                Handler::Listing(parse) => {
+                    let listing = scoped(frontend, database, parse(&request)?);
+                    let walk = listing.walk(SlotSet::all(), Method::OneRead, random::number());
+                    plan.listings.push(&walk.next_read().ok_or(CommandError::NO_REPLY)?);
+                    Part::Listing(Box::new(walk))
+                }
+                _ => return Err(CommandError::NO_REPLY),
+            };
+            plan.parts.push((spec, part));
+        }
+        Ok(plan)
+    }
+}
+
 impl Connection {
     /// Sends the replies that the connection owes. It must close if one breaks off.
     pub(super) async fn send_owed(&mut self) -> io::Result<()> {
@@ -40,7 +83,7 @@ impl Connection {
             let mut has_sent = false;
             let outcome = match owed {
                 Owed::Read(request) => send(self, &request, None, &mut has_sent).await,
-                Owed::Write(request) => execute(self, request).await,
+                Owed::Write(request) => execute(self, request, None).await,
                 Owed::Transaction(requests, watched) => {
                     send(self, &requests, Some(&watched), &mut has_sent).await
                 }
@@ -74,27 +117,15 @@ async fn send(
 ) -> Result<(), Failure> {
     let frontend = Arc::clone(&connection.frontend);
     let (database, protocol) = (frontend.handle.database(), connection.protocol);
-    let (mut batch, mut parts, mut rest) = (kv_core::Batch::new(), Vec::new(), encoded);
-    let mut decoder = Decoder::new(limits::REQUEST);
-    while let Some(request) = take_request(&mut decoder, &mut rest) {
-        let Ok((spec, Handler::Read(read))) =
-            check(&frontend, &request).map(|it| (it.spec, it.spec.handler))
-        else {
-            return Err(Failure::Read(CommandError::NO_REPLY));
-        };
-        let reads = read.commands(spec, &request, Placement::AtData).map_err(Failure::Read)?;
-        reads.iter().for_each(|it| batch.push(it));
-        parts.push(((spec, read), reads.len()));
-    }
-    let reads: Vec<_> = batch.each().map(|(read, _)| read).collect();
+    let Plan { parts, reads, listings } =
+        Plan::of(&frontend, connection.client.database(), encoded).map_err(Failure::Read)?;
+    let reads: Vec<_> = reads.each().map(|(read, _)| read).collect();
+    let listings: Vec<_> = listings.each().map(|(read, _)| read).collect();
     if !reads.iter().all(|read| can_be_pinned(database, read)) {
-        return match watched {
-            None => execute(connection, Bytes::copy_from_slice(encoded)).await,
-            Some(_) => Err(Failure::Read(CommandError::ANSWER_TOO_LARGE)),
-        };
+        return execute(connection, Bytes::copy_from_slice(encoded), watched).await;
     }
     let freshness = watched.map_or_else(|| connection.freshness(), |_| Freshness::Linearizable);
-    let mut stream = ReplyStream::open(database, &reads, freshness).await?;
+    let mut stream = ReplyStream::with_listings(database, &reads, &listings, freshness).await?;
     if let Some(watched) = watched {
         // Keys that are unchanged now were so at the instant of the read.
         let compares: Vec<_> = watched.iter().map(|it| Compare::unchanged(&it.0, it.1)).collect();
@@ -104,11 +135,19 @@ async fn send(
         }
         Encoder::new(&mut connection.output, protocol).array(parts.len());
     }
-    (rest, decoder) = (encoded, Decoder::new(limits::REQUEST));
-    for (read, mut left) in parts {
+    let (mut rest, mut decoder) = (encoded, Decoder::new(limits::REQUEST));
+    for (spec, part) in parts {
         let Some(request) = take_request(&mut decoder, &mut rest) else { break };
+        let (read, mut left) = match part {
+            Part::Read(read, count) => (read, count),
+            Part::Listing(mut walk) => {
+                let listed = stream.next_listing().ok_or(Failure::Read(CommandError::NO_REPLY))?;
+                write_listing(connection, spec, &mut walk, &listed);
+                continue;
+            }
+        };
         let mut reply = StreamedReply::begin(
-            read,
+            (spec, read),
             request,
             &mut Encoder::new(&mut connection.output, protocol),
         );
@@ -131,14 +170,38 @@ async fn send(
     Ok(())
 }
 
-async fn execute(connection: &mut Connection, request: Bytes) -> Result<(), Failure> {
+fn write_listing(connection: &mut Connection, spec: &Spec, walk: &mut Walk, listed: &Reply) {
+    let permissions = connection.frontend.handle.admission().permissions();
+    let is_visible = permissions.listable(connection.auth.user(), spec.name);
+    let out = &mut Encoder::new(&mut connection.output, connection.protocol);
+    match walk.feed(listed, &is_visible) {
+        Ok(()) => walk.write(out),
+        Err(error) => out.error(error.text()),
+    }
+}
+
+/// Runs one request, or with `watched` those of a transaction.
+async fn execute(
+    connection: &mut Connection,
+    requests: Bytes,
+    watched: Option<&States>,
+) -> Result<(), Failure> {
     if !connection.frontend.handle.database().supports(Feature::Level11) {
         return Err(Failure::Read(CommandError::ANSWER_TOO_LARGE));
     }
-    let work = Work::Transaction(connection.caller(), vec![request], Vec::new());
-    let mut outcome = connection.frontend.run_optimistically(work).await.map_err(Failure::Read)?;
-    let reply = outcome.encoded.pop().flatten().ok_or(Failure::Read(CommandError::NO_REPLY))?;
-    connection.output.unsplit(reply);
+    let states = watched.cloned().unwrap_or_default();
+    let work = Work::Transaction(connection.caller(), vec![requests], states);
+    let outcome = connection.frontend.run_optimistically(work).await.map_err(Failure::Read)?;
+    if outcome.is_discarded {
+        Encoder::new(&mut connection.output, connection.protocol).null_array();
+        return Ok(());
+    }
+    if watched.is_some() {
+        Encoder::new(&mut connection.output, connection.protocol).array(outcome.encoded.len());
+    }
+    for reply in outcome.encoded {
+        connection.output.unsplit(reply.ok_or(Failure::Read(CommandError::NO_REPLY))?);
+    }
     Ok(())
 }
 

@@ -77,6 +77,7 @@ fn replies(pair: &mut Pair) {
     pair.check("SET B #1024|XRANGE A - +|NOSUCH|XLEN A|TTL B|GET A|GET B");
     pair.check("HELLO 3|XREAD STREAMS A 0");
     pair.check("WATCH B|MULTI|STRLEN B|XREVRANGE A + -|EXISTS A B c|GET A|EXEC");
+    pair.check("MULTI|DBSIZE|XRANGE A - +|KEYS B|EXEC");
     pair.check(&format!("MGET A none{}", " B".repeat(33)));
     pair.check(&format!("MULTI|INCR c|MGET{}|GETDEL B|EXEC|GET c", " B".repeat(32)));
     pair.check(&format!("DEL A|RPUSH B{0}|RPUSH B{0}|RPUSH B{0} end", " #1024".repeat(11)));
@@ -109,6 +110,7 @@ fn logged_replies(pair: &mut Pair) {
         "MULTI|RENAME A T|GET T|DEL T|EXEC",
         "MULTI|RENAME A B|GET B|DEL B|!EXEC",
         "MULTI|INCR B|GET A|DBSIZE|GETDEL A|!EXEC",
+        "MULTI|DBSIZE|GET A|SELECT 1|DBSIZE|EXEC|SELECT 0",
         "RENAME A T|!GETDEL T|APPEND T x",
         "MULTI|PING|GET A|EXEC|GETRANGE A 1 -1|DEL A",
     ] {

@@ -16,7 +16,6 @@ pub(super) const QUEUED_MAX: usize = 1 << 20;
 pub(super) const READ_KEYS_MAX: usize = 65_536;
 pub(super) const WATCHED_MAX: usize = 1_024;
 const SAVED_BYTES_MAX: usize = MIB;
-const TRANSACTION_REPLY_BYTES_MAX: usize = 32 * MIB;
 
 /// A connection during one pipeline. Pipelines end outside `MULTI` and watch nothing.
 pub(super) struct Session<'a> {
@@ -211,32 +210,19 @@ impl<'a> Session<'a> {
             if watched.iter().any(|(key, version)| session.model.version(key) != *version) {
                 return Expect::NULL;
             }
-            let is_bounded = may_refuse && !commands().any(|it| it.is_write);
-            Expect::Array(session.run_queued(requests, found, is_bounded))
+            Expect::Array(session.run_queued(requests, found))
         })
     }
 
-    fn run_queued(
-        &mut self,
-        requests: &[&[Bytes]],
-        found: &Value,
-        is_bounded: bool,
-    ) -> Vec<Expect> {
+    fn run_queued(&mut self, requests: &[&[Bytes]], found: &Value) -> Vec<Expect> {
         let found = match found {
             Value::Array(replies) => &replies[..],
             _ => &[],
         };
-        let (mut replies, mut bytes) = (Vec::new(), 0);
+        let mut replies = Vec::new();
         for (at, words) in requests.iter().enumerate() {
             let found = found.get(at).unwrap_or(&Value::Null);
-            let reply = self.command(words, found);
-            if let Expect::Exactly(value) = &reply {
-                bytes += payload_bytes(value);
-            }
-            // Reads are not streamed if a keyspace-wide command is among them.
-            let is_cut =
-                is_bounded && bytes > TRANSACTION_REPLY_BYTES_MAX && is_error(found, "ERR");
-            replies.push(if is_cut { Expect::Error("ERR") } else { reply });
+            replies.push(self.command(words, found));
         }
         replies
     }
