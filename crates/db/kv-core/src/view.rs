@@ -38,6 +38,9 @@ use crate::types::strings::{StringCommand, offsets};
 use crate::value::{Kind, Meta};
 use crate::versions::Versions;
 
+/// The size of a record up to this length stands for that of any reply from it.
+const ESTIMATED_BYTES_MAX: usize = 512;
+
 /// A replica's applied state, which does not change while the view is borrowed.
 ///
 /// The methods that return a `Result` fail when storage cannot be read, and ignore records that are
@@ -135,6 +138,7 @@ pub fn reply_bytes<V: View>(
             if let ([key], false) = (call.keys(), call.op().is_random || call.reads_unnamed_keys())
                 && let Some((meta, value)) = view.borrow(key)?
                 && meta.kind.data_type() != Kind::String
+                && value.len() <= ESTIMATED_BYTES_MAX
                 && is_whole(meta.kind, &value)
             {
                 return Ok(value.len());

@@ -12,6 +12,7 @@ mod local_reads;
 pub(crate) mod monitor;
 mod pipeline;
 mod reads;
+mod reply_size;
 mod reply_stream;
 mod reserve;
 mod resources;

@@ -170,8 +170,13 @@ impl<'a> Call<'a> {
         self.evaluate(records, false).map(drop)
     }
 
-    /// The size of the reply; the greatest number if that exceeds `bytes_max`.
-    pub(crate) fn reply_bytes<R: Records>(
+    /// The size of the reply; the greatest number if that exceeds `bytes_max`. Internal.
+    ///
+    /// # Errors
+    ///
+    /// The first error of `records`.
+    #[doc(hidden)]
+    pub fn reply_bytes<R: Records>(
         &self,
         records: &mut R,
         bytes_max: usize,

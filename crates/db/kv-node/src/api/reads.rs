@@ -13,6 +13,7 @@ use shard_core::Order;
 use thiserror::Error;
 
 use crate::api::database::answer_batch;
+use crate::api::reply_size::room_after;
 use crate::api::{Database, Feature, LeasedReads, Staging};
 use crate::error::{ExecuteError, ReadError};
 use crate::ids::HOME_GROUP;
@@ -138,12 +139,11 @@ impl<'a> Reads<'a> {
             if let Some(fetching) = Fetching::of_commands(&replica, commands.bytes()) {
                 fetching.wait().await;
             }
-            for (command, _) in commands.each().take_while(|_| !replica.is_applying_long()) {
-                // A storage error is reported by the command itself.
-                let more = kv_core::view::reply_bytes(&replica.engine.view(), &command, bytes);
-                let Some(left) = bytes.checked_sub(more.unwrap_or(0)) else { return true };
-                bytes = left;
-            }
+            let Some(left) = room_after(self.database, &replica, commands.bytes(), bytes).await
+            else {
+                return true;
+            };
+            bytes = left;
         }
         false
     }

@@ -5,6 +5,7 @@
 //! when it is applied. A read-only transaction runs on one snapshot. With a single group that is a
 //! `ReadView`, from which the replies are written without a copy.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use engine::ReadView;
@@ -12,7 +13,9 @@ use kv_commands::{
     Command, Context, Control, Flags, Handler, Listing, Method, REPLY_BYTES_MAX, Read, Shape,
     Source, Walk, write_reply,
 };
-use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, STAGED_KEYS_MAX};
+use kv_core::limits::{
+    BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, LOGGED_REPLY_BYTES_MAX, STAGED_KEYS_MAX, VALUE_BYTES_MAX,
+};
 use kv_core::staging::Tail;
 use kv_core::{Batch, Reply, ReplyError, SlotSet};
 use kv_node::api::accounts::scope_tokens;
@@ -22,6 +25,7 @@ use resp::{Encoder, Request};
 use super::batch::placement;
 use super::notices::OwnWrites;
 use super::once::KeptTerms;
+use super::overflow::Forecast;
 use super::owed::Owed;
 use super::reads::Applied;
 use super::transaction::{NOT_IN_TRANSACTION, Queue, for_each_in};
@@ -62,6 +66,8 @@ struct Plan {
     has_script: bool,
     /// The number of requests that return stored values.
     fetches: usize,
+    /// The numbers of the collection writes among those.
+    pops: BTreeSet<u16>,
 }
 
 /// The requests of a large transaction that are encoded again while they are staged.
@@ -158,15 +164,40 @@ impl Plan {
         self.parts.iter().all(|part| matches!(part, Part::Read(..) | Part::Listing(..)))
     }
 
-    /// Whether the executor should run it: see [`overflow`].
-    async fn overflows(&self, database: &Database, terms: &KeptTerms) -> bool {
-        if self.fetches == 0 || !terms.is_empty() || self.tail.is_some() || self.has_only_reads() {
-            return false;
+    /// Whether the executor should run it: see [`overflow`]. Fails if the log would lose replies,
+    /// and the executor cannot run it.
+    async fn overflows(
+        &self,
+        database: &Database,
+        terms: &KeptTerms,
+    ) -> Result<bool, CommandError> {
+        if self.fetches == 0 || self.has_only_reads() || !database.supports(Feature::Level11) {
+            return Ok(false);
         }
-        match overflow::candidates(database, self.commands.bytes()) {
-            Some(candidates) => Box::pin(overflow::is_likely(database, &candidates)).await,
-            None => false,
+        let is_long = self.writes && self.count > overflow::UNMEASURED_MAX;
+        let mut forecast = Forecast::new(self.pops.clone(), is_long);
+        forecast.add(database, self.commands.bytes());
+        if let Some(tail) = self.tail.clone() {
+            let adding = database.run_bulk_read(async move {
+                for piece in tail.pieces() {
+                    forecast.add(tail.frontend.handle.database(), piece.bytes());
+                }
+                forecast
+            });
+            forecast = Box::pin(adding).await;
         }
+        let may_divert = terms.is_empty() && !forecast.has_keyless;
+        let mut rest = forecast.whole.take().unwrap_or_default();
+        let mut bytes_max = LOGGED_REPLY_BYTES_MAX;
+        if !may_divert || self.tail.is_some() {
+            rest.append(&forecast.paged);
+        } else if overflow::is_likely(database, &forecast.paged).await {
+            return Ok(true);
+        } else {
+            bytes_max -= VALUE_BYTES_MAX;
+        }
+        let exceeds = self.writes && overflow::exceeds(database, &rest, bytes_max).await;
+        if exceeds && !may_divert { Err(overflow::REFUSED) } else { Ok(exceeds) }
     }
 
     /// Whether the replies of a read-only transaction were cut, and need the executor.
@@ -209,7 +240,10 @@ impl Plan {
             Handler::Write(write) => {
                 self.writes = true;
                 self.database_changes += usize::from(databases::is_changed_by(command.spec));
-                self.fetches += usize::from(command.spec.fetches(request));
+                if command.spec.fetches(request) {
+                    self.fetches += 1;
+                    self.pops.extend(command.spec.op.map(|op| op.number));
+                }
                 Part::Write(command, write(request, &mut self.commands)?)
             }
             Handler::Read(read) => {
@@ -266,7 +300,7 @@ impl Connection {
             plan.contend(&frontend, watched, terms.is_empty() && !self.mode.is_tracking);
         if plan.has_script
             || plan.prefers_executor(database, terms)
-            || plan.overflows(database, terms).await
+            || plan.overflows(database, terms).await?
             || contender.as_ref().is_some_and(|it| it.is_contended)
         {
             if !terms.is_empty() {

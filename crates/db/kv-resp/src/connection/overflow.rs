@@ -1,37 +1,120 @@
-//! Leaves the reads of large values to the executor where it can. The log would return them too,
-//! but their group would serve nothing else meanwhile.
+//! Estimates replies before their commands enter the log, from this node's replicas.
+//!
+//! The log returns a large value too, but its group serves nothing else meanwhile, and it cannot
+//! undo a transaction whose replies exceed their limit. The executor has neither fault.
 
-use kv_core::limits::VALUE_BYTES_MAX;
+use std::collections::{BTreeMap, BTreeSet};
+
+use kv_core::collections::Call;
+use kv_core::limits::{LOGGED_REPLY_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_core::{Batch, Command, Put, Returning, StringCommand};
 use kv_node::api::{Database, Feature, Freshness};
 
-/// Those of some commands that may return a value with pages. `None` if there are none, or if the
-/// executor cannot run all commands atomically.
-pub(super) fn candidates(database: &Database, mut encoded: &[u8]) -> Option<Batch> {
-    let (reads, mut found) = (database.reads(Freshness::Any), Batch::new());
-    while !encoded.is_empty() {
-        let command = Command::decode(&mut encoded).ok()?;
-        let key = command.first_key()?;
-        let read = match command {
-            Command::GetDelete { .. }
-            | Command::GetExpire { .. }
-            | Command::Put(Put { returning: Returning::Old, .. })
-            | Command::String(StringCommand::PutLarge(Put { returning: Returning::Old, .. })) => {
-                Command::Get { key }
-            }
-            read if read.is_read() => read,
-            _ => continue,
-        };
-        let mut may_have_pages = false;
-        read.for_each_key(&mut |key| may_have_pages |= reads.may_have_pages(key));
-        if may_have_pages {
-            found.push(&read);
-        }
-    }
-    (!found.is_empty() && database.supports(Feature::Level11)).then_some(found)
+use crate::error::CommandError;
+
+/// So many values without pages fit the reply of a logged transaction.
+pub(super) const UNMEASURED_MAX: usize = LOGGED_REPLY_BYTES_MAX / VALUE_BYTES_MAX;
+
+pub(super) const REFUSED: CommandError = CommandError::fixed(
+    "EXECABORT Transaction discarded: its replies would exceed 1 GiB; this attempt wrote nothing",
+);
+
+/// Commands that would now return about as much as those of a transaction.
+#[derive(Default)]
+pub(super) struct Forecast {
+    /// Those whose keys may have pages.
+    pub(super) paged: Batch,
+    /// The others, if they are wanted.
+    pub(super) whole: Option<Batch>,
+    /// The executor cannot run the transaction atomically.
+    pub(super) has_keyless: bool,
+    /// The numbers of the collection writes that return elements.
+    pops: BTreeSet<u16>,
+    /// For each target of a rename or copy, the key that has its value now.
+    sources: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-/// Whether these candidates return more than a record can hold, by this node's replicas.
+impl Forecast {
+    pub(super) fn new(pops: BTreeSet<u16>, wants_whole: bool) -> Self {
+        Self { pops, whole: wants_whole.then(Batch::new), ..Self::default() }
+    }
+
+    /// Adds the transaction's next commands.
+    pub(super) fn add(&mut self, database: &Database, mut encoded: &[u8]) {
+        let reads = database.reads(Freshness::Any);
+        while let Ok(command) = Command::decode(&mut encoded) {
+            self.has_keyless |= command.first_key().is_none();
+            if let Some((source, target)) = moved(&command) {
+                let source = source_of(&self.sources, source).to_vec();
+                self.sources.insert(target.to_vec(), source);
+            }
+            let Some(read) = equivalent(&command, &self.pops, &self.sources) else { continue };
+            let mut may_have_pages = false;
+            read.for_each_key(&mut |key| may_have_pages |= reads.may_have_pages(key));
+            if may_have_pages {
+                self.paged.push(&read);
+            } else if let Some(whole) = &mut self.whole {
+                whole.push(&read);
+            }
+        }
+    }
+}
+
+/// The read of the string that a write returns, if that may have pages.
+pub(super) fn candidates(database: &Database, write: &[u8]) -> Option<Batch> {
+    let mut forecast = Forecast::default();
+    forecast.add(database, write);
+    (!forecast.paged.is_empty() && database.supports(Feature::Level11)).then_some(forecast.paged)
+}
+
+/// Whether these candidates return more than a record can hold.
 pub(super) async fn is_likely(database: &Database, candidates: &Batch) -> bool {
-    database.reads(Freshness::Any).may_return_more(candidates, VALUE_BYTES_MAX).await
+    exceeds(database, candidates, VALUE_BYTES_MAX).await
+}
+
+pub(super) async fn exceeds(database: &Database, commands: &Batch, bytes: usize) -> bool {
+    !commands.is_empty()
+        && Box::pin(database.reads(Freshness::Any).may_return_more(commands, bytes)).await
+}
+
+/// The source and target of a rename or copy.
+fn moved<'c>(command: &'c Command<'_>) -> Option<(&'c [u8], &'c [u8])> {
+    match command {
+        Command::Rename { source, target, .. } => Some((*source, *target)),
+        Command::Call(call) if call.op().copies_key => {
+            Some((*call.keys().first()?, *call.keys().get(1)?))
+        }
+        _ => None,
+    }
+}
+
+fn source_of<'a>(sources: &'a BTreeMap<Vec<u8>, Vec<u8>>, key: &'a [u8]) -> &'a [u8] {
+    sources.get(key).map_or(key, Vec::as_slice)
+}
+
+/// The command to measure in place of one that returns stored values.
+fn equivalent<'c>(
+    command: &'c Command<'_>,
+    pops: &BTreeSet<u16>,
+    sources: &'c BTreeMap<Vec<u8>, Vec<u8>>,
+) -> Option<Command<'c>> {
+    let key = source_of(sources, command.first_key()?);
+    Some(match *command {
+        Command::Get { .. }
+        | Command::Look { with_value: true, .. }
+        | Command::GetDelete { .. }
+        | Command::GetExpire { .. }
+        | Command::Put(Put { returning: Returning::Old, .. })
+        | Command::String(StringCommand::PutLarge(Put { returning: Returning::Old, .. })) => {
+            Command::Get { key }
+        }
+        Command::String(StringCommand::Range { start, end, .. }) => {
+            Command::String(StringCommand::Range { key, start, end })
+        }
+        Command::Call(ref call) if command.is_read() || pops.contains(&call.op().number) => {
+            let args = call.args().iter().skip(1).map(|arg| source_of(sources, arg));
+            Command::Call(Call::new(call.op(), args, 0))
+        }
+        _ => return None,
+    })
 }

@@ -295,7 +295,7 @@ impl Host {
                 if reads.len() > 1 { *firsts.entry(read.first_key()).or_insert(at) } else { at };
             let reply = if first == at { self.execute(read)? } else { replies[first].clone() };
             bytes += reply.payload_bytes();
-            if bytes > OVERLAY_BYTES_MAX {
+            if bytes > OVERLAY_BYTES_MAX && reads.len() > 1 {
                 let text = "ERR one command of a script may read 256 MiB; nothing was written";
                 return Err(CommandError::fixed(text).into());
             }

@@ -122,6 +122,30 @@ fn logged_replies(pair: &mut Pair) {
     assert!(matches!(replies[..], [_, Value::Bulk(_), Value::Integer(1)]));
 }
 
+/// Transactions that would return more than the log can, and that the executor cannot run.
+fn refusals(pair: &mut Pair) {
+    let client = &mut pair.clients[0];
+    assert_eq!(client.line("SETRANGE {k}large 399999999 x"), ":400000000");
+    assert_eq!(client.line("SETRANGE {k}plain 15999999 x"), ":16000000");
+    let element = "v".repeat(1 << 20);
+    for _ in 0..17 {
+        assert!(matches!(client.call(&["RPUSH", "{k}list", &element]), Value::Integer(_)));
+    }
+    for requests in [
+        "RENAME {k}large {k}t|GET {k}t|GETRANGE {k}t 1 -1|GETDEL {k}t|".to_owned(),
+        "GET {k}plain|".repeat(68),
+        "GET {k}plain|".repeat(66) + "LPOP {k}list 17|",
+    ] {
+        assert_eq!(client.line("MULTI"), "+OK");
+        for request in (requests + "FLUSHALL").split('|') {
+            assert_eq!(client.line(request), "+QUEUED");
+        }
+        let reply = client.line("EXEC");
+        assert!(reply.contains("would exceed 1 GiB"), "{reply:.200}");
+        assert_eq!(client.line("EXISTS {k}large {k}plain {k}list"), ":3");
+    }
+}
+
 fn strings(pair: &mut Pair) {
     let (mut prng, edge) = (Prng::from_seed(1), VALUE_BYTES_MAX as u64);
     pair.check(&format!("SETRANGE A {} x|EXPIRE A 900|APPEND A yz|TYPE A|PERSIST A", edge - 1));
@@ -183,6 +207,11 @@ async fn logged_replies_equal_those_of_redis_on_one_group() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn logged_replies_equal_those_of_redis_on_three_groups() {
     compare(true, logged_replies).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_whose_replies_would_be_lost_writes_nothing() {
+    compare(false, refusals).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
