@@ -30,6 +30,7 @@ mod owed;
 mod push;
 mod reads;
 mod redirect;
+mod reruns;
 mod run;
 pub(super) mod slots;
 mod socket;
@@ -158,7 +159,7 @@ pub(super) struct Connection {
     batch: Batch,
     pending: Vec<Pending>,
     budget: Budget,
-    /// At most the reads of one batch, with the errors between them.
+    /// At most the reads of one batch, with the replies between them.
     owed: Vec<owed::Owed>,
     /// This replica cannot follow the leader, so the reads of the next batch run there.
     reads_at_leader: bool,

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use bytes::Bytes;
 use engine::ReadView;
 use kv_commands::{
     Command, Context, Flags, Growth, Placement, Read, ReplyWindow, Source, Spec, returns_value,
@@ -15,12 +14,13 @@ use kv_commands::{
 use kv_core::collections::{Call, is_whole};
 use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::{Kind, Reply, Transaction};
+use kv_node::api::shards::Order;
 use kv_node::api::{Database, Feature, Freshness, Pipeline, ReadSet};
 use resp::{Decoder, Encoder, Request};
 
 use super::notices::OwnWrites;
-use super::owed::Owed;
 use super::reads::Applied;
+use super::reruns::{Reruns, may_pass_writes};
 use super::{Connection, Next, Pending};
 use crate::error::{CommandError, FromNode as _};
 use crate::session::Frontend;
@@ -158,6 +158,13 @@ fn may_be_streamed(database: &Database, spec: &Spec, request: &Request<'_>) -> b
     !is_bounded && spec.keys_of(request).any(|key| reads.paged_kind(key).is_some_and(is_large))
 }
 
+/// Whether the read that some requests begin with may take effect after their writes.
+fn may_move(frontend: &Frontend, requests: &[u8]) -> bool {
+    frontend.order == Order::PerKey
+        && frontend.handle.database().is_sharded()
+        && may_pass_writes(&frontend.commands, requests)
+}
+
 /// Reads are computed at the data once every node knows their opcodes.
 pub(super) fn placement(database: &Database, spec: &Spec) -> Placement {
     let feature = match spec.op {
@@ -278,13 +285,10 @@ impl Connection {
         let mut out = Encoder::new(&mut self.output, self.protocol);
         let now_ms = || self.frontend.handle.database().now_ms();
         let mut context = Context::new(&now_ms).with_accesses(&*self.frontend);
-        let mut replies = replies.iter();
+        let (mut replies, mut reruns) = (replies.iter(), Reruns::default());
         let last_write = self.pending.iter().rposition(|it| matches!(it, Pending::Reply(..)));
         for (position, pending) in self.pending.drain(..).enumerate() {
             match pending {
-                Pending::Error(error) if !self.owed.is_empty() => {
-                    self.owed.push(Owed::Error(error));
-                }
                 Pending::Error(error) => out.error(error.text()),
                 Pending::Reply(command, shape) => match replies.next() {
                     Some(reply) => write_reply(reply, command.spec.name, shape, &mut out),
@@ -296,19 +300,19 @@ impl Connection {
                         out.error(CommandError::NO_REPLY.text());
                         continue;
                     };
-                    // After a read that runs again, later ones must not return an earlier state.
-                    let result = match self.owed.is_empty() {
-                        true => read.answer(command.spec, &request, source, &mut context, &mut out),
-                        false => Err(CommandError::ANSWER_TOO_LARGE),
+                    let (spec, precedes_write) = (command.spec, Some(position) < last_write);
+                    let result = match reruns.affect(spec, &request, precedes_write) {
+                        true => Err(CommandError::ANSWER_TOO_LARGE),
+                        false => read.answer(spec, &request, source, &mut context, &mut out),
                     };
                     match result {
                         Ok(()) => {}
                         Err(error)
                             if error == CommandError::ANSWER_TOO_LARGE
-                                && Some(position) > last_write =>
+                                && (!precedes_write
+                                    || may_move(&self.frontend, &self.input[at..self.done])) =>
                         {
-                            let bytes = &self.input[at..][..request.consumed()];
-                            self.owed.push(Owed::Read(Bytes::copy_from_slice(bytes)));
+                            reruns.push(spec, &request, &self.input[at..], out.len());
                         }
                         Err(error) => out.error(error.text()),
                     }
@@ -316,6 +320,7 @@ impl Connection {
             }
         }
         stats.add_hits(context.hits);
+        reruns.finish(&mut self.output, &mut self.owed);
     }
 
     /// Answers a batch that failed. Its reads may still succeed from this node's view.

@@ -1,7 +1,6 @@
 //! The replies that a connection has yet to stream.
 
-use bytes::Bytes;
-use kv_commands::CommandError;
+use bytes::{Bytes, BytesMut};
 use kv_core::Operand;
 
 /// Watched keys, each with the state that it had.
@@ -16,5 +15,5 @@ pub(super) enum Owed {
     /// To the encoded reads of a transaction.
     Transaction(Bytes, States),
     /// It only waits for its turn.
-    Error(CommandError),
+    Encoded(BytesMut),
 }

@@ -87,8 +87,8 @@ impl Connection {
                 Owed::Transaction(requests, watched) => {
                     send(self, &requests, Some(&watched), &mut has_sent).await
                 }
-                Owed::Error(error) => {
-                    Encoder::new(&mut self.output, self.protocol).error(error.text());
+                Owed::Encoded(replies) => {
+                    self.output.unsplit(replies);
                     Ok(())
                 }
             };

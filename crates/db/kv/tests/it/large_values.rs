@@ -116,6 +116,9 @@ fn logged_replies(pair: &mut Pair) {
     ] {
         pair.check(&format!("{fill}|{pipeline}|DEL A B T"));
     }
+    pair.check(fill);
+    pair.check("GET A|GET B|INCR B|STRLEN A|NOSUCH|INCR B|GET B");
+    pair.check("DEL A B");
     pair.check(&format!("{}BLMPOP 0 1 A LEFT COUNT 3|EXISTS A", "RPUSH A #11000|".repeat(3)));
     pair.check(&format!("MULTI|{fill}|DUMP A|DEL A"));
     let Value::Array(replies) = pair.clients[0].call(&["EXEC"]) else { panic!("no replies") };
