@@ -68,6 +68,18 @@ impl ReplyStream {
         })
     }
 
+    /// For tests: this node streams longer replies than this, from now on.
+    pub fn scale_down(database: &Database, bytes: usize) {
+        database.home.node().shards.reply_bytes_max.get_or_init(|| bytes);
+    }
+
+    /// That size, or else the greatest number.
+    #[inline]
+    #[must_use]
+    pub fn scaled_bytes_max(database: &Database) -> usize {
+        database.home.node().shards.reply_bytes_max.get().copied().unwrap_or(usize::MAX)
+    }
+
     /// The next piece.
     ///
     /// # Errors

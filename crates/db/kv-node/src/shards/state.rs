@@ -39,6 +39,8 @@ pub(crate) struct Shards {
     has_locks: AtomicBool,
     /// Replaces the default in tests.
     pub(crate) staging_limits: OnceLock<StagingLimits>,
+    /// In tests, the size from which replies are streamed.
+    pub(crate) reply_bytes_max: OnceLock<usize>,
     /// The last seen revision of the home group's records.
     seen: AtomicU64,
     /// Notified when any of this changes, or when group 0 starts on this node.
@@ -63,6 +65,7 @@ impl Default for Shards {
             was_sharded: AtomicBool::new(false),
             has_locks: AtomicBool::new(false),
             staging_limits: OnceLock::new(),
+            reply_bytes_max: OnceLock::new(),
             seen: AtomicU64::new(0),
             news: watch::Sender::new(()),
             requests: requests::Requests::default(),

@@ -19,7 +19,7 @@ use kv_core::limits::{
 use kv_core::staging::Tail;
 use kv_core::{Batch, Reply, ReplyError, SlotSet};
 use kv_node::api::accounts::scope_tokens;
-use kv_node::api::{Database, Feature, Freshness, ReadSet, Staging};
+use kv_node::api::{Database, Feature, Freshness, ReadSet, ReplyStream, Staging};
 use resp::{Encoder, Request};
 
 use super::batch::placement;
@@ -435,6 +435,7 @@ impl Connection {
                 out.error(error.text());
             }
         });
+        is_cut |= out.len() - start > ReplyStream::scaled_bytes_max(frontend.handle.database());
         let is_cut = is_cut && frontend.handle.database().supports(Feature::Level11);
         if let Some(watched) = watched.filter(|_| is_cut && plan.has_only_reads()) {
             out.truncate(start);

@@ -10,7 +10,7 @@ use kv_commands::{Command, CommandTable, Context, Flags, Handler, Lookup, Read, 
 use kv_core::ClusterTime;
 use kv_core::opcode::{Found, Records};
 use kv_node::api::shards::Order;
-use kv_node::api::{Fallback, Freshness, ReadError, ReadSet};
+use kv_node::api::{Fallback, Freshness, ReadError, ReadSet, ReplyStream};
 use resp::{Decoder, Encoder, Request};
 
 use super::Connection;
@@ -116,6 +116,7 @@ impl Connection {
         ) -> Option<Result<(), CommandError>>,
     ) -> bool {
         let end = readable_end(self);
+        let bytes_max = ReplyStream::scaled_bytes_max(self.frontend.handle.database());
         let stats = self.frontend.stats.thread(self.thread);
         let mut encoder = Encoder::new(&mut self.output, self.protocol);
         let now_ms = || self.frontend.handle.database().now_ms();
@@ -123,10 +124,8 @@ impl Connection {
         let began = Instant::now();
         let (mut last, mut since, mut is_late) = (None, began, false);
         for _ in 0..limits::READS_PER_VIEW_MAX {
-            if encoder.len() >= limits::OUTPUT_BYTES_MAX
-                || self.done >= end
-                || !self.owed.is_empty()
-            {
+            let before = encoder.len();
+            if before >= limits::OUTPUT_BYTES_MAX || self.done >= end || !self.owed.is_empty() {
                 break;
             }
             let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
@@ -159,7 +158,8 @@ impl Connection {
             else {
                 break;
             };
-            if result.as_ref().is_err_and(|it| *it == CommandError::ANSWER_TOO_LARGE) {
+            if result == Err(CommandError::ANSWER_TOO_LARGE) || encoder.len() - before > bytes_max {
+                encoder.truncate(before);
                 let bytes = &self.input[self.done..][..request.consumed()];
                 self.owed.push(Owed::Read(Bytes::copy_from_slice(bytes)));
             } else if let Err(error) = result {

@@ -28,6 +28,7 @@ mod table;
 use std::env;
 use std::ops::Range;
 
+use kv::api::ReplyStream;
 use kv::node::Handle;
 use kv::resp_server::{Options, RespServer};
 use kv::shards::Order;
@@ -256,6 +257,19 @@ async fn commands_match_the_model_when_transactions_are_staged() {
     for (shape, seed) in [(Shape::OneNode, 7), (SHARDED, 8)] {
         let deployment = Deployment::start(shape, Transport::Plain).await;
         crate::staging::scale_down(&deployment.cluster).await;
+        assert_commands_on(&deployment, seed, SAMPLE_STEPS).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_match_the_model_when_replies_are_streamed() {
+    for (shape, seed) in [(Shape::OneNode, 9), (SHARDED, 10)] {
+        let deployment = Deployment::start(shape, Transport::Plain).await;
+        crate::staging::enabled(&deployment.cluster).await;
+        for node in deployment.cluster.nodes.values() {
+            // Only the shortest replies, such as `:1`, still fit.
+            ReplyStream::scale_down(node.handle().database(), 4);
+        }
         assert_commands_on(&deployment, seed, SAMPLE_STEPS).await;
     }
 }
