@@ -1,8 +1,5 @@
 //! TLS on a market's gRPC port, web shop and callbacks.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
-
 use listen::{Demand, Tls};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -56,10 +53,7 @@ async fn calls_pages_and_callbacks_are_encrypted() {
     assert!(page.starts_with("HTTP/1.1 303"), "{page}");
     assert!(page.contains("; Secure"), "{page}");
     // A client that uses http instead of https gets an explanation.
-    let mut plain = TcpStream::connect(&web).unwrap();
-    plain.write_all(b"GET / HTTP/1.1\r\nhost: shop\r\n\r\n").unwrap();
-    let mut page = String::new();
-    plain.read_to_string(&mut page).unwrap();
+    let page = testkit::http::exchange(&web, "GET / HTTP/1.1\r\nhost: shop\r\n\r\n").unwrap();
     assert!(page.contains("use https"), "{page}");
 }
 

@@ -252,10 +252,9 @@ async fn write(redis: &mut Redis, command: &Cmd) {
 }
 
 async fn checkpoints(cluster: &Cluster, at: usize) -> u64 {
-    let mut stream = TcpStream::connect(cluster.address(at, 2)).await.expect("the node runs");
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
-    let mut text = String::new();
-    within("the metrics", stream.read_to_string(&mut text)).await.unwrap();
+    let address = cluster.address(at, 2);
+    let fetch = move || testkit::http::exchange(address, "GET /metrics HTTP/1.0\r\n\r\n");
+    let text = tokio::task::spawn_blocking(fetch).await.unwrap().expect("the node runs");
     let count = text.lines().find_map(|line| line.strip_prefix("kontiki_checkpoints_total "));
     count.expect(&text).parse().unwrap()
 }
