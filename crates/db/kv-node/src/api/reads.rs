@@ -108,6 +108,14 @@ impl<'a> Reads<'a> {
         (!replica.is_applying_long()).then(|| replica.engine.view().paged_kind(key))?
     }
 
+    /// Whether this node has no replica of a key, and so no hint of its size. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_remote(self, key: &[u8]) -> bool {
+        let group = self.database.group_of(key).unwrap_or(HOME_GROUP);
+        self.database.home.node().replicas.get(group).is_none()
+    }
+
     /// Whether a key has such a type, or its record may be only on this node's disk. Internal.
     #[doc(hidden)]
     #[must_use]

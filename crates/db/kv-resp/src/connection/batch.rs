@@ -211,8 +211,14 @@ impl Connection {
         } else {
             read.commands(command.spec, &request, placement(database, command.spec))
         };
+        // In strict order, a read of unknown size cannot run again after a later write.
+        let is_unknown = self.frontend.order == Order::Strict
+            && command
+                .spec
+                .keys_of(&request)
+                .any(|it| database.reads(Freshness::Any).is_remote(it));
         self.budget.is_sealed |=
-            self.budget.reads >= limits::READS_BEHIND_WRITES_MAX || may_be_streamed;
+            self.budget.reads >= limits::READS_BEHIND_WRITES_MAX || may_be_streamed || is_unknown;
         let local = view.zip(reads.as_ref().ok());
         if local.is_some_and(|(view, reads)| !self.budget.add_values(&view, reads)) {
             return Some(Next::Execute);

@@ -3,6 +3,7 @@
 use bytes::BytesMut;
 use kv::api::{Freshness, ReplyStream};
 use kv::resp_server::Options;
+use kv::shards::Order;
 use kv_core::collections::{Call, Op, Token, tokens};
 use kv_core::limits::VALUE_BYTES_MAX;
 use kv_core::streamed::Piece;
@@ -54,6 +55,10 @@ impl Pair {
 }
 
 async fn compare(is_sharded: bool, run: fn(&mut Pair)) {
+    compare_with(Options::default(), is_sharded, run).await;
+}
+
+async fn compare_with(options: Options, is_sharded: bool, run: fn(&mut Pair)) {
     let Some(redis) = Redis::start() else { return };
     let mut keys = ["a", "b"].map(str::to_owned);
     let cluster = if is_sharded { three_groups(&[2]).await } else { TestCluster::started(1).await };
@@ -65,7 +70,7 @@ async fn compare(is_sharded: bool, run: fn(&mut Pair)) {
         });
     }
     enabled(&cluster).await;
-    let server = listen(cluster.handle(n(1)), Options::default());
+    let server = listen(cluster.handle(n(1)), options);
     let clients = [server.local_addr(), redis.address()].map(Client::connect);
     spawn_blocking(move || run(&mut Pair { clients, keys })).await.unwrap();
 }
@@ -210,6 +215,12 @@ async fn logged_replies_equal_those_of_redis_on_one_group() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn logged_replies_equal_those_of_redis_on_three_groups() {
     compare(true, logged_replies).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_remote_read_precedes_a_write_in_strict_order() {
+    let options = Options { pipeline_order: Order::Strict, ..Options::default() };
+    compare_with(options, true, |it| it.check("SETRANGE A 34603008 x|GET A|DEL A")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
