@@ -22,7 +22,7 @@ use crate::spill::Spill;
 /// A step ends after this many entries: at most a millisecond under the engine's read lock.
 const STEP_ENTRIES: usize = 1_024;
 
-/// Scanned keys are merged into the tree in batches of this size.
+/// Scanned keys are merged into the tree in batches of at least this size.
 const BATCH_BYTES: usize = 8 << 20;
 
 /// A tree under construction.
@@ -30,8 +30,13 @@ const BATCH_BYTES: usize = 8 << 20;
 pub(crate) struct Build {
     phase: Phase,
     tree: Tree,
-    /// Keys not yet merged into the tree.
-    batch: KeyLog,
+    /// The keys of the current step. One log for a batch would be reallocated under the lock.
+    step: KeyLog,
+    /// Earlier steps that are not yet merged into the tree, and their size.
+    batch: Vec<KeyLog>,
+    batch_bytes: usize,
+    /// What a merge copies, however small its batch. Smaller batches would take quadratic time.
+    tree_bytes: usize,
     /// The slots that may have had keys only on disk. A warm-up may load those behind the scan.
     cold: SlotSet,
 }
@@ -65,13 +70,13 @@ impl Build {
         while let Phase::Memory(position) = self.phase
             && seen < STEP_ENTRIES
         {
-            let (slot, before) = (slots.slot(position.slot), self.batch.len());
+            let (slot, before) = (slots.slot(position.slot), self.step.len());
             slot.warm();
             let (table, end) = slot.range(position.order);
             for entry in table {
                 self.add(entry);
             }
-            if !is_complete && counts.of_slot(position.slot) != (self.batch.len() - before) as u64 {
+            if !is_complete && counts.of_slot(position.slot) != (self.step.len() - before) as u64 {
                 self.cold.insert(position.slot);
             }
             seen += table.len();
@@ -102,7 +107,7 @@ impl Build {
         for (key, expires_ms) in keys.iter() {
             match slots.find(Located::new(key)) {
                 Some(entry) => self.add(entry),
-                None => self.batch.push(key, expires_ms),
+                None => self.step.push(key, expires_ms),
             }
         }
         self.phase = next;
@@ -111,16 +116,21 @@ impl Build {
     /// Merges a full batch. Returns the tree once everything is scanned.
     pub(super) fn advance(&mut self, spill: &Arc<Spill>) -> Result<Option<Tree>, EngineError> {
         let is_scanned = matches!(self.phase, Phase::Scanned);
-        if is_scanned || self.batch.bytes() >= BATCH_BYTES {
-            self.tree = self.tree.with(self.batch.iter(), spill)?;
-            self.batch = KeyLog::default();
+        if self.step.len() > 0 {
+            self.batch_bytes += self.step.bytes();
+            self.batch.push(core::mem::take(&mut self.step));
+        }
+        if is_scanned || self.batch_bytes >= BATCH_BYTES.max(self.tree_bytes) {
+            self.tree = self.tree.with(self.batch.iter().flat_map(KeyLog::iter), spill)?;
+            self.batch.clear();
+            (self.batch_bytes, self.tree_bytes) = (0, self.tree.memory_bytes());
         }
         Ok(is_scanned.then(|| core::mem::take(self).tree))
     }
 
     fn add(&mut self, entry: &Entry) {
         if let Some((meta, _)) = entry.value().filter(|(meta, _)| !meta.kind.is_hidden()) {
-            self.batch.push(entry.key(), Some(meta.expires_ms));
+            self.step.push(entry.key(), Some(meta.expires_ms));
         }
     }
 
