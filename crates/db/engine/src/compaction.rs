@@ -116,6 +116,7 @@ impl FjallEngine {
             return Ok(());
         }
         let disk = self.disk();
+        disk.lsm()?.backlog.set_beyond_memory(self.state.read().store.has_evicted());
         for _ in 0..COMPACTIONS_MAX {
             if disk.runs() < RUNS_MAX || !disk.compact_now() {
                 break;

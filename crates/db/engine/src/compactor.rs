@@ -62,6 +62,11 @@ impl Compactor {
         self.0.compact().is_some()
     }
 
+    /// Whether a compaction is running, or waiting for a thread.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.0.requests.load(Ordering::Acquire) > 0 && !self.has_failed()
+    }
+
     /// Whether a compaction has failed, after which no other runs.
     pub(crate) fn has_failed(&self) -> bool {
         self.0.has_failed.load(Ordering::Acquire)

@@ -259,6 +259,12 @@ impl Disk {
         self.compactor.as_ref().is_some_and(Compactor::has_failed)
     }
 
+    /// Whether writes should pause so that compaction catches up, which an idle one would not.
+    pub(crate) fn pauses_writes(&self) -> bool {
+        self.lsm.as_ref().is_some_and(|it| it.backlog.pauses_writes())
+            && self.compactor.as_ref().is_some_and(Compactor::is_busy)
+    }
+
     /// Waits for the running compaction, and runs one more. False if compaction is paused or failed.
     pub(crate) fn compact_now(&self) -> bool {
         self.compactor.as_ref().is_some_and(Compactor::compact_now)

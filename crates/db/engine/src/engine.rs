@@ -169,8 +169,8 @@ pub trait Engine: Send + Sync {
     /// Sizes and counters.
     fn stats(&self) -> EngineStats;
 
-    /// Whether [`Self::apply`] will soon block for a checkpoint. A caller that must not block
-    /// applies nothing until the next checkpoint has begun.
+    /// Whether [`Self::apply`] will soon block for a checkpoint, or compaction needs writes to
+    /// pause. A caller that must not block applies nothing until this is false again.
     fn is_saturated(&self) -> bool {
         false
     }

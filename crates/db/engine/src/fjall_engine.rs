@@ -620,8 +620,13 @@ impl Engine for FjallEngine {
     }
 
     fn is_saturated(&self) -> bool {
-        // The last quarter is reserved for entries in flight.
-        self.state.read().store.dirty_bytes > self.options.dirty_bytes_max.get() / 4 * 3
+        let is_behind = {
+            let store = &self.state.read().store;
+            // The last quarter is reserved for entries in flight.
+            store.dirty_bytes > self.options.dirty_bytes_max.get() / 4 * 3
+                || store.has_evicted() && store.disk.pauses_writes()
+        };
+        is_behind
             // No checkpoint can run in these cases: a full disk needs space, and a snapshot that
             // waits for a write barrier needs another entry.
             && !self.disk_full.load(Ordering::Acquire)

@@ -35,6 +35,7 @@
 //! `docs/internals/storage.md` has the formats, the safety argument, and figures.
 
 mod admissions;
+mod backlog;
 mod cache;
 mod checkpoint;
 mod cold;

@@ -11,6 +11,7 @@ use fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions};
 use lsm_tree::{Cache, SeqNo};
 use parking_lot::Mutex;
 
+use crate::backlog::Backlog;
 use crate::options::Options;
 use crate::paced_sync::PacedSync;
 use crate::table_set::TableSet;
@@ -18,6 +19,9 @@ use crate::table_set::TableSet;
 /// Each checkpoint is a run in level 0. Compacting those rewrites much of the next level, so the
 /// threshold is above fjall's four runs; only reads of non-resident records search them.
 const LEVEL_0_TABLES_MAX: u8 = 8;
+
+/// The size at which an ingestion or a compaction begins a new table.
+const TABLE_BYTES: u64 = 64 << 20;
 
 /// fjall updates its watermark after an ingestion, or else after this many snapshots have closed.
 const SNAPSHOTS_PER_UPDATE: usize = 10_000;
@@ -30,6 +34,9 @@ pub(crate) struct Lsm {
     pub(crate) tables: TableSet,
     pub(crate) database: Database,
     pub(crate) keyspace: Keyspace,
+    pub(crate) backlog: Backlog,
+    /// [`TABLE_BYTES`], except in tests.
+    table_bytes: u64,
     /// The tables that compaction has replaced, until their files are gone. Held during a refresh.
     replaced: Mutex<Vec<Arc<PathBuf>>>,
     /// Held by [`Self::oldest_snapshot`], so that one call does not see the snapshots of another.
@@ -38,15 +45,16 @@ pub(crate) struct Lsm {
 
 impl Lsm {
     pub(crate) fn open(path: &Path, options: &Options) -> fjall::Result<Self> {
-        Self::open_with(path, options, Leveled::default())
+        Self::open_with(path, options, TABLE_BYTES)
     }
 
-    fn open_with(path: &Path, options: &Options, strategy: Leveled) -> fjall::Result<Self> {
+    fn open_with(path: &Path, options: &Options, table_bytes: u64) -> fjall::Result<Self> {
         // Nothing is ever in the memtable, and `Compactor` compacts.
         let builder = Database::builder(path).worker_threads_unchecked(0);
         let mut config = builder.manual_journal_persist(true).into_config();
         config.cache = shared_cache(options.cache_bytes.get());
         let database = Database::open(config)?;
+        let strategy = Leveled::default().with_table_target_size(table_bytes);
         let keyspace = database.keyspace("records", || keyspace_options(strategy))?;
         // fjall does this only if it finds a journal. Otherwise new records would count as the oldest.
         let next_seqno = keyspace.tree.get_highest_seqno().map_or(0, |it| it + 1);
@@ -57,6 +65,8 @@ impl Lsm {
             tables,
             database,
             keyspace,
+            backlog: Backlog::new(),
+            table_bytes,
             replaced: Mutex::default(),
             probing: Mutex::new(()),
         };
@@ -74,6 +84,9 @@ impl Lsm {
     pub(crate) fn refresh(&self) {
         let mut replaced = self.replaced.lock();
         replaced.extend(self.tables.refresh(&self.keyspace.tree));
+        let version = self.keyspace.tree.current_version();
+        let (runs, bytes) = (version.l0().run_count() as u64, version.l0().size());
+        self.backlog.set_runs(runs.max(bytes / self.table_bytes));
     }
 
     /// Runs the compaction strategy once. Returns whether it should run again at once.
@@ -87,8 +100,9 @@ impl Lsm {
         let (before, watermark) = (snapshots.get(), snapshots.get_seqno_safe_to_gc());
         PacedSync::new(&self.keyspace).during(|| tree.compact(strategy, watermark))?;
         self.remove_replaced_tables()?;
+        let runs = self.backlog.runs().unwrap_or_else(|| tree.l0_run_count() as u64);
         // An old snapshot keeps the input of every step, which could fill the disk.
-        Ok(tree.l0_run_count() >= usize::from(LEVEL_0_TABLES_MAX)
+        Ok(runs >= u64::from(LEVEL_0_TABLES_MAX)
             && snapshots.get() > before
             && self.oldest_snapshot() >= before)
     }
@@ -162,8 +176,7 @@ mod tests {
 
     fn open(table_bytes: u64) -> (TempDir, Lsm) {
         let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
-        let strategy = Leveled::default().with_table_target_size(table_bytes);
-        let lsm = Lsm::open_with(dir.path(), &Options::default(), strategy).unwrap();
+        let lsm = Lsm::open_with(dir.path(), &Options::default(), table_bytes).unwrap();
         (dir, lsm)
     }
 
@@ -244,6 +257,18 @@ mod tests {
         }
         assert!(further_steps > 0);
         check(&lsm, &model, 3_000);
+    }
+
+    #[test]
+    fn large_checkpoints_count_as_several_runs_until_they_are_compacted() {
+        let ((_dir, lsm), mut prng) = (open(8 << 10), Prng::from_seed(5));
+        lsm.backlog.set_beyond_memory(true);
+        for _ in 0..LEVEL_0_TABLES_MAX {
+            ingest(&lsm, &mut prng, (50, 3_000), 1_000);
+        }
+        assert!(lsm.backlog.runs() > Some(24));
+        assert!(!lsm.compact_step().unwrap());
+        assert_eq!(lsm.backlog.runs(), Some(0));
     }
 
     #[test]
