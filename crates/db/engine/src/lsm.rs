@@ -23,6 +23,13 @@ const LEVEL_0_TABLES_MAX: u8 = 8;
 /// The size at which an ingestion or a compaction begins a new table.
 const TABLE_BYTES: u64 = 64 << 20;
 
+/// Scaled tables have at least this fraction of the full size, and of the largest table: lsm-tree
+/// skips compactions that would read more than 50 times their size.
+const SCALED_TABLE_PART: u64 = 8;
+
+/// Tables are not scaled down to more than this many. Each takes a file descriptor.
+const SCALED_TABLES_MAX: u64 = 128;
+
 /// fjall updates its watermark after an ingestion, or else after this many snapshots have closed.
 const SNAPSHOTS_PER_UPDATE: usize = 10_000;
 
@@ -96,7 +103,10 @@ impl Lsm {
     pub(crate) fn compact_step(&self) -> fjall::Result<bool> {
         let (tree, snapshots) = (&self.keyspace.tree, &self.database.supervisor.snapshot_tracker);
         self.remove_replaced_tables()?;
-        let strategy = Arc::clone(&self.keyspace.config.compaction_strategy);
+        let mut strategy = Arc::clone(&self.keyspace.config.compaction_strategy);
+        if let Some(runs) = self.backlog.runs() {
+            strategy = Arc::new(self.scaled_strategy(runs.max(1)));
+        }
         let (before, watermark) = (snapshots.get(), snapshots.get_seqno_safe_to_gc());
         PacedSync::new(&self.keyspace).during(|| tree.compact(strategy, watermark))?;
         self.remove_replaced_tables()?;
@@ -105,6 +115,25 @@ impl Lsm {
         Ok(runs >= u64::from(LEVEL_0_TABLES_MAX)
             && snapshots.get() > before
             && self.oldest_snapshot() >= before)
+    }
+
+    /// A strategy whose level 1 is about twice as large as a full level 0, which now has `runs`.
+    ///
+    /// Keys are ordered by hash slot, so each compaction of level 0 rewrites all of level 1. At its
+    /// fixed size, write amplification would be inversely proportional to the size of checkpoints.
+    fn scaled_strategy(&self, runs: u64) -> Leveled {
+        let version = self.keyspace.tree.current_version();
+        let when_full = |now: u64| now * u64::from(LEVEL_0_TABLES_MAX) / runs;
+        // lsm-tree counts tables, of which a checkpoint just above their size has two.
+        let tables = u8::try_from(when_full(version.l0().table_count() as u64));
+        let tables = tables.unwrap_or(u8::MAX).max(LEVEL_0_TABLES_MAX);
+        let sizes = version.iter_tables().map(|it| it.metadata.file_size);
+        let table_bytes = (2 * when_full(version.l0().size()) / u64::from(tables))
+            .max(sizes.fold(self.table_bytes, u64::max) / SCALED_TABLE_PART)
+            .max(self.tables.disk_bytes() / SCALED_TABLES_MAX);
+        Leveled::default()
+            .with_l0_threshold(tables)
+            .with_table_target_size(table_bytes.min(self.table_bytes))
     }
 
     /// Frees the replaced tables that no snapshot needs. lsm-tree would keep them until the first
@@ -269,6 +298,29 @@ mod tests {
         assert!(lsm.backlog.runs() > Some(24));
         assert!(!lsm.compact_step().unwrap());
         assert_eq!(lsm.backlog.runs(), Some(0));
+    }
+
+    #[test]
+    fn small_checkpoints_are_rewritten_less_often_beyond_memory() {
+        let [fixed, scaled] = [false, true].map(|is_beyond_memory| {
+            let ((_dir, lsm), mut prng) = (open(256 << 10), Prng::from_seed(6));
+            let (mut model, mut written) = (Model::new(), BTreeMap::new());
+            lsm.backlog.set_beyond_memory(is_beyond_memory);
+            for _ in 0..256 {
+                model.extend(ingest(&lsm, &mut prng, (10, 20_000), 1_000));
+                let mut is_due = true;
+                while is_due {
+                    is_due = lsm.compact_step().unwrap();
+                    let version = lsm.keyspace.tree.current_version();
+                    written
+                        .extend(version.iter_tables().map(|it| (it.id(), it.metadata.file_size)));
+                }
+                assert!(lsm.keyspace.tree.l0_run_count() < 2 * usize::from(LEVEL_0_TABLES_MAX));
+            }
+            check(&lsm, &model, 20_000);
+            written.values().sum::<u64>()
+        });
+        assert!(scaled < fixed / 4 * 3, "{scaled} and {fixed} bytes");
     }
 
     #[test]
