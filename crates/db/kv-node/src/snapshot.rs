@@ -5,6 +5,7 @@
 //! collects the chunks in its own file, and changes the engine only once that is complete. See
 //! `receive.rs` for crash recovery.
 
+mod consume;
 mod receive;
 mod send;
 

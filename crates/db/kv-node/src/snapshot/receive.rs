@@ -5,6 +5,10 @@
 //! is the state there. It is written once all data is durable, and removed once the log has its new
 //! base. A start that finds it repeats the installation, which is idempotent.
 //!
+//! Without room for both the file and the engine's tables, the installation consumes the file. If a
+//! crash interrupts that, the engine and the log are unchanged and nothing was acknowledged, so the
+//! start abandons the installation, and the leader sends another snapshot.
+//!
 //! ```text
 //! receiving       chunks so far; removed at a start
 //! install.data    the complete snapshot
@@ -13,7 +17,7 @@
 //! ```
 
 use std::fs::{self, File};
-use std::io::{self, BufReader};
+use std::io::{self, BufReader, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,7 +28,9 @@ use raft::{LogBase, SnapshotId};
 use stdx::{GroupId, LogIndex, Term};
 use thiserror::Error;
 
+use crate::disk::free_bytes;
 use crate::error::{StartError, describe};
+use crate::snapshot::consume::ConsumedFile;
 
 const MAGIC: &[u8; 5] = b"KINS\x01";
 
@@ -140,14 +146,22 @@ impl Receiver {
 
     /// Removes the installation's files, once the log's base is the snapshot.
     pub(super) fn forget(&self) {
-        // Remove the data last: a meta file without it would stop the next start.
+        // Remove the data last: earlier releases do not start with only a meta file.
         remove(&self.dir.join("install.meta"));
         remove(&self.dir.join("install.data"));
     }
 }
 
 fn install_file(engine: &dyn Engine, dir: &Path, expected: LogIndex) -> Result<(), InstallError> {
-    let mut source = BufReader::with_capacity(1 << 20, File::open(dir.join("install.data"))?);
+    let path = dir.join("install.data");
+    let bytes = fs::metadata(&path)?.len();
+    // Tables also have indexes and filters.
+    let file: Box<dyn Read> = if free_bytes(dir).is_ok_and(|free| free < bytes + bytes / 4) {
+        Box::new(ConsumedFile::open(&path)?)
+    } else {
+        Box::new(File::open(&path)?)
+    };
+    let mut source = BufReader::with_capacity(1 << 20, file);
     let (found, _) = engine.install(&mut source).map_err(InstallError::Damaged)?;
     if found == expected { Ok(()) } else { Err(InstallError::WrongIndex { found, expected }) }
 }
@@ -223,6 +237,9 @@ pub(crate) fn pending_installation(
         return Err(StartError::Malformed { file: path, line: 1, what });
     };
     if engine.applied() < installation.base.index {
+        if dir.join("install.data").try_exists().is_ok_and(|exists| !exists) {
+            return Ok(None);
+        }
         install_file(engine, dir, installation.base.index).map_err(|error| match error {
             InstallError::Damaged(source) => StartError::Engine { dir: dir.to_path_buf(), source },
             InstallError::Io(source) => {
@@ -239,8 +256,12 @@ pub(crate) fn pending_installation(
 /// Removes everything that an earlier run left.
 pub(crate) fn clean_up(dir: &Path) -> Result<(), StartError> {
     let failed = |source| StartError::Io { action: "clean up", path: dir.to_path_buf(), source };
-    // The order matters: without its data, a leftover meta file would stop the next start.
-    remove(&dir.join("install.meta"));
+    // An abandoned intent must not return: once the engine has caught up by the log, it would look
+    // like a finished installation, and reset that log.
+    let meta = dir.join("install.meta");
+    if meta.is_file() {
+        fs::remove_file(&meta).and_then(|()| files::sync_names_around(&meta)).map_err(failed)?;
+    }
     for entry in fs::read_dir(dir).map_err(failed)? {
         let entry = entry.map_err(failed)?;
         // The data directory may have had a folder of this name before its first start.
@@ -254,10 +275,11 @@ pub(crate) fn clean_up(dir: &Path) -> Result<(), StartError> {
 
 #[cfg(test)]
 mod tests {
-    use engine::MemoryEngine;
+    use engine::{FjallEngine, MemoryEngine, Options};
     use kv_core::begin_payload;
     use raft::Membership;
     use stdx::NodeId;
+    use testkit::SmallDisk;
 
     use super::*;
 
@@ -314,6 +336,36 @@ mod tests {
         assert!(engine.view().exists(b"key").unwrap());
         clean_up(dir.path()).unwrap();
         assert_eq!(pending_installation(dir.path(), &engine).unwrap(), None);
+    }
+
+    #[test]
+    fn after_a_crash_a_consumed_snapshot_counts_only_if_the_engine_has_it() {
+        let dir = tempfile::tempdir().unwrap();
+        receive(dir.path()).prepare(GroupId::new(1), SnapshotId(9), &base()).unwrap();
+        let mut file = ConsumedFile::open(&dir.path().join("install.data")).unwrap();
+        let engine = MemoryEngine::new();
+        assert_eq!(pending_installation(dir.path(), &engine).unwrap(), None);
+        engine.install(&mut file).unwrap();
+        assert_eq!(pending_installation(dir.path(), &engine).unwrap().unwrap().base, base());
+    }
+
+    #[test]
+    fn a_snapshot_of_more_than_half_of_the_disk_is_installed() {
+        let Some(disk) = SmallDisk::mount("size=24m") else {
+            return;
+        };
+        let (source, mut payload, mut bytes) = (MemoryEngine::new(), BytesMut::new(), Vec::new());
+        let mut value = vec![0; 64 << 10];
+        stdx::Prng::from_seed(1).fill(&mut value);
+        begin_payload(&mut payload, 1);
+        (0..=u8::MAX).for_each(|key| kv_core::encode_put(&mut payload, &[b'k', key], &value));
+        source.apply(LogIndex::new(1), Term::new(1), &payload, None).unwrap();
+        io::copy(&mut source.snapshot().unwrap(), &mut bytes).unwrap();
+        let engine = FjallEngine::open(&disk.path().join("engine"), Options::default()).unwrap();
+        let mut receiver = Receiver::new(disk.path().to_owned());
+        assert!(receiver.store(SnapshotId(9), 0, &bytes).unwrap() > 16 << 20);
+        receiver.install(&engine, GroupId::new(1), SnapshotId(9), &base()).unwrap().unwrap();
+        assert_eq!(engine.stats().keys, 256);
     }
 
     #[test]
