@@ -31,6 +31,15 @@ impl<'a> Pipeline<'a> {
         }
     }
 
+    /// Whether a command that computes its result from several slots may get
+    /// [`ReplyError::AcrossGroups`], and must then run optimistically.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn may_refuse_cross_slot(self) -> bool {
+        self.0.is_sharded()
+    }
+
     fn retry_without_additions(
         self,
         batch: Batch,

@@ -83,6 +83,13 @@ impl<'a> Reads<'a> {
         self.database.is_sharded() && !self.database.supports(Feature::ScopedRequests)
     }
 
+    /// Whether a failed read may succeed with only some of its keys.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_fail_by_key(self) -> bool {
+        self.database.is_sharded()
+    }
+
     /// Whether local reads should call [`Self::fetch`] first. Routed ones fetch their own records.
     #[inline]
     #[must_use]

@@ -65,7 +65,7 @@ impl Budget {
         is_waiting: bool,
     ) -> bool {
         let is_alone = (spec.op.is_some() || spec.keys.last == 2)
-            && frontend.handle.database().is_sharded()
+            && Pipeline(frontend.handle.database()).may_refuse_cross_slot()
             && spec.spans_slots(request)
             || databases::is_changed_by(spec)
             || request.consumed() > limits::BATCHED_REQUEST_BYTES_MAX

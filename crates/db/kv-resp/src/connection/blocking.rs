@@ -293,8 +293,10 @@ impl Wait {
     async fn probe(&mut self) -> Probed {
         let keys = self.blocking.keys().len();
         let probed = self.probe_first(keys).await;
-        let is_sharded = self.frontend.handle.database().is_sharded();
-        if probed.is_err() && is_sharded && self.blocking.wanted().is_counted() {
+        if probed.is_err()
+            && self.frontend.handle.database().reads(Freshness::Linearizable).may_fail_by_key()
+            && self.blocking.wanted().is_counted()
+        {
             // An unavailable group does not matter to the keys that take priority over its own.
             for count in (1..keys).take(FALLBACK_KEYS_MAX) {
                 match self.probe_first(count).await {
