@@ -51,6 +51,16 @@ pub trait Router: Coordinator<Error: Clone + Sync> {
     /// Counts a command towards the load of its slots.
     fn observe(&self, command: &Command<'_>);
 
+    /// Runs writes with [`route_shared`], together with those of other clients. `None` if they did
+    /// not run. Internal.
+    #[doc(hidden)]
+    fn share(
+        &self,
+        _writes: &Batch,
+    ) -> impl Future<Output = Option<Result<Vec<Reply>, Self::Error>>> + Send {
+        core::future::ready(None)
+    }
+
     /// Runs `List`, `Count` or `Clear` on every group separately. Used only until all nodes
     /// support slot locks.
     fn scatter(
@@ -111,7 +121,12 @@ async fn route_in_steps<R: Router>(
         return Err(error.clone());
     }
     let cause = outcomes.iter().flatten().find_map(|it| it.as_ref().err());
-    let skipped = cause.map_or(ReplyError::NotReached, R::refusal);
+    let is_refused = order == Order::Strict && outcomes.iter().flatten().flatten().any(is_moving);
+    let skipped = match cause {
+        Some(error) => R::refusal(error),
+        None if is_refused => ReplyError::Held,
+        None => ReplyError::NotReached,
+    };
     let replies = items.iter().zip(outcomes).map(|(item, it)| match it {
         Some(Ok(NOT_RUN)) | None => Reply::Error(skipped),
         Some(Ok(reply)) => reply,
@@ -247,7 +262,13 @@ impl<R: Router> Routing<'_, '_, R> {
                     then: commands.collect(),
                     ..Transaction::default()
                 }));
-                let outcome = self.one(&bundle, place(&bundle), attempt).await;
+                let route = place(&bundle);
+                // The caller has already tried to share the whole batch.
+                let may_share = self.order == Order::Strict && attempt == 0 && count < items.len();
+                if may_share && route == Route::Across && self.share(&queue[..count]).await {
+                    return (count, Vec::new());
+                }
+                let outcome = self.one(&bundle, route, attempt).await;
                 for (at, nth) in queue[..count].iter().enumerate() {
                     self.outcomes[*nth] = Some(match &outcome {
                         Ok(Reply::Transaction(done)) => {
@@ -262,6 +283,31 @@ impl<R: Router> Routing<'_, '_, R> {
         let is_refused = matches!(&self.outcomes[queue[0]], Some(Ok(reply)) if is_moving(reply));
         let refused = if is_refused { &queue[..count] } else { &[] };
         (count, refused.to_vec())
+    }
+
+    /// Runs a bundle in a shared transaction; false if it did not run. With a transaction each, many
+    /// clients would wait for a hot key until their deadline.
+    async fn share(&mut self, members: &[usize]) -> bool {
+        let mut writes = Batch::new();
+        members.iter().for_each(|nth| writes.push(&self.items[*nth].command));
+        let Some(outcome) = self.router.share(&writes).await else {
+            return false;
+        };
+        self.conclude(members, outcome);
+        true
+    }
+
+    /// Stores the outcome of commands that ran or failed together.
+    fn conclude(&mut self, members: &[usize], outcome: Result<Vec<Reply>, R::Error>) {
+        let mut replies = outcome.map(Vec::into_iter);
+        for nth in members {
+            let outcome = match &mut replies {
+                Ok(replies) => replies.next().ok_or(R::UNKNOWN),
+                Err(error) => Err(error.clone()),
+            };
+            self.is_degraded |= matches!(outcome, Err(_) | Ok(NOT_RUN));
+            self.outcomes[*nth] = Some(outcome);
+        }
     }
 
     /// Runs one command by itself.

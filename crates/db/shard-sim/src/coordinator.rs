@@ -8,7 +8,7 @@ use std::sync::Arc;
 use kv_core::shards::{Part, PartStep, StagedStep};
 use kv_core::staging::StagingLimits;
 use kv_core::{Batch, Command, Reply, ReplyError, hash_slot};
-use shard_core::{Coordinator, Known, Order, ask_slot, is_moving, merge, route};
+use shard_core::{Coordinator, Known, Order, ask_slot, is_moving, merge, route, route_shared};
 use stdx::{GroupId, Instant};
 
 use crate::group::{Reach, Server};
@@ -195,6 +195,11 @@ impl shard_core::Router for Router {
     }
 
     fn observe(&self, _: &Command<'_>) {}
+
+    async fn share(&self, writes: &Batch) -> Option<Result<Vec<Reply>, Lost>> {
+        let outcome = route_shared(self, core::slice::from_ref(writes)).await.transpose()?;
+        Some(outcome.map(|replies| replies.concat()))
+    }
 
     async fn scatter(&self, command: &Command<'_>) -> Result<Reply, Lost> {
         let known = self.known().ok_or(Lost)?;

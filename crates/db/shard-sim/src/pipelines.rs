@@ -36,7 +36,14 @@ pub(crate) async fn pipeline(world: Shared, client: usize) {
         while !lock(&world).is_calm {
             turn().await;
             let count = 1 + prng.index(PIPELINE_MAX);
-            let commands: Vec<_> = (0..count).map(|_| draw(&mut prng, &keys)).collect();
+            let mut commands: Vec<_> = (0..count).map(|_| draw(&mut prng, &keys)).collect();
+            if order == Order::Strict && prng.chance(1, 4) {
+                // Only long runs are combined across groups.
+                let run = keys.iter().map(Vec::as_slice).cycle().take(4 * KEYS);
+                let (value, returning) = (&b"+"[..], AppendReturning::NewLength);
+                commands.extend(run.clone().map(|key| Command::Append { key, value, returning }));
+                commands.extend(run.map(|key| Command::Get { key }));
+            }
             let replies = send(&world, &commands, order).await;
             match check(&mut model, &commands, replies) {
                 Ok(Some(executed)) => lock(&world).summary.writes += executed,

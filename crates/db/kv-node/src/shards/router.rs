@@ -128,6 +128,10 @@ impl shard_core::Router for Router {
         self.node().shards.requests.seen(command);
     }
 
+    async fn share(&self, writes: &Batch) -> Option<Outcome> {
+        self.execute_shared(writes, Order::Strict).await
+    }
+
     /// The result is valid only if no slot migrated meanwhile.
     async fn scatter(&self, command: &Command<'_>) -> Result<Reply, ExecuteError> {
         let before = self.controller.certain_shards().await?;

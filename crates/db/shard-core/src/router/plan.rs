@@ -125,8 +125,33 @@ pub(super) fn plan<'c, 'a: 'c>(
             Step::Alone => multi_puts(commands),
             step => step,
         },
-        Order::Strict => bundle(commands, place),
+        Order::Strict => {
+            let groups = same_key(commands.clone(), &place);
+            match bundle(commands, place) {
+                Step::Bundle(count) if count >= groups.len() => Step::Bundle(count),
+                _ if groups.len() > 1 => Step::Wave(groups),
+                step => step,
+            }
+        }
     }
+}
+
+/// The group of each leading command that has only the first one's key. Among them, order per key
+/// is strict order.
+fn same_key<'c, 'a: 'c>(
+    commands: impl Iterator<Item = &'c Command<'a>>,
+    place: impl Fn(&Command<'_>) -> Route,
+) -> Vec<GroupId> {
+    let (mut groups, mut first) = (Vec::new(), None::<&[u8]>);
+    for command in commands {
+        let mut is_same = !needs_home(command) && !command.reads_unnamed_keys();
+        command.for_each_key(&mut |key| is_same &= *first.get_or_insert(key) == key);
+        match place(command) {
+            Route::Group(group) if is_same => groups.push(group),
+            _ => break,
+        }
+    }
+    groups
 }
 
 /// The bytes that an unconditional `MultiPut` adds to a bundle; `None` for other commands.

@@ -18,3 +18,4 @@ mod router;
 mod shared;
 mod sizing;
 mod split;
+mod strict;

@@ -1,0 +1,145 @@
+//! The requests that a pipeline needs in strict order, and its replies after a failure.
+
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use kv_core::{Batch, Command, Reply, ReplyError};
+use shard_core::{Coordinator, Known, Order, Router, route};
+use stdx::GroupId;
+
+use crate::shared::{Failure, KEYS, three_groups};
+
+/// Stands for the group of a shared transaction.
+const SHARED: u64 = 0;
+
+const HELD: Reply = Reply::Error(ReplyError::Held);
+
+#[derive(Clone, Copy, PartialEq)]
+enum Fault {
+    /// The key of group 2 stays locked.
+    Locked,
+    /// A shared transaction has an unknown outcome.
+    Unknown,
+}
+
+/// Answers each command with its key.
+struct Cluster {
+    known: Arc<Known>,
+    fault: Option<Fault>,
+    /// The group and the number of commands of each request.
+    asked: Mutex<Vec<(u64, usize)>>,
+}
+
+impl Cluster {
+    fn answer(&self, command: &Command<'_>) -> Reply {
+        match (command, self.fault) {
+            (_, Some(Fault::Locked)) if command.first_key() == Some(KEYS[1]) => HELD,
+            _ => echo(command),
+        }
+    }
+}
+
+impl Coordinator for Cluster {
+    type Error = Failure;
+    type Patience = ();
+
+    const UNKNOWN: Failure = Failure::Unknown;
+
+    fn holder(&self, slot: u16, _: usize) -> GroupId {
+        self.known.configuration.holder(slot)
+    }
+
+    async fn ask(&self, group: GroupId, batch: Batch) -> Result<Vec<Reply>, Failure> {
+        self.asked.lock().unwrap().push((group.get(), batch.len()));
+        Ok(batch.each().map(|(command, _)| self.answer(&command)).collect())
+    }
+
+    fn tell(&self, _: u16, _: Batch) {}
+
+    fn patience(&self) {}
+
+    async fn wait(&self, (): &mut ()) -> bool {
+        false
+    }
+
+    fn unique(&self) -> [u8; 16] {
+        [0; 16]
+    }
+
+    fn known(&self) -> Option<Arc<Known>> {
+        Some(Arc::clone(&self.known))
+    }
+
+    fn supports_slot_locks(&self) -> bool {
+        true
+    }
+}
+
+impl Router for Cluster {
+    fn slot_of_cursor(&self, _: u64) -> u16 {
+        unreachable!("nothing scans")
+    }
+
+    fn observe(&self, _: &Command<'_>) {}
+
+    async fn share(&self, writes: &Batch) -> Option<Result<Vec<Reply>, Failure>> {
+        let outcome = self.ask(GroupId::new(SHARED), writes.clone()).await;
+        Some(if self.fault == Some(Fault::Unknown) { Err(Failure::Unknown) } else { outcome })
+    }
+
+    async fn scatter(&self, _: &Command<'_>) -> Result<Reply, Failure> {
+        unreachable!("all commands have keys")
+    }
+}
+
+fn run(commands: &[Command<'_>], fault: Option<Fault>) -> (Vec<Reply>, Vec<(u64, usize)>) {
+    let cluster = Cluster { known: three_groups(), fault, asked: Mutex::default() };
+    let mut batch = Batch::new();
+    commands.iter().for_each(|command| batch.push(command));
+    let replies = route(&cluster, &batch, Order::Strict).now_or_never().unwrap().unwrap();
+    (replies, cluster.asked.into_inner().unwrap())
+}
+
+/// The requests of a pipeline that succeeds.
+fn requests(commands: &[Command<'_>], fault: Option<Fault>) -> Vec<(u64, usize)> {
+    let (replies, asked) = run(commands, fault);
+    assert_eq!(replies, commands.iter().map(echo).collect::<Vec<_>>());
+    asked
+}
+
+fn echo(command: &Command<'_>) -> Reply {
+    Reply::Value(command.first_key().map(Bytes::copy_from_slice))
+}
+
+fn read(nth: usize) -> Command<'static> {
+    Command::Get { key: KEYS[nth % KEYS.len()] }
+}
+
+fn write(nth: usize) -> Command<'static> {
+    Command::Increment { key: KEYS[nth % KEYS.len()], by: 1 }
+}
+
+#[test]
+fn only_consecutive_commands_on_one_key_share_a_request() {
+    let neighbour = Command::Get { key: b"{b}other" };
+    let commands = [write(0), read(0), write(0), neighbour, read(1), write(1), read(0)];
+    assert_eq!(requests(&commands, None), [(1, 3), (1, 1), (2, 2), (1, 1)]);
+}
+
+#[test]
+fn commands_behind_a_locked_key_do_not_run_and_report_the_lock() {
+    let (replies, asked) = run(&[write(0), read(1), write(1), read(2)], Some(Fault::Locked));
+    assert_eq!(replies, [echo(&write(0)), HELD, HELD, HELD]);
+    assert_eq!(asked, [(1, 1), (2, 2)]);
+}
+
+#[test]
+fn writes_before_a_read_share_a_transaction_whose_failure_ends_the_pipeline() {
+    let commands: Vec<_> = (0..9).map(write).chain([read(0)]).collect();
+    assert_eq!(requests(&commands, None), [(SHARED, 9), (1, 1)]);
+
+    let mut expected = vec![Reply::Error(ReplyError::Undecided); 9];
+    expected.push(Reply::Error(ReplyError::NotReached));
+    assert_eq!(run(&commands, Some(Fault::Unknown)), (expected, vec![(SHARED, 9)]));
+}
