@@ -4,11 +4,12 @@
 //! command whose keys are locked or have moved; refused commands are retried before the next step
 //! starts. A step never contains a command that could overtake a refused one on a shared key, so
 //! a retry cannot reorder the batch. A batch of single-key commands is one step, and is sent
-//! without a plan (see [`Split`]).
+//! without a plan (see [`Split`]), unless it has [`enqueues`] that must wait.
 //!
 //! Every error but [`ReplyError::Undecided`] and [`Coordinator::UNKNOWN`] means that the command
 //! was not executed.
 
+mod enqueues;
 mod plan;
 mod shared;
 mod split;
@@ -18,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kv_core::{Batch, Command, Compare, Reply, ReplyError, Transaction};
 use stdx::GroupId;
 
+use self::enqueues::Deferral;
 pub use self::plan::safe_to_retry;
 use self::plan::{BUNDLE_BYTES_MAX, BUNDLE_COMMANDS_MAX, Route, Step, place, plan};
 pub use self::shared::{is_shareable, ordered_groups, route_shared, shareable_groups};
@@ -185,7 +187,7 @@ impl<'a> Item<'a> {
     }
 }
 
-/// A group's answer to its commands of a wave.
+/// A group's answer to its commands of a round.
 struct Answer<E> {
     group: GroupId,
     /// The positions of those commands in the batch.
@@ -258,11 +260,7 @@ impl<R: Router> Routing<'_, '_, R> {
         let place = |command: &Command<'_>| place(command, configuration, router);
         let commands = queue.iter().map(|nth| &items[*nth].command);
         let count = match plan(commands, self.order, place) {
-            Step::Wave(groups) => {
-                let count = groups.len();
-                let refused = self.wave(queue.iter().copied().zip(groups)).await;
-                return (count, refused);
-            }
+            Step::Wave(groups) => return (groups.len(), self.wave(queue, groups, attempt).await),
             Step::Alone => {
                 let command = &items[queue[0]].command;
                 self.outcomes[queue[0]] = Some(self.one(command, place(command), attempt).await);
@@ -370,8 +368,31 @@ impl<R: Router> Routing<'_, '_, R> {
         outcome
     }
 
+    /// Runs the front of `queue` in these groups, in as many rounds as its [`enqueues`] need.
+    /// Returns the commands to retry.
+    async fn wave(&mut self, queue: &[usize], groups: Vec<GroupId>, attempt: usize) -> Vec<usize> {
+        // One group keeps the order by itself unless it refuses a store, which is likely in a retry.
+        let may_defer = attempt > 0 || groups.iter().any(|it| *it != groups[0]);
+        let mut members: Vec<_> = queue.iter().copied().zip(groups).collect();
+        let (items, mut refused) = (self.items, Vec::new());
+        while refused.is_empty() && !members.is_empty() {
+            let mut deferral = Deferral::default();
+            let deferred: Vec<_> = members
+                .extract_if(.., |it| may_defer && deferral.defers(&items[it.0].command))
+                .collect();
+            refused = self.round(members).await;
+            members = deferred;
+        }
+        for (nth, _) in members {
+            self.outcomes[nth] = Some(Ok(Reply::Error(ReplyError::Held)));
+            refused.push(nth);
+        }
+        refused.sort_unstable();
+        refused
+    }
+
     /// Sends commands to their groups concurrently, one batch per group. Returns those to retry.
-    async fn wave(&mut self, commands: impl Iterator<Item = (usize, GroupId)>) -> Vec<usize> {
+    async fn round(&mut self, commands: Vec<(usize, GroupId)>) -> Vec<usize> {
         let mut batches: BTreeMap<GroupId, (Batch, Vec<usize>)> = BTreeMap::new();
         for (nth, group) in commands {
             if self.failed.contains(&group) {
@@ -394,7 +415,7 @@ impl<R: Router> Routing<'_, '_, R> {
         self.settle(answers)
     }
 
-    /// Stores the outcomes of a wave. Returns the commands to retry.
+    /// Stores the outcomes of a round. Returns the commands to retry.
     fn settle(&mut self, answers: Vec<Answer<R::Error>>) -> Vec<usize> {
         let mut refused = Vec::new();
         for answer in answers {

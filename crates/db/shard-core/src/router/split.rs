@@ -7,6 +7,7 @@
 use kv_core::{Batch, Reply};
 use stdx::GroupId;
 
+use super::enqueues::Enqueues;
 use super::plan::group_of_single_key;
 use super::{Answer, Item, Order, Router};
 use crate::cross_shard::is_moving;
@@ -33,15 +34,18 @@ impl<'a> Split<'a> {
         let known = router.known().filter(|_| order == Order::PerKey);
         let mut split = Self { commands: Vec::with_capacity(batch.len()), shares: Vec::new() };
         let mut configuration = known.as_ref().map(|known| known.at(0));
+        let (mut enqueues, mut has_waiting) = (Enqueues::default(), false);
         for Item { command, encoded } in batch.each().map(Item::new) {
             router.observe(&command);
+            has_waiting |= enqueues.must_wait(&command);
             let group = configuration.and_then(|it| group_of_single_key(&command, it, router));
             match group.zip(encoded) {
                 Some((group, encoded)) => split.push(group, encoded),
                 None => configuration = None,
             }
         }
-        configuration.map(|_| split)
+        let is_one_round = !has_waiting || split.shares.len() == 1;
+        (configuration.is_some() && is_one_round).then_some(split)
     }
 
     /// Sends each group its commands, concurrently. Returns the replies in the batch's order.

@@ -8,6 +8,7 @@
 mod across;
 mod codec;
 mod controller;
+mod enqueues;
 mod links;
 mod load;
 mod moving;
