@@ -40,17 +40,8 @@ const GRPC_CONNECTIONS: u32 = 4;
 /// The duration of one load, unless `--seconds` says otherwise.
 const SECONDS: u64 = 3;
 
-const SET: Load = Load::Resp(Test::SetPipelined, Route::Leader);
-const GET: Load = Load::Resp(Test::GetPipelined, Route::Leader);
-
-/// The loads on Kontiki whose ratios are in the summary, by the start of their names there.
-const HEADLINES: [(&str, (System, Load)); 5] = [
-    ("SET, pipeline 16, at the leader", (System::Kontiki3, SET)),
-    ("SET, pipeline 16, three groups", (System::Sharded, SET)),
-    ("SET, pipeline 16, 1 node", (System::Kontiki1, SET)),
-    ("GET, pipeline 16, at the leader", (System::Kontiki3, GET)),
-    ("gRPC put", (System::Kontiki3, Load::GrpcPut)),
-];
+/// The start of the name of the summary's row of unary puts.
+const PUT_HEADLINE: &str = "gRPC put";
 
 /// What is measured on a system.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -117,13 +108,10 @@ struct Results {
 }
 
 impl Results {
-    /// The rows of [`HEADLINES`].
-    fn headlines(&self, args: &BenchArgs) -> Vec<Row> {
-        let samples = self.samples.clone().into_iter();
-        let samples = samples
-            .filter(|(key, _)| !key.0.is_kontiki() || HEADLINES.iter().any(|it| it.1 == *key));
-        let results = Self { samples: samples.collect(), ..Self::default() };
-        [resp::table(args, &results).rows, table::puts(args, &results).rows].concat()
+    /// The rows of the summary: the means of `copies`, and unary puts.
+    fn headlines(&self, args: &BenchArgs, copies: &Table) -> Vec<Row> {
+        let unary = table::puts(args, self).rows.into_iter().take(1);
+        copies::headlines(copies).into_iter().chain(unary).collect()
     }
 }
 
@@ -158,24 +146,23 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
     let is_complete =
         |rows: &[Rows]| systems.len() == needed && rows.iter().all(|it| args.wants(*it));
     ensure!(
-        !args.update || is_complete(&[Rows::Resp, Rows::Puts]),
-        "--update needs the rows `resp` and `puts` of all systems"
+        !args.update || is_complete(&[Rows::Copies, Rows::Puts]),
+        "--update needs the rows `copies` and `puts` of all systems"
     );
     let programs = Programs::build()?;
+    let copies = copies::run(&programs, &systems, args)?;
     let results = rounds(&programs, &systems, args)?;
+    let headlines = results.headlines(args, &copies);
     let mut tables = vec![
-        (resp::table(args, &results), &[Rows::Resp][..]),
+        (copies, &[Rows::Copies][..]),
+        (resp::table(args, &results), &[Rows::Resp]),
         (table::puts(args, &results), &[Rows::Puts]),
         (budget::table(args, &results), &[Rows::Resp, Rows::Puts]),
         (promises::table(args, &results), &promises::ROWS),
         (collections::table(args, &results), &[Rows::Collections]),
     ];
-    tables.push((copies::run(&programs, &systems, args)?, &[Rows::Copies]));
     if args.wants(Rows::Archive) {
         tables.push((archive::run(&programs, args)?, &[Rows::Archive]));
-    }
-    if args.wants(Rows::Large) {
-        tables.push((large::run(&programs, args)?, &[Rows::Large]));
     }
     if args.wants(Rows::Scale) {
         tables.push((scale::run(&programs, &systems, args)?, &[Rows::Scale]));
@@ -184,10 +171,13 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
         let memory = collections::memory(&programs, &systems, args)?;
         tables.push((memory, &[Rows::Memory]));
     }
+    if args.wants(Rows::Large) {
+        tables.push((large::run(&programs, args)?, &[Rows::Large]));
+    }
     if args.update {
         let path = sh::root().join(summary::PATH);
         let old = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-        fs::write(&path, summary::replace(&old, Bench::Kv, &results.headlines(args))?)?;
+        fs::write(&path, summary::replace(&old, Bench::Kv, &headlines)?)?;
     }
     let keep = |(table, rows): (Table, _)| table.if_complete(is_complete(rows));
     Ok(tables.into_iter().filter_map(keep).collect())
@@ -224,40 +214,25 @@ pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
     let programs = Programs::build()?;
     let tools = Tools::new(programs.loader.clone());
     let systems: Vec<System> = System::ALL.into_iter().filter(|it| it.is_available()).collect();
-    let mut results = Results::default();
+    let (copies, mut results) = (copies::run(&programs, &systems, args)?, Results::default());
     for _ in 0..args.rounds {
-        for &system in &systems {
-            let loads = headline_loads(args, system);
-            if loads.is_empty() {
+        for system in [System::Kontiki3, System::Etcd3] {
+            if !args.needs(PUT_HEADLINE) || !systems.contains(&system) {
                 continue;
             }
             eprintln!("{}", system.name());
             let running = programs.start(system).context(system.name())?;
             fill(&programs, &running)?;
-            for load in loads {
-                let is_light = matches!(load, Load::Resp(Test::GetPipelined, _) | Load::GrpcPut);
-                if system.is_kontiki() && is_light {
-                    // Once writes slow down, the nodes compress the previous load's watch history.
-                    // That would overlap with this short load in some rounds only.
-                    wait_until_idle_for(&running.pids(), Duration::from_secs(5));
-                }
-                let samples = results.samples.entry((system, load)).or_default();
-                samples.push(measure(&tools, &running, load, args)?);
+            if system.is_kontiki() {
+                // Once writes slow down, the nodes compress the previous load's watch history.
+                // That would overlap with this short load in some rounds only.
+                wait_until_idle_for(&running.pids(), Duration::from_secs(5));
             }
+            let samples = results.samples.entry((system, Load::GrpcPut)).or_default();
+            samples.push(measure(&tools, &running, Load::GrpcPut, args)?);
         }
     }
-    Ok(results.headlines(args))
-}
-
-/// The loads of a system that the needed rows of the summary compare.
-fn headline_loads(args: &BenchArgs, system: System) -> Vec<Load> {
-    let mut loads = Load::of(system);
-    loads.retain(|load| {
-        HEADLINES.iter().any(|(name, (kontiki, compared))| {
-            args.needs(name) && compared == load && (system == *kontiki || !system.is_kontiki())
-        })
-    });
-    loads
+    Ok(results.headlines(args, &copies))
 }
 
 /// Starts a system, runs every load on it, kills it.

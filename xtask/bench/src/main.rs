@@ -120,7 +120,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_enum, value_delimiter = ',')]
     benches: Vec<Bench>,
     /// For `all`: write the measured ratios into the summary instead of failing on a drop. For `kv`
-    /// with the rows `resp` and `puts`: write its ratios there too.
+    /// with the rows `copies` and `puts`: write its ratios there too.
     #[arg(long, conflicts_with = "dry")]
     update: bool,
     /// For `kv`: also measure this other `kontiki` binary in every round, and compare the two.

@@ -158,6 +158,12 @@ fn loads() -> impl Iterator<Item = (&'static str, u32)> {
     COMMANDS.into_iter().flat_map(|command| [(command, 1), (command, PIPELINE)])
 }
 
+/// The rows of the table that are in the summary.
+pub(super) fn headlines(table: &Table) -> Vec<Row> {
+    let is_headline = |row: &&Row| TOPOLOGIES.iter().any(|it| it.headline() == row.what);
+    table.rows.iter().filter(is_headline).cloned().collect()
+}
+
 pub(super) fn run(programs: &Programs, systems: &[System], args: &BenchArgs) -> Result<Table> {
     let mut rows = Vec::new();
     for topology in TOPOLOGIES {
@@ -200,7 +206,7 @@ mod tests {
         };
         let rows = TOPOLOGIES[0].rows(&[side(f64::from), side(|_| 2.0)]);
         assert_eq!((rows[1].met, rows[2].met), (Some(false), Some(true)));
-        let means = rows.iter().filter(|it| it.what == TOPOLOGIES[0].headline());
-        assert_eq!(means.map(|it| number(it.ratio)).collect::<Vec<_>>(), ["2.00"]);
+        let means = headlines(&Table { rows, ..Table::default() });
+        assert_eq!(means.iter().map(|it| number(it.ratio)).collect::<Vec<_>>(), ["2.00"]);
     }
 }
