@@ -15,7 +15,7 @@ use crate::archive::session::answer_archiver;
 use crate::clock;
 use crate::error::{AdminError, ExecuteError};
 use crate::features::Features;
-use crate::ids::HOME_GROUP;
+use crate::ids::{HOME_GROUP, SHARED_TRANSACTION};
 use crate::node::cold::Fetching;
 use crate::node::full_disk;
 use crate::node::handle::ReplicaHandle;
@@ -26,6 +26,7 @@ use crate::node::staged_throttle::throttle;
 use crate::push::bus;
 use crate::shards::controller_sync::replace;
 use crate::shards::follow::remote::answer_follow;
+use crate::shards::router::Router;
 use crate::shards::supply::remote::answer_fetch;
 use crate::streamed::answer_read;
 use crate::trace::Record;
@@ -151,6 +152,12 @@ impl Owner for PeerEndpoint {
     }
 
     fn submit(&self, submission: Submission) {
+        if submission.group == SHARED_TRANSACTION
+            && let Some(transport) = self.transport()
+        {
+            let home = ReplicaHandle { replica: Arc::clone(&self.replica), transport };
+            return home.transport.spawn(Router::new(&home).share_forwarded(submission));
+        }
         let Some(replica) = self.replica.node.replicas.get(submission.group) else {
             let leader = None;
             return submission.responder.answer(Err(ExecuteError::NoLeader { leader }));

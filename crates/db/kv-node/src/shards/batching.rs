@@ -5,7 +5,12 @@
 //!
 //! All writes whose groups are *responsive* share one transaction. A distant or failed group must
 //! not delay the clients of other groups, so its writes share only with those on the same groups.
+//!
+//! Nodes would take turns on a hot key, each with only its own clients. So they forward such writes
+//! to one coordinator, the leader of the write's first group. Any node can coordinate, so nodes that
+//! disagree about the leader only lose speed.
 
+use core::sync::atomic::Ordering;
 use core::time::Duration;
 use std::collections::BTreeSet;
 use std::hash::BuildHasher as _;
@@ -13,12 +18,17 @@ use std::hash::BuildHasher as _;
 use foldhash::fast::FixedState;
 use kv_core::{Batch, Reply};
 use shard_core::{Order, ordered_groups, route_shared, shareable_groups};
+use stdx::GroupId;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::queues::{Outcome, Request, SHARED_BYTES_AIM, SHARED_KEYS_AIM, by_groups};
 use crate::error::ExecuteError;
+use crate::features::level::Feature;
+use crate::ids::SHARED_TRANSACTION;
+use crate::node::handle::check_size;
 use crate::shards::router::Router;
+use crate::transport::submission::Submission;
 
 /// The most bytes of commands that wait. Further requests run by themselves.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
@@ -34,9 +44,54 @@ const INTERVAL: Duration = Duration::from_millis(4);
 /// it, they would split into two sets that take turns, and need twice the entries.
 const WINDOW_MAX: Duration = Duration::from_millis(1);
 
+/// A coordinator's answer to a forwarded batch that did not run, and must be routed by itself.
+const NOT_SHARED: ExecuteError = ExecuteError::Overloaded;
+
 impl Router {
     /// Runs a batch in a shared transaction. `None` if it did not run, and must be routed.
     pub(super) async fn execute_shared(&self, batch: &Batch, order: Order) -> Outcome {
+        let (groups, keys) = self.groups_and_keys(batch, order)?;
+        let is_hot = self.node().shards.queues.hot.lock().touch(&keys, Instant::now());
+        if is_hot {
+            match Box::pin(self.forward_shared(batch, groups[0])).await {
+                Some(Err(NOT_SHARED)) => return None,
+                outcome @ Some(Ok(_) | Err(ExecuteError::Unknown)) => return outcome,
+                // It certainly did not run.
+                Some(Err(_)) | None => {}
+            }
+        }
+        self.share_here(batch, groups, keys).await
+    }
+
+    /// Has a group's leader coordinate a batch. `None` if it was not sent.
+    async fn forward_shared(&self, batch: &Batch, group: GroupId) -> Outcome {
+        let node = self.node();
+        let leader = node.leader_of(group).filter(|it| *it != node.identity.node)?;
+        // A peer closes the connection if it cannot decode a request.
+        if !node.features.supports(Feature::Level11) || check_size(batch).is_err() {
+            return None;
+        }
+        let given_up = sleep(node.config.execute_timeout);
+        Some(self.groups().transport.forward(leader, SHARED_TRANSACTION, batch, given_up).await)
+    }
+
+    /// Coordinates a peer's batch. It is never forwarded again.
+    pub(crate) async fn share_forwarded(self, submission: Submission) {
+        let Submission { batch, responder, .. } = submission;
+        let in_flight = self.node().shards.queues.cleanup_in_flight.try_read();
+        if in_flight.is_err() || self.node().shutting_down.load(Ordering::Acquire) {
+            return responder.answer(Err(ExecuteError::ShuttingDown));
+        }
+        // Strict order shares every batch that order per key does.
+        let outcome = match self.groups_and_keys(&batch, Order::Strict) {
+            Some((groups, keys)) => self.share_here(&batch, groups, keys).await,
+            None => None,
+        };
+        responder.answer(outcome.unwrap_or(Err(NOT_SHARED)));
+    }
+
+    /// A batch's groups, at least two, and the hashes of its keys, if it may share a transaction.
+    fn groups_and_keys(&self, batch: &Batch, order: Order) -> Option<(Vec<GroupId>, Vec<u64>)> {
         let shards = &self.node().shards;
         if batch.bytes().len() > SHARED_BYTES_AIM {
             return None;
@@ -46,13 +101,16 @@ impl Router {
                 (order == Order::Strict).then(|| ordered_groups(batch, &known.configuration));
             ordered.flatten().or_else(|| shareable_groups(batch, &known.configuration))
         })?;
-        let (mut keys, since) = (Vec::new(), Instant::now());
+        let mut keys = Vec::new();
         for (command, _) in batch.each() {
             command.for_each_key(&mut |key| keys.push(FixedState::default().hash_one(key)));
         }
-        if keys.len() > SHARED_KEYS_AIM {
-            return None;
-        }
+        (keys.len() <= SHARED_KEYS_AIM).then_some((groups, keys))
+    }
+
+    /// Queues a batch for this node's next transaction.
+    async fn share_here(&self, batch: &Batch, groups: Vec<GroupId>, keys: Vec<u64>) -> Outcome {
+        let (shards, since) = (&self.node().shards, Instant::now());
         let (caller, outcome) = oneshot::channel();
         let is_first = {
             let mut queue = shards.queues.transactions.lock();
@@ -165,7 +223,7 @@ impl Ended {
 /// task completes it and replies.
 async fn start(router: Router, requests: Vec<Request>) -> Option<Ended> {
     let (mut batches, mut callers, mut groups) = (Vec::new(), Vec::new(), BTreeSet::new());
-    let mut keys = Vec::new();
+    let mut keys = Vec::<u64>::new();
     for request in requests {
         keys.extend(request.keys);
         batches.push(request.batch);
@@ -175,9 +233,13 @@ async fn start(router: Router, requests: Vec<Request>) -> Option<Ended> {
     let coordinator = router.clone();
     let mut transaction = Box::pin(async move {
         let outcome = route_shared(&coordinator, &batches).await;
-        let mut busy = coordinator.node().shards.queues.busy.lock();
-        for key in &keys {
-            busy.remove(key);
+        let queues = &coordinator.node().shards.queues;
+        let mut busy = queues.busy.lock();
+        // Only the repeated uses of a key remain.
+        keys.retain(|key| !busy.remove(key));
+        drop(busy);
+        if callers.len() > 1 {
+            queues.hot.lock().record(keys, Instant::now());
         }
         Ended { callers, outcome }
     });

@@ -45,6 +45,15 @@ fn multi_put(handle: &Handle, client: usize) -> JoinHandle<Reply> {
     })
 }
 
+fn increment(handle: &Handle) -> JoinHandle<Reply> {
+    let (handle, keys) = (handle.clone(), keys_of(0));
+    spawn(async move {
+        let then = keys.iter().map(|key| Command::Increment { key: key.as_bytes(), by: 1 });
+        let transaction = Transaction { then: then.collect(), ..Transaction::default() };
+        run(&handle, &Command::Transaction(Box::new(transaction))).await
+    })
+}
+
 async fn assert_written(handle: &Handle, client: usize) {
     for key in keys_of(client) {
         assert_eq!(get(handle, &key).await, Some(client.to_string()));
@@ -114,18 +123,36 @@ async fn a_shutdown_deletes_the_decision_records_that_are_still_queued() {
 #[tokio::test]
 async fn transactions_on_the_same_keys_share_a_commit_and_get_their_own_replies() {
     let (_cluster, handle) = two_groups().await;
-    let increment = |_| {
-        let (handle, keys) = (handle.clone(), keys_of(0));
-        spawn(async move {
-            let then = keys.iter().map(|key| Command::Increment { key: key.as_bytes(), by: 1 });
-            let transaction = Transaction { then: then.collect(), ..Transaction::default() };
-            run(&handle, &Command::Transaction(Box::new(transaction))).await
-        })
-    };
-    let clients: Vec<_> = (0..20).map(increment).collect();
+    let clients: Vec<_> = (0..20).map(|_| increment(&handle)).collect();
     for (sum, reply) in (1..).zip(clients) {
         let Reply::Transaction(done) = reply.await.unwrap() else { panic!("client {sum} failed") };
         assert_eq!(done.replies, [sum, sum].map(Reply::Integer));
     }
     assert_eq!(count(&handle, COMMITTED), 1);
+}
+
+/// The first round makes the keys hot, so two nodes forward the later ones.
+#[tokio::test]
+async fn transactions_on_hot_keys_run_once_and_atomically_from_every_node() {
+    let (cluster, nodes) = (TestCluster::started(3).await, [n(1), n(2), n(3)]);
+    let handles = nodes.map(|node| cluster.handle(node));
+    change(&handles[0], |it| it.join(group(2), nodes.to_vec())).await;
+    for handle in &handles {
+        for key in keys_of(0) {
+            assert_eq!(get(handle, &key).await, None);
+        }
+    }
+    let mut sums = Vec::new();
+    for _ in 0..4 {
+        let clients: Vec<_> = handles.iter().cycle().take(60).map(increment).collect();
+        for client in clients {
+            let reply = client.await.unwrap();
+            let Reply::Transaction(done) = &reply else { panic!("{reply:?}") };
+            let Reply::Integer(sum) = done.replies[0] else { panic!("{reply:?}") };
+            assert_eq!(done.replies, [sum, sum].map(Reply::Integer));
+            sums.push(sum);
+        }
+    }
+    sums.sort_unstable();
+    assert_eq!(sums, (1..=240).collect::<Vec<i64>>());
 }
