@@ -206,7 +206,8 @@ impl Connection {
             return Some(Next::Execute);
         }
         let (at, bytes) = (self.done, request.consumed());
-        let reads = if request.len() - 1 > BATCH_COMMANDS_MAX {
+        let is_long = request.len() - 1 > BATCH_COMMANDS_MAX;
+        let reads = if is_long && !database.supports(Feature::Level11) {
             Err(CommandError::TOO_MANY_KEYS)
         } else {
             read.commands(command.spec, &request, placement(database, command.spec))
@@ -241,7 +242,8 @@ impl Connection {
         }
         self.done += bytes;
         self.count(command);
-        None
+        // Only a batch of one command can be staged.
+        (is_long && !self.pending.is_empty()).then_some(Next::Execute)
     }
 
     /// Runs the batch and answers its commands.

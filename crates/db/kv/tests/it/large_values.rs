@@ -186,6 +186,12 @@ fn strings(pair: &mut Pair) {
     pair.check("GETDEL B|APPEND B x");
 }
 
+/// Reads that exceed a batch or a page.
+fn long_reads(pair: &mut Pair) {
+    let keys = " A B".repeat(32_769);
+    pair.check(&format!("MSET A 1 B 2|MGET{keys}|INCR A|HMGET none{keys}|GET A"));
+}
+
 fn databases(pair: &mut Pair) {
     let fill =
         |value| (0..12_000).map(|key| format!(" k{key} {value}")).collect::<Vec<_>>().concat();
@@ -241,6 +247,11 @@ async fn large_strings_equal_those_of_redis_on_three_groups() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_writes_equal_those_of_redis_on_three_groups() {
     compare(true, writes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn long_reads_equal_those_of_redis_on_three_groups() {
+    compare(true, long_reads).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

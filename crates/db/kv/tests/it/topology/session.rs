@@ -117,9 +117,6 @@ impl<'a> Session<'a> {
 
     fn command(&mut self, words: &[Bytes], found: &Value) -> Expect {
         let name = &self.table.find(words).unwrap().name;
-        if self.model.is_sharded && words.len() - 1 > READ_KEYS_MAX && is_operation_limit(found) {
-            return Expect::Error("ERR");
-        }
         let reply = self.model.run(name, words, found);
         reply.unwrap_or_else(|| server_reply(words))
     }
