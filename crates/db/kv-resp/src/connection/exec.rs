@@ -202,9 +202,14 @@ impl Plan {
 
     /// Whether the replies of a read-only transaction were cut, and need the executor.
     fn needs_rerun(&self, database: &Database, replies: &[Reply]) -> bool {
-        replies.contains(&Reply::Error(ReplyError::AnswerTooLarge))
-            && !self.has_only_reads()
-            && database.supports(Feature::Level11)
+        let can_stream = self.has_only_reads();
+        let is_cut = |reply: &Reply| match reply {
+            Reply::Error(ReplyError::AnswerTooLarge) => !can_stream,
+            // `SCAN` with `TYPE` needs further reads.
+            Reply::Listing(page) => page.more,
+            _ => false,
+        };
+        replies.iter().any(is_cut) && database.supports(Feature::Level11)
     }
 
     /// Whether the executor can run it, and does so better: in the log, a scan would delay all

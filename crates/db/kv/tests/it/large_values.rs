@@ -190,6 +190,16 @@ fn strings(pair: &mut Pair) {
 fn long_reads(pair: &mut Pair) {
     let keys = " A B".repeat(32_769);
     pair.check(&format!("MSET A 1 B 2|MGET{keys}|INCR A|HMGET none{keys}|GET A"));
+    let pairs: Vec<_> = (0..1_100).map(|key| format!(" k{key} v")).collect();
+    pair.check(&format!("MSET{}|RPUSH list v", pairs.concat()));
+    let client = &mut pair.clients[0];
+    assert_eq!(client.line("MULTI"), "+OK");
+    assert_eq!(client.line("SCAN 0 TYPE string COUNT 2000"), "+QUEUED");
+    let reply = client.line("EXEC");
+    assert!(
+        reply.starts_with("*1 *2") && reply.contains(" k") && !reply.contains("list"),
+        "{reply}"
+    );
 }
 
 fn databases(pair: &mut Pair) {
