@@ -85,8 +85,8 @@ pub(super) const KEYS_BEHIND_WRITES_MAX: usize = 64;
 pub(super) const VALUE_BYTES_BEHIND_WRITES_MAX: usize = 16 << 20;
 
 /// The most keys that a client watches for its next transaction, and the bytes of their names.
-pub(super) const WATCHED_KEYS_MAX: usize = 1_024;
-pub(super) const WATCHED_BYTES_MAX: usize = 1 << 20;
+pub(super) const WATCHED_KEYS_MAX: usize = 32_768;
+pub(super) const WATCHED_BYTES_MAX: usize = 2 << 20;
 
 /// Effects that wait for one connection, such as lock grants.
 pub(crate) const PUSH_QUEUE: PushLimits = PushLimits { pushes_max: 1_024, bytes_max: 1 << 20 };

@@ -37,16 +37,13 @@ impl Watched {
         Ok(Some(true))
     }
 
-    /// Watches one more key. A key that is already watched keeps its state.
+    /// Watches a key that is not watched yet.
     fn add(&mut self, key: &[u8], reply: &Reply) -> Result<(), CommandError> {
-        if self.keys.iter().any(|(watched, _)| watched == key) {
-            return Ok(());
-        }
         if self.keys.len() == limits::WATCHED_KEYS_MAX
             || self.bytes + key.len() > limits::WATCHED_BYTES_MAX
         {
             return Err(CommandError::fixed(
-                "ERR more than 1,024 keys or 1 MiB of their names are watched",
+                "ERR more than 32,768 keys or 2 MiB of their names are watched",
             ));
         }
         self.bytes += key.len();
@@ -74,11 +71,19 @@ impl Connection {
         let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
             return;
         };
-        let mut distinct = BTreeSet::new();
-        let keys = watchable(&request).filter(|key| distinct.insert(*key));
-        // One key beyond the limit is enough for the error.
-        let keys = keys.take(limits::WATCHED_KEYS_MAX + 1);
-        let keys: Vec<Vec<u8>> = keys.map(<[u8]>::to_vec).collect();
+        let mut distinct = BTreeSet::<&[u8]>::new();
+        for key in watchable(&request) {
+            distinct.insert(key);
+            // One key beyond the limit is enough for the error.
+            if distinct.len() > limits::WATCHED_KEYS_MAX {
+                break;
+            }
+        }
+        // A key that is already watched keeps its state.
+        for (key, _) in &self.watched.keys {
+            distinct.remove(&key[..]);
+        }
+        let keys: Vec<Vec<u8>> = distinct.into_iter().map(<[u8]>::to_vec).collect();
         self.done += request.consumed();
         let result =
             read_states(self.frontend.handle.database(), &keys).await.and_then(|replies| {
@@ -97,6 +102,9 @@ impl Connection {
 
 /// Reads the keys, with one reply for each.
 async fn read_states(database: &Database, keys: &[Vec<u8>]) -> Result<Vec<Reply>, CommandError> {
+    if keys.is_empty() {
+        return Ok(Vec::new());
+    }
     let sees_removals = database.supports(Feature::Level11);
     let reads = keys.iter().map(|key| match sees_removals {
         true => Compare::watch(key),

@@ -36,8 +36,8 @@ pub(super) const SMALL: [Limit; 15] = [
     ("the longest TTL of a lock", 86_400_000, lock_ttl),
     ("consistency levels", 3, consistency_level),
     ("bytes of a float", FLOAT_BYTES_MAX, float_bytes),
-    ("watched keys", WATCHED_MAX, watched_keys),
-    ("bytes of watched keys", MIB, watched_bytes),
+    ("many watched keys", 1_024, watched_keys),
+    ("bytes of watched keys", 2 * MIB, watched_bytes),
     ("entries of a page", PAGE_ENTRIES_MAX, page_entries),
     ("reads in a batch of writes", 16, reads_after_a_write),
     ("reads of one view", 256, reads_after_a_write),
@@ -54,8 +54,9 @@ pub(super) const MEDIUM: [Limit; 6] = [
     ("operations of a call", OPERATIONS_MAX, operations),
 ];
 
-/// Limits of 16 MiB or more.
-pub(super) const LARGE: [Limit; 3] = [
+/// Limits of 16 MiB or more, or of tens of thousands of keys.
+pub(super) const LARGE: [Limit; 4] = [
+    ("watched keys", WATCHED_MAX, watched_keys),
     ("bytes of a value", VALUE_BYTES_MAX, value_bytes),
     ("bytes of a value that grows", VALUE_BYTES_MAX, grown_bytes),
     ("bytes of a write, beyond a log entry", 17 * MIB, write_bytes),
@@ -209,7 +210,7 @@ fn watched_keys(count: usize) -> Vec<Step> {
 
 fn watched_bytes(size: usize) -> Vec<Step> {
     let mut keys = vec![Bytes::from("k0")];
-    keys.extend((0..16).map(|nth| filler(KEY_BYTES_MAX - nth)));
+    keys.extend((0..32).map(|nth| filler(KEY_BYTES_MAX - nth)));
     keys.push(filler(size - keys.iter().map(Bytes::len).sum::<usize>()));
     vec![pipeline(requests(WATCHING, &keys))]
 }

@@ -14,7 +14,7 @@ use super::table::{CommandTable, Request, server_reply};
 const REQUEST_BYTES_MAX: usize = 576 * MIB;
 pub(super) const QUEUED_MAX: usize = 1 << 20;
 pub(super) const READ_KEYS_MAX: usize = 65_536;
-pub(super) const WATCHED_MAX: usize = 1_024;
+pub(super) const WATCHED_MAX: usize = 32_768;
 const SAVED_BYTES_MAX: usize = MIB;
 
 /// A connection during one pipeline. Pipelines end outside `MULTI` and watch nothing.
@@ -179,9 +179,9 @@ impl<'a> Session<'a> {
                 continue;
             }
             bytes += key.len();
-            if self.watched.len() == WATCHED_MAX || bytes > MIB {
+            if self.watched.len() == WATCHED_MAX || bytes > 2 * MIB {
                 self.watched = [(keys[0].clone(), u64::MAX)].into();
-                return Err(Expect::Error("ERR more than 1,024 keys"));
+                return Err(Expect::Error("ERR more than 32,768 keys"));
             }
             self.watched.insert(key.clone(), self.model.version(key));
         }
