@@ -1,10 +1,14 @@
 //! `WATCH`: a comparison that holds until a key is written, also if the key is missing.
 
+use bytes::Bytes;
+
+use crate::collections::alarm_date_ms;
 use crate::command::Command;
 use crate::opcode::Records;
 use crate::overlay::OptimisticCommand;
-use crate::reply::Reply;
+use crate::reply::{Reply, Seen};
 use crate::transaction::{Compare, Operand, Relation};
+use crate::value::Kind;
 
 impl<'a> Compare<'a> {
     /// The read whose reply [`Operand::watched`] takes. Needs feature level 11. Internal.
@@ -83,12 +87,18 @@ pub(crate) fn read<R: Records + ?Sized>(
     key: &[u8],
     since: u64,
 ) -> Result<Reply, R::Error> {
-    let version_of = |found: Option<crate::opcode::Found<'_>>| found.map_or(0, |it| it.0.version);
-    if let version @ 1.. = version_of(records.get(key)?) {
-        return Ok(Reply::Version(version));
+    let time = records.time();
+    if let Some((meta, value)) = records.get(key)?.filter(|it| it.0.version > 0) {
+        let is_being_cleaned = since == u64::MAX
+            && meta.kind.data_type() == Kind::SortedSet
+            && alarm_date_ms(meta.kind, &value).is_some();
+        return Ok(match is_being_cleaned {
+            true => Reply::Seen(Box::new(Seen { time, record: Some((meta, Bytes::new())) })),
+            false => Reply::Version(meta.version),
+        });
     }
     // An expired key is hidden at once, but raises the floor only when it is removed.
-    let expired = version_of(records.page(key)?);
+    let expired = records.page(key)?.map_or(0, |it| it.0.version);
     Ok(match records.floor_if_missing_since(key, since) {
         Some(floor) if expired <= since => Reply::Integer(floor.max(expired).cast_signed()),
         _ => Reply::Nil,

@@ -88,6 +88,9 @@ pub(super) const VALUE_BYTES_BEHIND_WRITES_MAX: usize = 16 << 20;
 pub(super) const WATCHED_KEYS_MAX: usize = 32_768;
 pub(super) const WATCHED_BYTES_MAX: usize = 2 << 20;
 
+/// How long `WATCH` waits for the background cleanup of a sorted set.
+pub(super) const CLEANUP_WAIT_MAX: Duration = Duration::from_secs(2);
+
 /// Effects that wait for one connection, such as lock grants.
 pub(crate) const PUSH_QUEUE: PushLimits = PushLimits { pushes_max: 1_024, bytes_max: 1 << 20 };
 

@@ -15,6 +15,7 @@ use kv_core::{
 use stdx::Prng;
 
 use crate::calls::{Applied, Replica, call};
+use crate::cleanup::words;
 use crate::table::full_of_answers;
 
 const KEY: &[u8] = b"{tag}watched";
@@ -269,4 +270,19 @@ fn a_freed_reply_of_a_part_still_stops_late_duplicates() {
         replica.apply_by(rules, 1_000, &Command::Tick, false);
         assert_eq!(replica.1.answers().0, 0);
     }
+}
+
+#[test]
+fn a_sorted_set_reports_its_cleanup_for_as_long_as_that_changes_its_version() {
+    let (mut replica, mut steps) = (Replica::default(), 0);
+    run(&mut replica, &call(&format!("zadd z {}", words(2_000, |nth| format!("{nth} m{nth}")))));
+    run(&mut replica, &call("zremrangebyrank z 0 1500"));
+    for _ in 0..50 {
+        let Ok(reply) = view::answer(&replica, &Compare::watch(b"z"));
+        let (is_busy, state) = (matches!(reply, Some(Reply::Seen(_))), watch(&replica, b"z"));
+        run(&mut replica, &Command::Tick);
+        assert_eq!(holds(&mut replica, b"z", state), !is_busy);
+        steps += usize::from(is_busy);
+    }
+    assert!((1..40).contains(&steps), "{steps}");
 }

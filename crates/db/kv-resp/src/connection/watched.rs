@@ -1,5 +1,6 @@
 //! `WATCH`: the versions of keys, to be compared when the transaction runs.
 
+use core::time::Duration;
 use std::collections::BTreeSet;
 
 use engine::ReadView;
@@ -7,10 +8,14 @@ use kv_commands::arguments::{from, is_key};
 use kv_core::{Command, Compare, Operand, Reply};
 use kv_node::api::{Database, Feature, Freshness};
 use resp::Request;
+use tokio::time::{Instant, sleep};
 
 use super::Connection;
 use crate::error::CommandError;
 use crate::{limits, query};
+
+/// About the time of one step of a sorted set's background cleanup.
+const CLEANUP_CHECK_PERIOD: Duration = Duration::from_millis(5);
 
 /// Keys that a transaction depends on, each with the state that it had.
 #[derive(Clone, Debug, Default)]
@@ -111,5 +116,18 @@ async fn read_states(database: &Database, keys: &[Vec<u8>]) -> Result<Vec<Reply>
         false => Command::Look { key, with_value: false },
     });
     let reads: Vec<_> = reads.collect();
-    Ok(query::read_all(database, &reads, Freshness::Linearizable).await?.0)
+    let mut replies = query::read_all(database, &reads, Freshness::Linearizable).await?.0;
+    // Background cleanup must change a version, by which scripts validate pages. So the watch
+    // begins after it; only a write can start another.
+    let mut began = None;
+    for (read, reply) in reads.iter().zip(&mut replies) {
+        while sees_removals
+            && matches!(reply, Reply::Seen(_))
+            && began.get_or_insert_with(Instant::now).elapsed() < limits::CLEANUP_WAIT_MAX
+        {
+            sleep(CLEANUP_CHECK_PERIOD).await;
+            *reply = query::read(database, read).await?;
+        }
+    }
+    Ok(replies)
 }

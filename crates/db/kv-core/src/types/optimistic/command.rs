@@ -15,7 +15,8 @@ pub enum OptimisticCommand<'a> {
     },
     /// Reads what [`crate::Compare::unchanged`] compares. Reply: `Version` if the key exists; `Nil`
     /// if it may have been removed with a version above `since`; otherwise `Integer`, the version
-    /// floor of its slot. Needs feature level 11. Internal.
+    /// floor of its slot. [`crate::Compare::watch`] gets `Seen` for a sorted set whose background
+    /// cleanup will change its version. Needs feature level 11. Internal.
     #[doc(hidden)]
     Watch {
         /// The key.
