@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use kv_core::Command;
 use kv_core::slot::hash_tag;
+use kv_core::{Command, database};
 
 /// Finds the enqueues that follow a store.
 #[derive(Default)]
@@ -25,7 +25,9 @@ impl Enqueues {
                 "hset" | "hmset" | "hsetnx" | "hsetex" | "msetex" => self.has_store = true,
                 "lpush" | "rpush" | "lpushx" | "rpushx" | "linsert" | "lmove" | "rpoplpush"
                 | "sadd" | "smove" | "zadd" | "xadd" => {
-                    return self.has_store && call.keys().iter().all(|key| hash_tag(key) == *key);
+                    // The stored key has a tag in every database but 0.
+                    let mut names = call.keys().iter().map(|key| database::split(key).1);
+                    return self.has_store && names.all(|name| hash_tag(name) == name);
                 }
                 _ => {}
             },

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use kv_core::collections::{Call, Op};
+use kv_core::database::qualify;
 use kv_core::{Batch, Command, Put, Reply, ReplyError};
 use shard_core::{Coordinator, Known, Order, Router, route};
 use stdx::{GroupId, Prng};
@@ -151,6 +152,16 @@ fn only_stores_and_enqueues_in_several_groups_need_a_second_round() {
     assert_eq!(requests(&[("lpush", "a"), ("ltrim", "a"), ("zadd", "b"), ("zrem", "b")]), 2);
     assert_eq!(requests(&[("hset", "{a}2"), ("lpush", "a")]), 1);
     assert_eq!(requests(&[("hset", "{a}2"), ("lpush", "a"), ("ltrim", "a"), ("set", "b")]), 3);
+}
+
+#[test]
+fn only_a_hash_tag_of_the_client_exempts_an_enqueue_in_another_database() {
+    for (name, executed) in [("b", 0), ("{b}2", 1)] {
+        let (mut batch, key) = (pipeline(&[("hset", "a")]), qualify(1, name.as_bytes()));
+        batch.push(&Command::Call(Call::new(Op::named("lpush"), [&key[..], &b"job"[..]], 0)));
+        let (_, state) = run(&three_groups(), &batch, &[("a", usize::MAX)]);
+        assert_eq!(state.executed.len(), executed, "{name}");
+    }
 }
 
 #[test]
