@@ -78,7 +78,7 @@ impl Router {
     /// Coordinates a peer's batch. It is never forwarded again.
     pub(crate) async fn share_forwarded(self, submission: Submission) {
         let Submission { batch, responder, .. } = submission;
-        let in_flight = self.node().shards.queues.cleanup_in_flight.try_read();
+        let in_flight = self.node().shards.queues.forwarded_in_flight.try_read();
         if in_flight.is_err() || self.node().shutting_down.load(Ordering::Acquire) {
             return responder.answer(Err(ExecuteError::ShuttingDown));
         }

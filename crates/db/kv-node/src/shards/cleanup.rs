@@ -20,7 +20,7 @@ const DELAY: Duration = Duration::from_millis(100);
 /// The most commands that wait. Further ones are sent at once.
 const COMMANDS_MAX: usize = 4_096;
 
-/// The longest time by which deletions delay a shutdown: the other nodes may be stopping too.
+/// The longest time by which each wait delays a shutdown: the other nodes may be stopping too.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Sends an idempotent command to the group that serves a slot, soon.
@@ -43,6 +43,9 @@ pub(super) fn defer(router: &Router, slot: u16, command: Batch) {
 
 /// Sends the waiting commands now, and waits for those in flight. Called when the node shuts down.
 pub(crate) async fn flush(router: &Router) {
+    // The peers' writes finish first, since they add deletions. The guard refuses further ones.
+    let forwarded = router.node().shards.queues.forwarded_in_flight.write();
+    let _guard_or_timed_out = timeout(FLUSH_TIMEOUT, forwarded).await;
     let flushed = async {
         send_all(router).await;
         drop(router.node().shards.queues.cleanup_in_flight.write().await);

@@ -35,8 +35,10 @@ pub(super) struct Queues {
     pub(super) hot: Mutex<HotKeys>,
     /// Deletions, each with its slot. A task will send them unless there are none.
     pub(super) cleanup: Mutex<Vec<(u16, Batch)>>,
-    /// Shared by the deletions and peers' writes in flight, so that a shutdown can wait for them.
+    /// Shared by the deletions in flight, so that a shutdown can wait for them.
     pub(super) cleanup_in_flight: RwLock<()>,
+    /// The same for the writes that this node coordinates for its peers.
+    pub(super) forwarded_in_flight: RwLock<()>,
 }
 
 /// The requests that wait for a shared transaction.
