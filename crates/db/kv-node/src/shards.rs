@@ -14,7 +14,7 @@
 //! | [`controller`], [`controller_sync`] | create group 0, and keep its members those of the cluster |
 //! | [`change`] | configuration changes by administrators |
 //! | [`router`], [`parts`] | route requests; run cross-shard transactions |
-//! | [`batching`], [`cleanup`], [`queues`], [`hot_keys`] | share transactions between clients; delete their decision records |
+//! | [`batching`], [`cleanup`], [`queues`], [`conflicts`] | share transactions between clients; delete their decision records |
 //! | [`maintenance`] | each leader's loop: migrations and abandoned transactions |
 //! | [`migration`], [`migration_source`], [`progress`], [`throttle`] | slot migration, its progress and throttle |
 //! | [`members`], [`rules`], [`leaders`] | a group's replicas, lease policy, zones and leader |
@@ -31,12 +31,12 @@ mod batching;
 mod change;
 pub(crate) mod cleanup;
 pub(crate) mod client;
+mod conflicts;
 pub(crate) mod controller;
 pub(crate) mod controller_sync;
 mod error;
 pub mod follow;
 mod health;
-mod hot_keys;
 mod leaders;
 mod load;
 pub(crate) mod maintenance;

@@ -6,14 +6,15 @@
 //! All writes whose groups are *responsive* share one transaction. A distant or failed group must
 //! not delay the clients of other groups, so its writes share only with those on the same groups.
 //!
-//! Nodes would take turns on a hot key, each with only its own clients. So they forward such writes
-//! to one coordinator, the leader of the write's first group. Any node can coordinate, so nodes that
-//! disagree about the leader only lose speed.
+//! Nodes would take turns on contended keys, each with only its own clients. So after repeated
+//! [conflicts](super::conflicts) they forward their writes to one coordinator. Any node can
+//! coordinate, so nodes that disagree about it only lose speed.
 
-use core::sync::atomic::Ordering;
+use core::sync::atomic::{AtomicBool, Ordering};
 use core::time::Duration;
 use std::collections::BTreeSet;
 use std::hash::BuildHasher as _;
+use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use kv_core::{Batch, Reply};
@@ -50,17 +51,17 @@ const NOT_SHARED: ExecuteError = ExecuteError::Overloaded;
 impl Router {
     /// Runs a batch in a shared transaction. `None` if it did not run, and must be routed.
     pub(super) async fn execute_shared(&self, batch: &Batch, order: Order) -> Outcome {
-        let (groups, keys) = self.groups_and_keys(batch, order)?;
-        let is_hot = self.node().shards.queues.hot.lock().touch(&keys, Instant::now());
-        if is_hot {
-            match Box::pin(self.forward_shared(batch, groups[0])).await {
+        let groups = self.shared_groups(batch, order)?;
+        let target = self.node().shards.queues.conflicts.lock().target(&groups, Instant::now());
+        if let Some(target) = target {
+            match Box::pin(self.forward_shared(batch, target)).await {
                 Some(Err(NOT_SHARED)) => return None,
                 outcome @ Some(Ok(_) | Err(ExecuteError::Unknown)) => return outcome,
                 // It certainly did not run.
                 Some(Err(_)) | None => {}
             }
         }
-        self.share_here(batch, groups, keys).await
+        self.share_here(batch, groups).await
     }
 
     /// Has a group's leader coordinate a batch. `None` if it was not sent.
@@ -83,33 +84,35 @@ impl Router {
             return responder.answer(Err(ExecuteError::ShuttingDown));
         }
         // Strict order shares every batch that order per key does.
-        let outcome = match self.groups_and_keys(&batch, Order::Strict) {
-            Some((groups, keys)) => self.share_here(&batch, groups, keys).await,
+        let outcome = match self.shared_groups(&batch, Order::Strict) {
+            Some(groups) => self.share_here(&batch, groups).await,
             None => None,
         };
         responder.answer(outcome.unwrap_or(Err(NOT_SHARED)));
     }
 
-    /// A batch's groups, at least two, and the hashes of its keys, if it may share a transaction.
-    fn groups_and_keys(&self, batch: &Batch, order: Order) -> Option<(Vec<GroupId>, Vec<u64>)> {
+    /// A batch's groups, at least two, if it may share a transaction.
+    fn shared_groups(&self, batch: &Batch, order: Order) -> Option<Vec<GroupId>> {
         let shards = &self.node().shards;
         if batch.bytes().len() > SHARED_BYTES_AIM {
             return None;
         }
-        let groups = shards.known().and_then(|known| {
+        shards.known().and_then(|known| {
             let ordered =
                 (order == Order::Strict).then(|| ordered_groups(batch, &known.configuration));
             ordered.flatten().or_else(|| shareable_groups(batch, &known.configuration))
-        })?;
+        })
+    }
+
+    /// Queues a batch for this node's next transaction.
+    async fn share_here(&self, batch: &Batch, groups: Vec<GroupId>) -> Outcome {
         let mut keys = Vec::new();
         for (command, _) in batch.each() {
             command.for_each_key(&mut |key| keys.push(FixedState::default().hash_one(key)));
         }
-        (keys.len() <= SHARED_KEYS_AIM).then_some((groups, keys))
-    }
-
-    /// Queues a batch for this node's next transaction.
-    async fn share_here(&self, batch: &Batch, groups: Vec<GroupId>, keys: Vec<u64>) -> Outcome {
+        if keys.len() > SHARED_KEYS_AIM {
+            return None;
+        }
         let (shards, since) = (&self.node().shards, Instant::now());
         let (caller, outcome) = oneshot::channel();
         let is_first = {
@@ -230,16 +233,16 @@ async fn start(router: Router, requests: Vec<Request>) -> Option<Ended> {
         callers.push(request.caller);
         groups.extend(request.groups);
     }
-    let coordinator = router.clone();
+    let (has_conflict, participants) = (Arc::new(AtomicBool::new(false)), groups.clone());
+    let coordinator = Router { has_conflict: Some(Arc::clone(&has_conflict)), ..router.clone() };
     let mut transaction = Box::pin(async move {
         let outcome = route_shared(&coordinator, &batches).await;
         let queues = &coordinator.node().shards.queues;
+        let has_conflict = has_conflict.load(Ordering::Relaxed);
+        queues.conflicts.lock().record(&participants, callers.len(), has_conflict, Instant::now());
         let mut busy = queues.busy.lock();
-        // Only the repeated uses of a key remain.
-        keys.retain(|key| !busy.remove(key));
-        drop(busy);
-        if callers.len() > 1 {
-            queues.hot.lock().record(keys, Instant::now());
+        for key in &keys {
+            busy.remove(key);
         }
         Ended { callers, outcome }
     });

@@ -1,13 +1,15 @@
 //! A node as the coordinator of cross-shard commands, and recovery of abandoned transactions.
 
+use core::sync::atomic::Ordering;
 use core::time::Duration;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use engine::Engine;
+use kv_core::overlay::CONFLICT;
 use kv_core::shards::{HeldPart, is_staged};
 use kv_core::staging::StagingLimits;
-use kv_core::{Batch, Command, Reply};
+use kv_core::{Batch, Command, Reply, ReplyError};
 use shard_core::{Coordinator, HELD_MAX, Known, STAGED_IDLE_MAX, ask_slot, end_part, release_part};
 use stdx::GroupId;
 use tokio::task::JoinSet;
@@ -36,7 +38,15 @@ impl Coordinator for Router {
     }
 
     async fn ask(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, ExecuteError> {
-        self.groups().ask(group, commands).await
+        let replies = self.groups().ask(group, commands).await?;
+        if let Some(has_conflict) = &self.has_conflict
+            && replies
+                .last()
+                .is_some_and(|it| [CONFLICT, Reply::Error(ReplyError::Held)].contains(it))
+        {
+            has_conflict.store(true, Ordering::Relaxed);
+        }
+        Ok(replies)
     }
 
     fn tell(&self, slot: u16, commands: Batch) {

@@ -10,7 +10,7 @@ use stdx::GroupId;
 use tokio::sync::{RwLock, oneshot};
 use tokio::time::Instant;
 
-use super::hot_keys::HotKeys;
+use super::conflicts::Conflicts;
 use crate::error::ExecuteError;
 
 /// A shared transaction takes no further request once it has this many bytes or keys. A larger one
@@ -32,7 +32,7 @@ pub(super) struct Queues {
     pub(super) responsive: Mutex<BTreeSet<GroupId>>,
     /// The keys of the shared transactions in flight.
     pub(super) busy: Mutex<HashSet<u64>>,
-    pub(super) hot: Mutex<HotKeys>,
+    pub(super) conflicts: Mutex<Conflicts>,
     /// Deletions, each with its slot. A task will send them unless there are none.
     pub(super) cleanup: Mutex<Vec<(u16, Batch)>>,
     /// Shared by the deletions in flight, so that a shutdown can wait for them.

@@ -3,6 +3,7 @@
 //! The larger futures are [`Boxed`]. Otherwise every write would carry their state, and every crate
 //! that awaits a write would compile the router again.
 
+use core::sync::atomic::AtomicBool;
 use std::sync::Arc;
 
 use engine::{EngineError, slot_of_cursor};
@@ -27,11 +28,17 @@ pub(crate) struct Router {
     pub(super) controller: Controller,
     /// The replica whose time dates the transactions.
     pub(super) clock: Arc<Replica>,
+    /// In a shared transaction's router: set when a group answers that keys are locked or reserved.
+    pub(super) has_conflict: Option<Arc<AtomicBool>>,
 }
 
 impl Router {
     pub(crate) fn new(handle: &ReplicaHandle) -> Self {
-        Self { controller: Controller::new(handle), clock: Arc::clone(&handle.replica) }
+        Self {
+            controller: Controller::new(handle),
+            clock: Arc::clone(&handle.replica),
+            has_conflict: None,
+        }
     }
 
     pub(crate) const fn groups(&self) -> &GroupClient {

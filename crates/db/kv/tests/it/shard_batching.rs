@@ -131,7 +131,7 @@ async fn transactions_on_the_same_keys_share_a_commit_and_get_their_own_replies(
     assert_eq!(count(&handle, COMMITTED), 1);
 }
 
-/// The first round makes the keys hot, so two nodes forward the later ones.
+/// The first rounds conflict, so two nodes forward the later ones.
 #[tokio::test]
 async fn transactions_on_hot_keys_run_once_and_atomically_from_every_node() {
     let (cluster, nodes) = (TestCluster::started(3).await, [n(1), n(2), n(3)]);
@@ -143,7 +143,7 @@ async fn transactions_on_hot_keys_run_once_and_atomically_from_every_node() {
         }
     }
     let mut sums = Vec::new();
-    for _ in 0..4 {
+    for _ in 0..12 {
         let clients: Vec<_> = handles.iter().cycle().take(60).map(increment).collect();
         for client in clients {
             let reply = client.await.unwrap();
@@ -154,5 +154,5 @@ async fn transactions_on_hot_keys_run_once_and_atomically_from_every_node() {
         }
     }
     sums.sort_unstable();
-    assert_eq!(sums, (1..=240).collect::<Vec<i64>>());
+    assert_eq!(sums, (1..=720).collect::<Vec<i64>>());
 }
