@@ -1,17 +1,21 @@
 //! Cross-shard `MSET`s share transactions, and their decision records are deleted.
 //!
-//! The runtime has one thread, so all requests that are spawned together are queued before the task
+//! In a runtime with one thread, all requests that are spawned together are queued before the task
 //! that runs their transaction starts.
 
+use std::collections::BTreeSet;
+
 use engine::Bookmark;
-use kv::node::Handle;
+use kv::node::{ExecuteError, Handle};
 use kv_core::layout::take_record;
 use kv_core::once::name_in;
 use kv_core::shards::{Decision, Part, PartStep};
-use kv_core::{Command, Put, Reply, SlotSet, Transaction, hash_slot};
-use tokio::task::{JoinHandle, spawn};
+use kv_core::{
+    AppendReturning, Batch, Command, Put, Reply, ReplyError, SlotSet, Transaction, hash_slot,
+};
+use tokio::task::{JoinHandle, JoinSet, spawn};
 
-use crate::cluster::{TestCluster, n};
+use crate::cluster::{TestCluster, n, within};
 use crate::shards::{change, get, group, run};
 
 /// The prefixes of the names of decision records, and of the saved replies of committed parts.
@@ -155,4 +159,59 @@ async fn transactions_on_hot_keys_run_once_and_atomically_from_every_node() {
     }
     sums.sort_unstable();
     assert_eq!(sums, (1..=720).collect::<Vec<i64>>());
+}
+
+/// Appends an id to a key in each group. Returns it, and whether that ran, if known.
+async fn append(handle: Handle, id: usize) -> (usize, Option<bool>) {
+    let (keys, value, mut batch) = (keys_of(0), format!("{id} "), Batch::new());
+    let mut transaction = Transaction::default();
+    for key in &keys {
+        let (key, value) = (key.as_bytes(), value.as_bytes());
+        transaction.then.push(Command::Append {
+            key,
+            value,
+            returning: AppendReturning::NewLength,
+        });
+    }
+    batch.push(&Command::Transaction(Box::new(transaction)));
+    let outcome = handle.database().execute(batch).await;
+    match outcome.as_deref() {
+        Ok([Reply::Transaction(_)]) => (id, Some(true)),
+        Ok([Reply::Error(ReplyError::Undecided)]) | Err(ExecuteError::Unknown) => (id, None),
+        Ok([Reply::Error(_)]) | Err(_) => (id, Some(false)),
+        Ok(other) => panic!("{other:?}"),
+    }
+}
+
+/// The clients' two nodes conflict, so they forward to the third, which leads the home group.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forwarded_transactions_run_once_and_atomically_when_their_coordinator_is_killed() {
+    let (mut cluster, nodes) = (TestCluster::started(3).await, [n(1), n(2), n(3)]);
+    change(&cluster.handle(n(1)), |it| it.join(group(2), nodes.to_vec())).await;
+    let coordinator = cluster.leader().await;
+    let others = nodes.into_iter().filter(|it| *it != coordinator);
+    let handles: Vec<_> = others.map(|node| cluster.handle(node)).collect();
+    let (mut clients, mut outcomes) = (JoinSet::new(), Vec::new());
+    for id in 0..1_200 {
+        clients.spawn(append(handles[id % 2].clone(), id));
+        if clients.len() == 32 {
+            outcomes.push(within("a reply", clients.join_next()).await.unwrap().unwrap());
+        }
+        if id == 1_000 {
+            cluster.kill(coordinator);
+        }
+    }
+    outcomes.extend(within("the last replies", clients.join_all()).await);
+    assert!(outcomes.iter().any(|&(id, has_run)| id > 1_000 && has_run == Some(true)));
+
+    let [first, second] = keys_of(0);
+    let text = get(&handles[0], &first).await.unwrap();
+    assert_eq!(get(&handles[1], &second).await.unwrap(), text);
+    let mut ids = BTreeSet::new();
+    for id in text.split_whitespace() {
+        assert!(ids.insert(id.parse::<usize>().unwrap()), "{id} ran twice");
+    }
+    for (id, has_run) in outcomes {
+        assert!(has_run.is_none_or(|it| it == ids.contains(&id)), "{id} was told {has_run:?}");
+    }
 }
