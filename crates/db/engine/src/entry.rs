@@ -41,8 +41,12 @@ const CACHE_LINE_BYTES: usize = 64;
 const PAGE_LINES_MAX: usize = 17;
 
 /// An entry's memory overhead: its bucket in a hash table that is half to seven eighths full, and
-/// the allocator's rounding.
+/// the allocator's rounding up to [`SMALL_BYTES_MAX`].
 pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 40;
+const SMALL_BYTES_MAX: usize = 128;
+
+/// The rounding of larger allocations is mostly pages that are never touched.
+const ROUNDING_BYTES_MAX: usize = 8 << 10;
 
 /// A record or tombstone.
 #[derive(Clone, Debug)]
@@ -292,8 +296,18 @@ impl Entry {
 
     /// Its memory usage.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        (self.0.len() + ENTRY_OVERHEAD_BYTES) as u64
+        (allocated_bytes(self.0.len()) + ENTRY_OVERHEAD_BYTES) as u64
     }
+}
+
+/// Rounds up to a size class of mimalloc, which has four for each power of two.
+#[inline]
+fn allocated_bytes(len: usize) -> usize {
+    if len <= SMALL_BYTES_MAX {
+        return len;
+    }
+    let mask = (len.next_power_of_two() / 8).min(ROUNDING_BYTES_MAX) - 1;
+    (len + mask) & !mask
 }
 
 /// The size of a page's entry that would have `len` bytes without padding; `None` if it gets none.
@@ -344,6 +358,13 @@ mod tests {
     use stdx::Prng;
 
     use super::*;
+
+    #[test]
+    fn memory_is_counted_in_size_classes() {
+        let lengths = [100, 129, 1_024, 1_025, 1_280, (1 << 20) + 1];
+        assert_eq!(lengths.map(allocated_bytes), [100, 160, 1_024, 1_280, 1_280, 1_032 << 10]);
+        assert!((0..200_000).map(allocated_bytes).is_sorted());
+    }
 
     #[test]
     fn a_page_keeps_its_bytes_and_flags_through_every_size() {

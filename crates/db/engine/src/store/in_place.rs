@@ -20,12 +20,12 @@ impl Store {
         let (epoch, entry) = (self.epoch, self.slots.find_mut(key));
         // The first write in an epoch copies the entry.
         if let Some(entry) = entry.filter(|entry| entry.flags() & epoch != 0) {
-            let old_bytes = entry.memory_bytes();
+            let (old_len, old_bytes) = (entry.len(), entry.memory_bytes());
             if entry.patch(meta, patch) {
                 let growth = entry.memory_bytes() - old_bytes;
                 self.resident_bytes += growth;
                 self.dirty_bytes += growth;
-                self.data_bytes += growth;
+                self.data_bytes += (entry.len() - old_len) as u64;
                 return Ok(());
             }
         }
