@@ -34,6 +34,10 @@ const STEP_KEPT_RECORDS: usize = 4_096;
 /// a checkpoint. No larger record is admitted.
 const EXCESS_PART: u64 = 16;
 
+/// Nothing can be evicted for the writes that arrive during a checkpoint. So data beyond memory keeps
+/// as much free as that checkpoint will write, up to this fraction of the budget.
+const HEADROOM_PART: u64 = 4;
+
 /// After a step that evicted nothing, entries take none until memory has changed by this fraction of
 /// the budget. While all records are dirty, each entry would otherwise scan thousands of them.
 const RETRY_PART: u64 = 128;
@@ -200,7 +204,10 @@ impl FjallEngine {
     }
 
     fn must_evict(&self, store: &Store) -> bool {
-        store.memory_bytes() > self.memory_bytes_max()
+        let limit = self.memory_bytes_max();
+        let headroom =
+            if store.has_evicted() { store.dirty_bytes.min(limit / HEADROOM_PART) } else { 0 };
+        store.memory_bytes() + headroom > limit
             && store.resident_keys > 0
             && store.checkpoint == Checkpoint::Idle
     }

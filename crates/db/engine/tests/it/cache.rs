@@ -95,6 +95,19 @@ fn memory_follows_the_working_set_within_its_budget() {
 }
 
 #[test]
+fn eviction_leaves_room_for_the_writes_during_the_next_checkpoint() {
+    let dir = temporary();
+    let engine = filled(dir.path());
+    limit(&engine, 2 * MIB);
+    for first in (KEYS..KEYS + 8_000).step_by(200) {
+        put(&engine, first..first + 200, 1);
+        let stats = engine.stats();
+        let headroom = stats.dirty_bytes.min(MIB / 2);
+        assert!(stats.resident_bytes + headroom <= 2 * MIB + MIB / 8, "{stats:?}");
+    }
+}
+
+#[test]
 fn one_pass_over_all_records_does_not_displace_the_working_set() {
     let dir = temporary();
     let engine = filled(dir.path());
