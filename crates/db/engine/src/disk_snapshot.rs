@@ -15,6 +15,10 @@ use crate::snapshot::{self, Header, SnapshotSource, Writer};
 /// The buffer is full once its records have this many bytes.
 const BUFFER_BYTES: usize = 256 << 10;
 
+/// An installation stops pausing after this much. Each further GB would sleep for over 8 s, while the
+/// group lacks a replica and its leader retains the log.
+const PAUSED_BYTES_MAX: u64 = 256 << 20;
+
 /// A snapshot being streamed from the LSM's own snapshot.
 pub(crate) struct DiskSnapshot {
     header: Header,
@@ -112,6 +116,7 @@ pub(crate) fn receive(source: &mut dyn Read, target: &Disk) -> Result<Header, En
             stored.extend_from_slice(value);
             saved.keys += 1;
             saved.data_bytes += (key.len() + value.len()) as u64;
+            sink.hurries = saved.data_bytes > PAUSED_BYTES_MAX;
             sink.put(slot, key, Some(&stored))
         })?;
         saved.applied = read.index;

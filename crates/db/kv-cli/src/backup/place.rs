@@ -3,13 +3,16 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, IsTerminal as _, Read, Write};
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use io_formats::storage::{self, Created, StorageError, Upload};
 use rustix::fs::{CWD, FlockOperation, RenameFlags, flock, renameat_with};
 
 use crate::error::Hint;
+
+/// The least time between two syncs of a backup's file.
+const IDLE_MIN: Duration = Duration::from_millis(4);
 
 /// The location of a backup.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -227,6 +230,8 @@ pub(super) struct Draft {
     file: File,
     /// Bytes written since the last sync.
     waiting: usize,
+    /// The end of that sync, or of the pause after it.
+    resumed_at: Instant,
     path: PathBuf,
     /// The temporary path.
     draft: PathBuf,
@@ -258,7 +263,7 @@ impl Draft {
             ));
         }
         file.set_len(0).with_context(|| format!("cannot write {}", draft.display()))?;
-        Ok(Self { file, waiting: 0, path, draft, force })
+        Ok(Self { file, waiting: 0, resumed_at: Instant::now(), path, draft, force })
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -269,7 +274,11 @@ impl Draft {
             self.waiting = 0;
             let begun = Instant::now();
             self.file.sync_data()?;
-            files::rest(begun.elapsed());
+            // The disk has also been idle while this piece was received and compressed.
+            if begun - self.resumed_at < begun.elapsed().max(IDLE_MIN) {
+                files::rest(begun.elapsed());
+            }
+            self.resumed_at = Instant::now();
         }
         Ok(written)
     }
