@@ -132,3 +132,6 @@ pub use union::Union;
 pub use view::{ReadView, cursor_of_slot, slot_of_cursor};
 pub use warm_up::is_warming_up;
 pub use yielder::Yielder;
+
+#[doc(hidden)]
+pub use snapshot::compress_snapshot;

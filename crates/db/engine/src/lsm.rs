@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use fjall::compaction::Leveled;
-use fjall::config::{PartitioningPolicy, PinningPolicy};
+use fjall::config::{CompressionPolicy, PartitioningPolicy, PinningPolicy};
 use fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions};
-use lsm_tree::{Cache, SeqNo};
+use lsm_tree::{Cache, CompressionType, SeqNo};
 use parking_lot::Mutex;
 
 use crate::backlog::Backlog;
@@ -62,7 +62,7 @@ impl Lsm {
         config.cache = shared_cache(options.cache_bytes.get());
         let database = Database::open(config)?;
         let strategy = Leveled::default().with_table_target_size(table_bytes);
-        let keyspace = database.keyspace("records", || keyspace_options(strategy))?;
+        let keyspace = database.keyspace("records", || keyspace_options(strategy, options))?;
         // fjall does this only if it finds a journal. Otherwise new records would count as the oldest.
         let next_seqno = keyspace.tree.get_highest_seqno().map_or(0, |it| it + 1);
         database.supervisor.seqno.fetch_max(next_seqno);
@@ -169,9 +169,12 @@ impl Lsm {
 ///
 /// Filters and block indexes are split into blocks of 4 KiB. Whole ones would have to be pinned,
 /// beyond the memory budget: the block cache refuses what exceeds one of its shards.
-fn keyspace_options(strategy: Leveled) -> KeyspaceCreateOptions {
-    KeyspaceCreateOptions::default()
-        .compaction_strategy(Arc::new(strategy.with_l0_threshold(LEVEL_0_TABLES_MAX)))
+fn keyspace_options(strategy: Leveled, options: &Options) -> KeyspaceCreateOptions {
+    let mut base = KeyspaceCreateOptions::default();
+    if options.compresses_all_levels {
+        base = base.data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4));
+    }
+    base.compaction_strategy(Arc::new(strategy.with_l0_threshold(LEVEL_0_TABLES_MAX)))
         .filter_block_pinning_policy(PinningPolicy::all(true))
         .index_block_pinning_policy(PinningPolicy::all(true))
         .filter_block_partitioning_policy(PartitioningPolicy::all(true))

@@ -27,6 +27,9 @@ pub struct Options {
     pub cache_bytes: ByteSize,
     /// Memory for the latest changes, from which watches resume. Default 64 MiB.
     pub history_bytes_max: ByteSize,
+    /// Whether a new generation compresses checkpoints and level 1, like the lower levels. Internal.
+    #[doc(hidden)]
+    pub compresses_all_levels: bool,
 }
 
 impl Default for Options {
@@ -39,6 +42,7 @@ impl Default for Options {
             photo_bytes_max: ByteSize::mib(512),
             cache_bytes: ByteSize::mib(16),
             history_bytes_max: ByteSize::mib(64),
+            compresses_all_levels: false,
         }
     }
 }

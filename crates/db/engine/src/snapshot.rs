@@ -8,17 +8,19 @@
 //! trailer  3 | number of records u64 | CRC32C of all frames' checksums u32
 //! ```
 //!
+//! A body may be stored as `4 | its length u32 | LZ4 block`. It keeps its checksum.
+//!
 //! Integers are little-endian. `kv_core::layout` defines stored values, and
 //! `kv_core::StateMachine::encode` the state (in version 1 it was the time in ms, u64). A reader
 //! that reaches the trailer has seen every record exactly once and in order.
 
 use std::fmt;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 
 use bytes::{Buf, BufMut, BytesMut};
 use kv_core::layout::{put_header, split_value, take_record};
 use kv_core::limits::{KEY_BYTES_MAX, PARTS_BYTES_MAX, VALUE_BYTES_MAX};
-use kv_core::{Meta, StateMachine};
+use kv_core::{Meta, StateMachine, lz4};
 use stdx::{LogIndex, Term};
 
 use crate::error::EngineError;
@@ -29,6 +31,7 @@ const MAGIC: &[u8; 4] = b"KTSN";
 const HEADER: u8 = 1;
 const RECORDS: u8 = 2;
 const TRAILER: u8 = 3;
+const COMPRESSED: u8 = 4;
 
 /// A frame of records ends when it is longer than this.
 const FRAME_BYTES: usize = 64 << 10;
@@ -157,6 +160,38 @@ impl Writer {
     }
 }
 
+/// Copies a stream, and compresses the frames of records that shrink by an eighth. Its reader needs
+/// feature level 11.
+///
+/// # Errors
+///
+/// When the stream is damaged, or reading or writing fails.
+pub fn compress_snapshot(source: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
+    let (mut frames, mut block) = (Frames { source, body: Vec::new(), checksum: 0 }, Vec::new());
+    let length = |bytes: usize| u32::try_from(bytes).map_err(io::Error::other);
+    loop {
+        let checksum = frames.read_stored(HEADER_BYTES_MAX.max(FRAME_BYTES_MAX));
+        let checksum = checksum.map_err(io::Error::other)?;
+        let (tag, mut body, mut front) = (frames.body.first(), &frames.body[..], Vec::<u8>::new());
+        if tag == Some(&RECORDS) {
+            block.resize(lz4::get_maximum_output_size(body.len()), 0);
+            let bytes = lz4::compress_into(body, &mut block).map_err(io::Error::other)?;
+            if bytes < body.len() / 8 * 7 {
+                front.put_u8(COMPRESSED);
+                front.put_u32_le(length(body.len())?);
+                body = &block[..bytes];
+            }
+        }
+        out.write_all(&length(front.len() + body.len())?.to_le_bytes())?;
+        out.write_all(&checksum.to_le_bytes())?;
+        out.write_all(&front)?;
+        out.write_all(body)?;
+        if tag == Some(&TRAILER) {
+            return Ok(());
+        }
+    }
+}
+
 /// Reads a whole stream; `record` is called for each record in order.
 pub(crate) fn read(
     source: &mut dyn Read,
@@ -280,7 +315,8 @@ struct Frames<R> {
 }
 
 impl<R: Read> Frames<R> {
-    fn next(&mut self, bytes_max: usize) -> Result<&[u8], EngineError> {
+    /// Reads a body as it is stored, and returns the checksum that it should have.
+    fn read_stored(&mut self, bytes_max: usize) -> Result<u32, EngineError> {
         let mut header = [0; FRAME_HEADER_BYTES];
         self.source.read_exact(&mut header).map_err(read_error)?;
         let mut header = &header[..];
@@ -290,12 +326,26 @@ impl<R: Read> Frames<R> {
             _ => return Err(damaged("a frame is too long")),
         }
         self.source.read_exact(&mut self.body).map_err(read_error)?;
+        Ok(checksum)
+    }
+
+    fn next(&mut self, bytes_max: usize) -> Result<&[u8], EngineError> {
+        let checksum = self.read_stored(bytes_max)?;
+        if let [COMPRESSED, stored @ ..] = &self.body[..] {
+            self.body = decompress(stored).ok_or_else(|| damaged("a compressed frame"))?;
+        }
         if crc32c::crc32c(&self.body) != checksum {
             return Err(damaged("a checksum"));
         }
         self.checksum = crc32c::crc32c_append(self.checksum, &checksum.to_le_bytes());
         Ok(&self.body)
     }
+}
+
+fn decompress(mut stored: &[u8]) -> Option<Vec<u8>> {
+    let length = usize::try_from(stored.try_get_u32_le().ok()?).ok()?;
+    let mut body = (length <= FRAME_BYTES_MAX).then(|| vec![0; length])?;
+    (lz4::decompress_into(stored, &mut body).ok()? == length).then_some(body)
 }
 
 fn read_header(frame: &[u8]) -> Result<Header, EngineError> {

@@ -146,6 +146,9 @@ pub(crate) struct Settings {
     /// [default: 4 GiB, but at most half of the machine's or container's memory]
     #[arg(long, env = "KONTIKI_ENGINE_MEMORY", value_name = "SIZE")]
     engine_memory: Option<ByteSize>,
+    /// Compress snapshots for followers, and all tables of a new replica. For data beyond memory
+    #[arg(long, env = "KONTIKI_ENGINE_COMPRESSION", num_args = 0..=1, default_missing_value = "true", value_parser = BoolishValueParser::new(), value_name = "BOOL")]
+    engine_compression: Option<bool>,
     /// Size of the recent changes from which watches can resume [default: 64 MiB]
     #[arg(long, env = "KONTIKI_WATCH_HISTORY", value_name = "SIZE")]
     watch_history: Option<ByteSize>,
@@ -338,6 +341,7 @@ impl Settings {
                 .map_or(default.disk_hang_timeout, |Span(span)| span),
             load_period: self.load_period.map_or(default.load_period, |Span(span)| span),
             engine_memory,
+            engine_compression: self.engine_compression.unwrap_or(false),
             watch_history: self.watch_history.unwrap_or(default.watch_history),
             checkpoint_log: self.checkpoint_log.unwrap_or(default.checkpoint_log),
             checkpoint_dirty: self.checkpoint_dirty.unwrap_or(default.checkpoint_dirty),

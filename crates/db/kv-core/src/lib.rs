@@ -140,3 +140,7 @@ pub use types::databases::DatabaseCommand;
 pub use types::strings::StringCommand;
 pub use value::{Kind, Meta};
 pub use view::{ShardRead, View};
+
+/// LZ4's block format, for the engine's snapshots. Internal.
+#[doc(hidden)]
+pub use lz4_flex::block as lz4;

@@ -74,6 +74,9 @@ pub struct Config {
     /// The storage engine's budget for caching values that are on disk. Dirty values are additional
     /// (`checkpoint_dirty`). Default 4 GiB, but at most half of the machine's or cgroup's memory.
     pub engine_memory: ByteSize,
+    /// Whether new engines compress all tables, and snapshots for followers are compressed. Internal.
+    #[doc(hidden)]
+    pub engine_compression: bool,
     /// Memory for the latest changes, from which watches resume. Default 64 MiB.
     pub watch_history: ByteSize,
     /// Changed data after which the engine is checkpointed. Default 64 MiB.
@@ -229,6 +232,7 @@ impl Default for Config {
             log_segment: ByteSize::mib(16),
             log_keep: ByteSize::mib(64),
             engine_memory: Cluster::default().default_engine_memory(),
+            engine_compression: false,
             watch_history: ByteSize::mib(64),
             checkpoint_dirty: ByteSize::mib(64),
             checkpoint_log: ByteSize::mib(256),

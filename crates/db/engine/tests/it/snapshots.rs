@@ -7,7 +7,7 @@ use engine::{Engine, EngineError, FjallEngine, MemoryEngine, Options, Union};
 use kv_core::limits::VALUE_BYTES_MAX;
 use kv_core::shards::{Part, PartStep};
 use kv_core::{Batch, Command, Put, Transaction, begin_payload};
-use stdx::{ByteSize, LogIndex, Term};
+use stdx::{ByteSize, LogIndex, Prng, Term};
 
 use crate::workload::{Workload, temporary};
 
@@ -30,6 +30,32 @@ pub(crate) fn bytes_of(engine: &dyn Engine) -> Vec<u8> {
     let mut bytes = Vec::new();
     engine.snapshot().unwrap().read_to_end(&mut bytes).unwrap();
     bytes
+}
+
+#[test]
+fn a_compressed_snapshot_installs_the_same_state_or_is_refused() {
+    let (model, mut prng, mut noise) = (MemoryEngine::new(), Prng::from_seed(1), vec![0; 70_000]);
+    prng.fill(&mut noise);
+    let mut pairs = some_pairs(800);
+    // The second has a frame to itself, which does not shrink.
+    pairs.extend(["{n}1", "{n}2"].map(|key| (key.to_owned(), noise.clone())));
+    model.apply(LogIndex::new(1), Term::new(1), &payload(&pairs), None).unwrap();
+    let (plain, mut compressed) = (bytes_of(&model), Vec::<u8>::new());
+    engine::compress_snapshot(&mut &plain[..], &mut compressed).unwrap();
+    assert!(compressed.len() < plain.len() / 2);
+
+    let (dir, options) =
+        (temporary(), Options { compresses_all_levels: true, ..Options::default() });
+    FjallEngine::open(dir.path(), options).unwrap().install(&mut &compressed[..]).unwrap();
+    let real = FjallEngine::open(dir.path(), Options::default()).unwrap();
+    assert!(bytes_of(&real) == plain);
+    assert!(real.stats().disk_bytes < plain.len() as u64 / 2);
+
+    for at in 0..300 {
+        let mut damaged = compressed.clone();
+        damaged[at] ^= 1 << prng.index(8);
+        assert!(model.install(&mut &damaged[..]).is_err() || bytes_of(&model) == plain, "{at}");
+    }
 }
 
 #[test]

@@ -279,6 +279,7 @@ fn open_engine_lazily(
         memory_bytes_max: memory,
         dirty_bytes_max: ByteSize::bytes(super::budget::dirty_bytes_max(config)),
         history_bytes_max: config.watch_history,
+        compresses_all_levels: config.engine_compression,
         photo_bytes_max: ByteSize::bytes(config.engine_memory.get() / 2),
         ..engine::Options::default()
     };

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
-use engine::{Engine, EngineError};
+use engine::{Engine, EngineError, compress_snapshot};
 use raft::{ChunkRead, SnapshotId};
 use stdx::{LogIndex, NodeId};
 use thiserror::Error;
@@ -61,6 +61,7 @@ impl Spools {
         &mut self,
         engine: &dyn Engine,
         request: ChunkRequest,
+        compresses: bool,
     ) -> Result<ChunkRead, SendError> {
         let ChunkRequest { to, snapshot, offset, bytes_max, floor } = request;
         let known = self.spools.iter().position(|spool| match snapshot {
@@ -70,7 +71,7 @@ impl Spools {
         let position = match (known, snapshot) {
             (Some(position), _) => position,
             (None, Some(_)) => return Err(SendError::Gone),
-            (None, None) => self.spool(engine)?,
+            (None, None) => self.spool(engine, compresses)?,
         };
         let spool = &mut self.spools[position];
         spool.users.insert(to);
@@ -92,12 +93,14 @@ impl Spools {
     }
 
     /// Writes a snapshot of the current state to a file.
-    fn spool(&mut self, engine: &dyn Engine) -> Result<usize, SendError> {
+    fn spool(&mut self, engine: &dyn Engine, compresses: bool) -> Result<usize, SendError> {
         while self.spools.len() >= SPOOLS_MAX {
             remove(&self.spools.remove(0));
         }
         // A failed attempt would fill the disk, and the log's writes would fail meanwhile.
-        let needed = engine.stats().data_bytes;
+        let stats = engine.stats();
+        let stored = stats.disk_bytes + stats.resident_bytes;
+        let needed = if compresses { stats.data_bytes.min(stored) } else { stats.data_bytes };
         if let Some(free) = free_bytes(&self.dir).ok().filter(|free| *free < needed) {
             return Err(SendError::NoSpace { needed, free });
         }
@@ -105,7 +108,7 @@ impl Spools {
         // A unique id: the wall clock, plus sub-millisecond bits of the boot clock.
         let id = (clock::wall_ms() << 10) | ((clock::now().as_nanos() >> 10) & 0x3ff);
         let path = self.dir.join(format!("sending-{id:016x}"));
-        let (file, length) = match write_file(&path, &mut source) {
+        let (file, length) = match write_file(&path, &mut source, compresses) {
             Ok(written) => written,
             Err(error) => {
                 // A partial snapshot must not keep a full disk full. The file may not exist.
@@ -133,11 +136,16 @@ impl Spools {
     }
 }
 
-fn write_file(path: &Path, source: &mut dyn io::Read) -> io::Result<(File, u64)> {
+fn write_file(path: &Path, source: &mut dyn io::Read, compresses: bool) -> io::Result<(File, u64)> {
     let file = File::options().read(true).write(true).create_new(true).open(path)?;
     let mut writer = BufWriter::with_capacity(1 << 20, file);
-    let length = io::copy(source, &mut writer)?;
+    if compresses {
+        compress_snapshot(source, &mut writer)?;
+    } else {
+        io::copy(source, &mut writer)?;
+    }
     let file = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
+    let length = file.metadata()?.len();
     Ok((file, length))
 }
 
@@ -171,7 +179,7 @@ mod tests {
         kv_core::begin_payload(&mut payload, 1);
         kv_core::encode_put(&mut payload, b"key", &vec![0; 2 << 20]);
         (engine.apply(LogIndex::new(1), Term::new(1), &payload, None)).unwrap();
-        let error = Spools::new(disk.path().to_owned()).spool(&engine);
+        let error = Spools::new(disk.path().to_owned()).spool(&engine, false);
         assert_eq!(
             error.unwrap_err().to_string(),
             "it needs 2 MiB of disk space, and 1 MiB are free"
