@@ -1,10 +1,10 @@
 //! Writes a known set of keys as fast as the system takes them.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use hdrhistogram::Histogram;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tonic::transport::Endpoint;
@@ -15,6 +15,7 @@ use crate::{Fill, System, key, random_value, summary, value};
 /// The pipeline depth of a RESP connection.
 const PIPELINE: u64 = 256;
 const CONNECTIONS: u64 = 8;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// etcd's own limit for one transaction.
 const TRANSACTION: u64 = 128;
 
@@ -25,40 +26,44 @@ pub async fn run(args: &Fill) -> Result<()> {
         let range = args.keys * part / CONNECTIONS..args.keys * (part + 1) / CONNECTIONS;
         let args = args.clone();
         tasks.spawn(async move {
+            let mut retries = 0_u64;
             for pass in 0..args.passes {
                 match args.system {
-                    System::Resp => fill_resp(&args, range.clone(), pass).await?,
+                    System::Resp => retries += fill_resp(&args, range.clone(), pass).await?,
                     System::Etcd => fill_etcd(&args, range.clone(), pass).await?,
                     other => bail!("fill does not speak {other:?}: use resp or etcd"),
                 }
             }
-            Ok(())
+            Ok(retries)
         });
     }
+    let mut retries = 0_u64;
     while let Some(done) = tasks.join_next().await {
-        done??;
+        retries += done??;
     }
     let seconds = began.elapsed().as_secs_f64();
     let (operations, nothing) = (args.keys * args.passes, Histogram::new(3)?);
-    println!("{}", summary(operations, 0, seconds, &nothing));
+    println!("{}", summary(operations, retries, seconds, &nothing));
     Ok(())
 }
 
 impl Fill {
     fn value(&self, number: u64) -> Vec<u8> {
         match self.random {
-            true => random_value(self.value_bytes, number),
+            true => random_value(self.value_bytes, self.period, number),
             false => value(self.value_bytes, number),
         }
     }
 }
 
-async fn fill_resp(args: &Fill, range: std::ops::Range<u64>, pass: u64) -> Result<()> {
-    let mut stream = TcpStream::connect(&args.endpoint)
+/// Returns the number of pipelines that it repeated.
+async fn fill_resp(args: &Fill, range: std::ops::Range<u64>, pass: u64) -> Result<u64> {
+    let stream = TcpStream::connect(&args.endpoint)
         .await
         .context(args.endpoint.clone())?;
     stream.set_nodelay(true)?;
-    let (mut request, mut answer) = (Vec::new(), Vec::new());
+    let mut stream = BufReader::new(stream);
+    let (mut request, mut answer, mut retries) = (Vec::new(), Vec::new(), 0);
     let mut next = range.start;
     while next < range.end {
         let count = PIPELINE.min(range.end - next);
@@ -72,17 +77,25 @@ async fn fill_resp(args: &Fill, range: std::ops::Range<u64>, pass: u64) -> Resul
             request.extend_from_slice(b"\r\n");
         }
         stream.write_all(&request).await?;
-        answer.resize(count as usize * b"+OK\r\n".len(), 0);
-        stream.read_exact(&mut answer).await?;
-        let fine = answer.chunks(5).all(|answer| answer == b"+OK\r\n");
-        ensure!(
-            fine,
-            "a write was refused: {}",
-            String::from_utf8_lossy(&answer[..answer.len().min(200)])
-        );
-        next += count;
+        let mut refusal = None;
+        for _ in 0..count {
+            answer.clear();
+            let bytes = stream.read_until(b'\n', &mut answer).await?;
+            ensure!(bytes > 0, "the server closed the connection");
+            if answer != b"+OK\r\n" {
+                refusal = Some(String::from_utf8_lossy(&answer).into_owned());
+            }
+        }
+        match refusal {
+            None => next += count,
+            Some(_) if retries < args.retries => {
+                retries += 1;
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            Some(reply) => bail!("a write was refused: {reply}"),
+        }
     }
-    Ok(())
+    Ok(retries)
 }
 
 async fn fill_etcd(args: &Fill, range: std::ops::Range<u64>, pass: u64) -> Result<()> {

@@ -138,6 +138,12 @@ struct Fill {
     /// Pad values with random characters, so that they hardly compress.
     #[arg(long)]
     random: bool,
+    /// With --random: repeat this many bytes, to which a value then compresses, as in db_bench.
+    #[arg(long)]
+    period: Option<std::num::NonZeroUsize>,
+    /// The number of pipelines that each RESP connection may repeat after an error reply.
+    #[arg(long, default_value_t = 0)]
+    retries: u64,
 }
 
 #[derive(clap::Args, Clone, Debug)]
@@ -272,13 +278,17 @@ fn value(bytes: usize, number: u64) -> Vec<u8> {
     value
 }
 
-/// A value with the same start as [`value`], padded with random printable characters.
-fn random_value(bytes: usize, number: u64) -> Vec<u8> {
+/// A value with the same start as [`value`], padded with random printable characters. It repeats
+/// after `period` bytes.
+fn random_value(bytes: usize, period: Option<std::num::NonZeroUsize>, number: u64) -> Vec<u8> {
     let mut random = Random(number.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-    let mut value = value(bytes, number);
+    let mut value = value(period.map_or(bytes, |it| it.get().min(bytes)), number);
     for word in value.chunks_mut(8).skip(2) {
         let characters = random.next().to_le_bytes().map(|byte| b'0' + byte % 64);
         word.copy_from_slice(&characters[..word.len()]);
+    }
+    while value.len() < bytes {
+        value.extend_from_within(..value.len().min(bytes - value.len()));
     }
     value
 }

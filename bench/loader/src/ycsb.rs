@@ -44,6 +44,9 @@ pub struct Args {
     keys: NonZeroU64,
     #[arg(long, default_value_t = 1_000)]
     value_bytes: usize,
+    /// As for `fill`.
+    #[arg(long)]
+    period: Option<NonZeroUsize>,
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
     /// Seconds of load before the measurement.
@@ -125,7 +128,7 @@ async fn work(
             client.read(&key, args.value_bytes).await?;
         }
         if updates {
-            let value = random_value(args.value_bytes, random.random());
+            let value = random_value(args.value_bytes, args.period, random.random());
             client.update(key, value).await?;
         }
         let now = Instant::now();
