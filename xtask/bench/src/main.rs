@@ -129,7 +129,7 @@ pub(crate) struct BenchArgs {
     /// For `listing` and `kv --rows scale`: the number of keys.
     #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(10_000..=100_000_000))]
     keys: u64,
-    /// For `kv --rows large`: the size of the data. All rows need 4.5 times as much disk space.
+    /// For `kv --rows large`: the size of the data. All rows need about as much disk space.
     #[arg(long, default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     data_mb: u64,
     /// For `kv --rows large`: the memory budget.

@@ -1,6 +1,7 @@
 //! Data beyond the memory budget, beside Kvrocks. It is measured once, because loading takes long.
 
 mod node;
+mod progress;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,7 +10,8 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 use xtask::sh;
 
-use self::node::{Node, Product};
+use self::node::{Node, Product, write_buffer_mib};
+use self::progress::{bytes_under, with_progress};
 use crate::process::wait_until_idle;
 use crate::report::{Row, Table, number};
 use crate::rows::Rows;
@@ -21,21 +23,36 @@ const CLIENTS: u32 = 128;
 const SECONDS: u64 = 30;
 const YCSB_AIM: f64 = 2.0;
 
-/// The copies of the data that a new follower adds: Kontiki's snapshot file at both ends, and its
-/// tables.
-const FOLLOWER_COPIES: u64 = 3;
+/// A value repeats this many random bytes, and so compresses to about that size.
+const RANDOM_BYTES: u64 = 250;
+
+/// The refused pipelines that each connection may repeat while loading.
+const RETRIES_MAX: u32 = 100;
 
 /// A key that is written last, so that a server which has it has everything.
 const MARKER: &str = "marker";
 
-/// One system's figures in the order of their measurement: name, unit and value.
+/// One system's results.
 #[derive(Debug, Default)]
-struct Figures(Vec<(String, &'static str, f64)>);
+struct Figures {
+    /// In the order of their measurement: name, unit and value.
+    values: Vec<(String, &'static str, f64)>,
+    /// The phases that failed.
+    failures: Vec<&'static str>,
+}
 
 impl Figures {
     fn add(&mut self, what: &str, unit: &'static str, figure: f64) {
         eprintln!("  {what}: {} {unit}", number(Some(figure)));
-        self.0.push((what.to_owned(), unit, figure));
+        self.values.push((what.to_owned(), unit, figure));
+    }
+
+    /// Runs a phase whose failure does not end the measurement.
+    fn attempt(&mut self, what: &'static str, phase: impl FnOnce(&mut Self) -> Result<()>) {
+        if let Err(error) = phase(self) {
+            eprintln!("warning: {what} failed: {error:#}");
+            self.failures.push(what);
+        }
     }
 
     fn time<T>(&mut self, what: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
@@ -48,15 +65,22 @@ impl Figures {
 
 pub(super) fn run(programs: &Programs, args: &BenchArgs) -> Result<Table> {
     ensure!(sh::have("kvrocks", &["--version"]), "install Kvrocks (conda-forge: kvrocks)");
-    let of = |product: Product| {
+    let mut failures = Vec::new();
+    let mut of = |product: Product| -> Result<_> {
         eprintln!("{} MB: {product:?}", args.data_mb);
-        let figures = measure(programs, product, args);
-        // After a failure the directory stays, for its logs.
-        let directory = product.directory(programs);
-        let figures = figures.with_context(|| format!("in {}", directory.display()))?;
-        clean(&directory).map(|()| figures.0)
+        let (mut figures, directory) = (Figures::default(), product.directory(programs));
+        clean(&directory)?;
+        figures.attempt("loading or restarting", |figures| {
+            with_progress(&directory, || measure(programs, product, args, figures))
+        });
+        failures.extend(figures.failures.iter().map(|it| format!("\n{product:?} failed: {it}.")));
+        // The logs beside the data stay.
+        let paths = fs::read_dir(&directory).into_iter().flatten().flatten().map(|it| it.path());
+        paths.filter(|it| it.is_dir()).try_for_each(|it| clean(&it))?;
+        Ok(figures.values)
     };
     let ours = of(Product::Kontiki)?;
+    ensure!(!ours.is_empty(), "see {}", Product::Kontiki.directory(programs).display());
     let peer: BTreeMap<_, _> = of(Product::Kvrocks)?.into_iter().map(|it| (it.0, it.2)).collect();
     let row = |(what, unit, figure): (String, &str, f64)| {
         let both = (Some(figure), peer.get(&what).copied());
@@ -70,16 +94,19 @@ pub(super) fn run(programs: &Programs, args: &BenchArgs) -> Result<Table> {
         name: "kv-large",
         title: "Data beyond memory",
         method: format!(
-            "One node with `--engine-memory {memory_mib}MiB` beside Kvrocks {version} with a block cache of that\n\
-             size. Both load {data_mb} MB in records of 1 KB that hardly compress, restart, and then sync each\n\
-             write. The page cache is not limited, so both read from the device only what exceeds the\n\
-             machine's memory.\n\
+            "One node with `--engine-memory {memory_mib}MiB --checkpoint-dirty {buffer_mib}MiB --engine-compression` beside\n\
+             Kvrocks {version} with a block cache and write buffers of those sizes, and LZ4 on all levels.\n\
+             Both load {data_mb} MB in records of 1 KB, restart, and then sync each write. A value repeats\n\
+             {RANDOM_BYTES} random bytes, so it compresses to about that size. The page cache is not limited, so\n\
+             both read from the device only what exceeds the machine's memory after compression.\n\
              \n\
              YCSB runs in a closed loop with {CLIENTS} clients for {seconds} s, after a warm-up of a third of that. The\n\
              crash is a SIGKILL right after workload A, and the restart lasts until the last write can be read.\n\
              A backup is `kontiki backup`, or `BGSAVE` and a synced copy of its hard-linked files. A new\n\
              follower starts empty, and is done when it has the last write. Peak memory is the largest\n\
-             resident set. Each figure is from one run.",
+             resident set. Each figure is from one run.{failures}",
+            failures = failures.concat(),
+            buffer_mib = write_buffer_mib(memory_mib),
             version = version_of("kvrocks", &["--version"]).split(' ').nth(2).unwrap_or_default(),
         ),
         rows: ours.into_iter().map(row).collect(),
@@ -90,33 +117,46 @@ pub(super) fn run(programs: &Programs, args: &BenchArgs) -> Result<Table> {
     })
 }
 
-fn measure(programs: &Programs, product: Product, args: &BenchArgs) -> Result<Figures> {
-    let (mut figures, bytes) = (Figures::default(), args.data_mb * 1_000_000);
-    ensure!(has_room(programs, "the data", bytes + bytes / 3)?, "lower --data-mb");
+fn measure(
+    programs: &Programs,
+    product: Product,
+    args: &BenchArgs,
+    figures: &mut Figures,
+) -> Result<()> {
+    let (keys, seconds) = (args.data_mb * 1_000_000 / RECORD_BYTES, args.seconds_or(SECONDS));
+    check_room(programs, keys * RANDOM_BYTES).context("lower --data-mb")?;
     let mut node = Node::start(programs, product, args.memory_mib, None)?;
     let is_ready = |node: &Node<'_>| ask(node.port, &["SET", MARKER, "first"]).is_ok();
     node.wait_until(is_ready)?;
-    let (port, keys, seconds) = (node.port, bytes / RECORD_BYTES, args.seconds_or(SECONDS));
+    let port = node.port;
     let load = |what: &str| {
         let words = format!(
             "{what} --system resp --endpoint 127.0.0.1:{port} --keys {keys} \
-             --value-bytes {RECORD_BYTES}"
+             --value-bytes {RECORD_BYTES} --period {RANDOM_BYTES}"
         );
         programs.load(&words.split(' ').collect::<Vec<_>>())
     };
-    figures.time("loading, Kvrocks without syncs", || load("fill --random"))?;
+    let fill = || load(&format!("fill --random --retries {RETRIES_MAX}"));
+    let filled = figures.time("loading, Kvrocks without syncs", fill)?;
+    if let Some(retries) = filled["errors"].as_f64().filter(|it| *it > 0.0) {
+        figures.add("refused and repeated while loading", "pipelines", retries);
+    }
     figures.add("peak memory while loading", "MB", node.peak_megabytes());
     node.restart_with_syncs()?;
     node.wait_until(is_ready)?;
     for (workload, name) in [("c", "YCSB C"), ("a", "YCSB A")] {
         wait_until_idle(&node.pids());
-        let warmup = seconds / 3;
-        let found = load(&format!(
-            "ycsb --workload {workload} --clients {CLIENTS} --warmup {warmup} --seconds {seconds}"
-        ))?;
-        let figure = |name: &str| found[name].as_f64().with_context(|| found.to_string());
-        figures.add(name, "1/s", figure("per_second")?);
-        figures.add(&format!("p99 of {name}"), "ms", figure("p99_us")? / 1e3);
+        let words = format!(
+            "ycsb --workload {workload} --clients {CLIENTS} --warmup {} --seconds {seconds}",
+            seconds / 3
+        );
+        figures.attempt(name, |figures| {
+            let found = load(&words)?;
+            let figure = |name: &str| found[name].as_f64().with_context(|| found.to_string());
+            figures.add(name, "1/s", figure("per_second")?);
+            figures.add(&format!("p99 of {name}"), "ms", figure("p99_us")? / 1e3);
+            Ok(())
+        });
     }
     ask(port, &["SET", MARKER, "last"])?;
     figures.add("peak memory under YCSB", "MB", node.peak_megabytes());
@@ -127,29 +167,33 @@ fn measure(programs: &Programs, product: Product, args: &BenchArgs) -> Result<Fi
         node.wait_until(is_complete)
     })?;
     wait_until_idle(&node.pids());
-    if has_room(programs, "the backup", bytes + bytes / 8)? {
-        let target = product.directory(programs).join("backup");
+    let stored = bytes_under(&product.directory(programs));
+    figures.add("disk space", "MB", stored as f64 / 1e6);
+    let target = product.directory(programs).join("backup");
+    figures.attempt("the backup", |figures| {
+        check_room(programs, stored)?;
         fs::create_dir_all(&target)?;
-        figures.time("backup", || node.back_up(&target))?;
-        clean(&target)?;
-    }
-    if has_room(programs, "a new follower", FOLLOWER_COPIES * (bytes + bytes / 8))? {
+        figures.time("backup", || node.back_up(&target))
+    });
+    clean(&target)?;
+    figures.attempt("the new follower", |figures| {
+        // Kontiki's leader also writes the snapshot to a file.
+        check_room(programs, if product == Product::Kontiki { 2 * stored } else { stored })?;
         let follower = figures.time("a new follower", || {
             let mut follower = Node::start(programs, product, args.memory_mib, Some(port))?;
             follower.wait_until(is_complete).map(|()| follower)
         })?;
         figures.add("peak memory of the follower", "MB", follower.peak_megabytes());
-    }
+        Ok(())
+    });
     figures.add("peak memory since the restart", "MB", node.peak_megabytes());
-    Ok(figures)
+    Ok(())
 }
 
-/// Whether the disk has this much free space; says what is skipped if not.
-fn has_room(programs: &Programs, what: &str, bytes: u64) -> Result<bool> {
-    let disk = rustix::fs::statvfs(&programs.directory)?;
-    let has_room = disk.f_bavail * disk.f_frsize >= bytes;
-    if !has_room {
-        eprintln!("skip: {what} needs {} MB of free disk space", bytes / 1_000_000);
-    }
-    Ok(has_room)
+/// Fails unless the disk has this much free space, and a quarter more.
+fn check_room(programs: &Programs, bytes: u64) -> Result<()> {
+    let (disk, needed) = (rustix::fs::statvfs(&programs.directory)?, bytes + bytes / 4);
+    let free = disk.f_bavail * disk.f_frsize;
+    ensure!(free >= needed, "it needs {} MB of free disk space", needed / 1_000_000);
+    Ok(())
 }

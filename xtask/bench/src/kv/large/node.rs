@@ -50,11 +50,17 @@ impl<'p> Node<'p> {
         let port = free_ports()?;
         let directory = product.directory(programs).join(port.to_string());
         fs::create_dir_all(&directory)?;
+        let buffer_mib = write_buffer_mib(memory_mib);
         let mut command;
         if product == Product::Kontiki {
             command = Command::new(&programs.kontiki);
             command.args(["serve", "--data-dir"]).arg(&directory);
             command.args(["--engine-memory", &format!("{memory_mib}MiB")]);
+            command.args([
+                "--checkpoint-dirty",
+                &format!("{buffer_mib}MiB"),
+                "--engine-compression",
+            ]);
             command.args(["--resp-listen", &address(port), "--grpc-listen", &address(port + 1)]);
             command.args(["--http-listen", &address(port + 2)]);
             if let Some(leader) = leader {
@@ -65,6 +71,13 @@ impl<'p> Node<'p> {
             command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--dir"]);
             command.arg(&directory);
             command.args(["--rocksdb.block_cache_size", &memory_mib.to_string()]);
+            command.args(["--rocksdb.write_buffer_size", &buffer_mib.to_string()]);
+            command.args([
+                "--rocksdb.compression",
+                "lz4",
+                "--rocksdb.compression_start_level",
+                "0",
+            ]);
             // By default it keeps 16 GB of old logs for its replicas.
             command.args(["--rocksdb.wal_size_limit_mb", "0", "--rocksdb.wal_ttl_seconds", "0"]);
             if let Some(leader) = leader {
@@ -148,6 +161,10 @@ impl<'p> Node<'p> {
         ensure!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
         Ok(String::from_utf8(output.stdout)?.trim().to_owned())
     }
+}
+
+pub(super) const fn write_buffer_mib(memory_mib: u64) -> u64 {
+    memory_mib.div_ceil(4)
 }
 
 fn address(port: u16) -> String {
