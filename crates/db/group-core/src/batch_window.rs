@@ -16,6 +16,10 @@ pub const GATHERED_BYTES_MAX: usize = 64 << 10;
 const PAUSE_MIN: Duration = Duration::from_micros(200);
 const PAUSE_MAX: Duration = Duration::from_millis(1);
 
+/// The idle gap is at least this long per answered client, because a frontend writes all replies
+/// before it reads the next request.
+const REPLY_TIME: Duration = Duration::from_micros(20);
+
 /// Entries whose latency is at most this multiple of [`Config::entry_delay`] are waited for.
 ///
 /// [`Config::entry_delay`]: crate::Config::entry_delay
@@ -89,6 +93,8 @@ pub(crate) struct BatchWindow {
 impl BatchWindow {
     /// Opens a window after `answered` clients got replies while `held` submissions were queued.
     pub(crate) fn new(now: Instant, answered: usize, held: usize, pause: Duration) -> Self {
+        let replying = REPLY_TIME * u32::try_from(answered).unwrap_or(u32::MAX);
+        let pause = pause.max(replying.min(PAUSE_MAX));
         Self { count: answered + held, seen: held, pause, check_at: now.after(pause) }
     }
 
@@ -134,6 +140,14 @@ mod tests {
             timing.applied(ms(30));
         }
         assert_eq!(timing.wait_max(ms(1)), ms(1));
+    }
+
+    #[test]
+    fn the_window_stays_open_while_the_replies_are_written() {
+        for (answered, pause) in [(2, PAUSE_MIN), (20, REPLY_TIME * 20), (usize::MAX, PAUSE_MAX)] {
+            let window = BatchWindow::new(Instant::EPOCH, answered, 0, PAUSE_MIN);
+            assert_eq!(window.next_check(), Instant::EPOCH.after(pause));
+        }
     }
 
     #[test]
