@@ -34,6 +34,12 @@ pub(crate) const ENTRY_COMMANDS_TARGET: usize = 200;
 /// additional fsyncs cost. Writes to large collections do; `SET` and `LPUSH` do not.
 const SLOW_COMMAND: Duration = Duration::from_micros(1);
 
+/// The time that a request takes outside the log: in the frontend, the sockets and the client.
+const REQUEST_TIME: Duration = Duration::from_micros(20);
+
+/// Fewer submissions would not repay the CPU time of an additional entry.
+const SUBMISSIONS_TARGET_MIN: usize = 24;
+
 /// The timing of the batch window.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct WindowTiming {
@@ -61,6 +67,13 @@ impl WindowTiming {
     /// Whether this many queued commands are proposed without waiting for the entries in flight.
     pub(crate) fn overlaps(self, commands: usize) -> bool {
         commands >= ENTRY_COMMANDS_TARGET && self.command >= SLOW_COMMAND
+    }
+
+    /// The submissions that are worth an entry although more are expected: serving that many takes
+    /// as long as a commit, so the two overlap. With a slow disk, all clients still share a sync.
+    pub(crate) fn submissions_target(self) -> usize {
+        let served = self.entry.as_nanos() / REQUEST_TIME.as_nanos();
+        usize::try_from(served).unwrap_or(usize::MAX).max(SUBMISSIONS_TARGET_MIN)
     }
 
     /// How long answered clients may take to send their next request.
@@ -110,6 +123,11 @@ impl BatchWindow {
         }
     }
 
+    /// The window that waits for no more than `count` submissions.
+    pub(crate) fn at_most(self, count: usize) -> Self {
+        Self { count: self.count.min(count), ..self }
+    }
+
     /// The number of submissions still expected.
     pub(crate) const fn missing(&self, held: usize) -> usize {
         self.count.saturating_sub(held)
@@ -124,6 +142,16 @@ impl BatchWindow {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_slow_commit_waits_for_all_of_many_clients() {
+        for (took, missing) in [(REQUEST_TIME, SUBMISSIONS_TARGET_MIN), (REQUEST_TIME * 200, 100)] {
+            let mut timing = WindowTiming::default();
+            (0..100).for_each(|_| timing.applied(took));
+            let window = BatchWindow::new(Instant::EPOCH, 100, 0, timing.pause());
+            assert_eq!(window.at_most(timing.submissions_target()).missing(0), missing);
+        }
+    }
 
     #[test]
     fn entries_are_waited_for_where_the_others_are_near() {

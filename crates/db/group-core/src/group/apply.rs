@@ -148,7 +148,8 @@ pub(super) fn deliver<H: Host, E>(
     group.raft.on_applied(last);
     // Closed-loop clients send their next requests all at once.
     if answered > 1 && group.proposals.oldest().is_none() {
-        group.window = Some(BatchWindow::new(now(), answered, held, group.timing.pause()));
+        let window = BatchWindow::new(now(), answered, held, group.timing.pause());
+        group.window = Some(window.at_most(group.timing.submissions_target()));
     }
     group.retention.mark(last, &group.config);
     group.check_room(now);
