@@ -68,9 +68,14 @@ async fn fill_resp(args: &Fill, range: std::ops::Range<u64>, pass: u64) -> Resul
     while next < range.end {
         let count = PIPELINE.min(range.end - next);
         request.clear();
+        let (mut front, mut replies) = ("*3\r\n$3\r\nSET\r\n", count);
+        if args.mset {
+            request.extend_from_slice(format!("*{}\r\n$4\r\nMSET\r\n", 1 + 2 * count).as_bytes());
+            (front, replies) = ("", 1);
+        }
         for number in next..next + count {
             let (key, value) = (key(number), args.value(number + pass));
-            request.extend_from_slice(format!("*3\r\n$3\r\nSET\r\n${}\r\n", key.len()).as_bytes());
+            request.extend_from_slice(format!("{front}${}\r\n", key.len()).as_bytes());
             request.extend_from_slice(&key);
             request.extend_from_slice(format!("\r\n${}\r\n", value.len()).as_bytes());
             request.extend_from_slice(&value);
@@ -78,7 +83,7 @@ async fn fill_resp(args: &Fill, range: std::ops::Range<u64>, pass: u64) -> Resul
         }
         stream.write_all(&request).await?;
         let mut refusal = None;
-        for _ in 0..count {
+        for _ in 0..replies {
             answer.clear();
             let bytes = stream.read_until(b'\n', &mut answer).await?;
             ensure!(bytes > 0, "the server closed the connection");

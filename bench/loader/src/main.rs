@@ -144,6 +144,9 @@ struct Fill {
     /// The number of pipelines that each RESP connection may repeat after an error reply.
     #[arg(long, default_value_t = 0)]
     retries: u64,
+    /// Send one `MSET` in place of each pipeline of `SET`s.
+    #[arg(long)]
+    mset: bool,
 }
 
 #[derive(clap::Args, Clone, Debug)]

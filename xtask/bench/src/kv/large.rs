@@ -26,7 +26,7 @@ const YCSB_AIM: f64 = 2.0;
 /// A value repeats this many random bytes, and so compresses to about that size.
 const RANDOM_BYTES: u64 = 250;
 
-/// The refused pipelines that each connection may repeat while loading.
+/// The refused commands that each connection may repeat while loading.
 const RETRIES_MAX: u32 = 100;
 
 /// A key that is written last, so that a server which has it has everything.
@@ -96,7 +96,7 @@ pub(super) fn run(programs: &Programs, args: &BenchArgs) -> Result<Table> {
         method: format!(
             "One node with `--engine-memory {memory_mib}MiB --checkpoint-dirty {buffer_mib}MiB --engine-compression` beside\n\
              Kvrocks {version} with a block cache and write buffers of those sizes, and LZ4 on all levels.\n\
-             Both load {data_mb} MB in records of 1 KB, restart, and then sync each write. A value repeats\n\
+             Both load {data_mb} MB in records of 1 KB by `MSET`, restart, and then sync each write. A value repeats\n\
              {RANDOM_BYTES} random bytes, so it compresses to about that size. The page cache is not limited, so\n\
              both read from the device only what exceeds the machine's memory after compression.\n\
              \n\
@@ -136,10 +136,10 @@ fn measure(
         );
         programs.load(&words.split(' ').collect::<Vec<_>>())
     };
-    let fill = || load(&format!("fill --random --retries {RETRIES_MAX}"));
+    let fill = || load(&format!("fill --mset --random --retries {RETRIES_MAX}"));
     let filled = figures.time("loading, Kvrocks without syncs", fill)?;
     if let Some(retries) = filled["errors"].as_f64().filter(|it| *it > 0.0) {
-        figures.add("refused and repeated while loading", "pipelines", retries);
+        figures.add("refused and repeated while loading", "commands", retries);
     }
     figures.add("peak memory while loading", "MB", node.peak_megabytes());
     node.restart_with_syncs()?;

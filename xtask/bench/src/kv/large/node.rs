@@ -89,8 +89,8 @@ impl<'p> Node<'p> {
         Ok(node)
     }
 
-    /// Restarts the server so that it syncs every write. Kvrocks does not at first, because it syncs
-    /// each command of a pipeline separately, and loading would take hours.
+    /// Restarts the server so that it syncs every write. Kvrocks does not at first, which shortens
+    /// its loading.
     pub(super) fn restart_with_syncs(&mut self) -> Result<()> {
         self.kill();
         if self.product == Product::Kvrocks {
