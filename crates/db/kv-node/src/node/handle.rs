@@ -207,7 +207,7 @@ impl ReplicaHandle {
     /// Returns when a forwarded request should be abandoned: after the timeout, or once another
     /// node leads and the old leader has had time to reply. A paused or partitioned leader never
     /// replies, although its connection stays open.
-    async fn give_up_on(&self, asked: NodeId) {
+    pub(crate) async fn give_up_on(&self, asked: NodeId) {
         let mut leadership = self.replica.published.watch_leadership();
         let replaced = async {
             let other = |known: &Leadership| known.leader.is_some_and(|leader| leader != asked);

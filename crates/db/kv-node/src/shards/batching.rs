@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use kv_core::{Batch, Reply};
-use shard_core::{Order, ordered_groups, route_shared, shareable_groups};
+use shard_core::{HELD_MAX, Order, ordered_groups, route_shared, shareable_groups};
 use stdx::GroupId;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -72,7 +72,17 @@ impl Router {
         if !node.features.supports(Feature::Level11) || check_size(batch).is_err() {
             return None;
         }
-        let given_up = sleep(node.config.execute_timeout);
+        let replaced = async {
+            match self.groups().of_group(group) {
+                Some(replica) => replica.give_up_on(leader).await,
+                None => core::future::pending().await,
+            }
+            // A former leader that works still replies, and a paused one's locks last this long.
+            sleep(HELD_MAX).await;
+        };
+        let given_up = async {
+            let _replaced_or_timed_out = timeout(node.config.execute_timeout, replaced).await;
+        };
         Some(self.groups().transport.forward(leader, SHARED_TRANSACTION, batch, given_up).await)
     }
 
