@@ -17,6 +17,7 @@ mod cold;
 mod database;
 mod dump;
 mod exec;
+mod keepalive;
 mod large_put;
 mod listing;
 mod lock;
@@ -225,7 +226,13 @@ impl Connection {
             if first.is_none() && has_large_request(self) {
                 return Ok(Exit::LargeInput);
             }
-            match first.take().unwrap_or_else(|| self.process()) {
+            let next = first.take().unwrap_or_else(|| self.process());
+            match next {
+                Next::Read if traffic::is_paced(self) && traffic::is_receiving(self) => {
+                    if !Box::pin(traffic::fill_with_reserve(self)).await? {
+                        return Ok(Exit::Closed);
+                    }
+                }
                 Next::Read => {
                     if !self.written.is_empty() && self.transaction.is_none() {
                         Box::pin(notices::add_invalidations(self)).await;
@@ -234,6 +241,9 @@ impl Connection {
                     if self.receive().await? == 0 {
                         return Ok(Exit::Closed);
                     }
+                }
+                Next::Flush if traffic::is_paced(self) => {
+                    Box::pin(traffic::flush_surplus(self)).await?;
                 }
                 Next::Flush => {
                     let is_answered = self.pending.is_empty() && self.transaction.is_none();
@@ -251,6 +261,9 @@ impl Connection {
                 Next::Stream => Box::pin(self.send_owed()).await?,
                 Next::Barrier => self.wait_to_read().await,
                 Next::Listing(command, parse) => self.list(command, parse).await,
+                Next::Transaction if traffic::is_paced(self) => {
+                    Box::pin(traffic::run_paced(self)).await;
+                }
                 Next::Transaction => run_transaction(self).await,
                 Next::Throttle => Box::pin(self.frontend.eviction().wait()).await,
                 Next::Deferred => self.complete_deferred().await,

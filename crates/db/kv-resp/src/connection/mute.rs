@@ -31,6 +31,10 @@ impl Mute {
         }
     }
 
+    pub(super) const fn is_active(&self) -> bool {
+        self.kept.is_some()
+    }
+
     /// Whether requests must be consumed one at a time.
     #[inline]
     pub(super) const fn is_skipping(&self) -> bool {

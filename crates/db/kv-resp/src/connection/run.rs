@@ -23,7 +23,7 @@ impl Connection {
             let (next, moved) = Box::pin(frontend.handle.database().run_bulk_read(work)).await;
             (first, self) = (Some(next), *moved);
         };
-        self.socket.stream.close().await;
+        self.socket.stream().close().await;
         served
     }
 }

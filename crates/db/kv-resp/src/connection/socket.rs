@@ -2,7 +2,7 @@
 
 use core::future::Future as _;
 use core::pin::Pin;
-use core::task::{Context, Poll, ready};
+use core::task::{Context, Poll, Waker, ready};
 use std::io;
 
 use bytes::{Buf as _, BytesMut};
@@ -19,7 +19,8 @@ use crate::limits;
 
 /// A client's socket, with its flow control.
 pub(super) struct Socket {
-    pub(super) stream: Stream,
+    /// `None` while a paced `EXEC`, which does no I/O on it, borrows the connection.
+    pub(super) stream: Option<Stream>,
     /// The client's use of its memory quota, if there is one.
     held: Option<Held>,
     pub(super) backlog: Backlog,
@@ -29,7 +30,26 @@ pub(super) struct Socket {
 
 impl Socket {
     pub(super) fn new(stream: Stream, held: Option<Held>) -> Self {
-        Self { stream, held, backlog: Backlog::default(), read_bytes: limits::READ_BYTES }
+        Self {
+            stream: Some(stream),
+            held,
+            backlog: Backlog::default(),
+            read_bytes: limits::READ_BYTES,
+        }
+    }
+
+    #[inline]
+    pub(super) fn stream(&mut self) -> &mut Stream {
+        self.stream.as_mut().expect("no EXEC is running")
+    }
+
+    /// Whether more input has arrived. Tokio's readiness may be stale, so this asks the kernel.
+    pub(super) fn has_input(&mut self) -> bool {
+        let mut context = Context::from_waker(Waker::noop());
+        self.backlog.bytes() > 0
+            || rustix::io::ioctl_fionread(self.stream().socket()).is_ok_and(|bytes| bytes > 0)
+            || self.stream().is_encrypted()
+                && self.stream().poll_read_ready(&mut context).is_ready()
     }
 
     /// Charges the backlog and these buffered bytes to the client's quota.
@@ -70,7 +90,7 @@ impl Sender<'_> {
     #[inline]
     pub(super) fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.output.is_empty() {
-            match Pin::new(&mut self.socket.stream).poll_write(context, self.output)? {
+            match Pin::new(self.socket.stream()).poll_write(context, self.output)? {
                 Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 Poll::Ready(sent) => {
                     self.output.advance(sent);
@@ -80,8 +100,8 @@ impl Sender<'_> {
             }
             self.stall = None;
         }
-        if self.socket.stream.is_encrypted()
-            && Pin::new(&mut self.socket.stream).poll_flush(context)?.is_pending()
+        if self.socket.stream().is_encrypted()
+            && Pin::new(self.socket.stream()).poll_flush(context)?.is_pending()
         {
             return self.poll_stalled(context).map(Err);
         }
@@ -100,7 +120,8 @@ impl Sender<'_> {
         let timer = self.stall.get_or_insert_with(|| Box::pin(sleep(limits::BACKLOG_DELAY)));
         ready!(timer.as_mut().poll(context));
         let reason = loop {
-            ready!(self.socket.backlog.poll_read(context, &mut self.socket.stream));
+            let stream = self.socket.stream.as_mut().expect("no EXEC is running");
+            ready!(self.socket.backlog.poll_read(context, stream));
             if self.socket.backlog.bytes() > limits::BACKLOG_BYTES_MAX {
                 break format!("more than {} MiB are waiting", limits::BACKLOG_BYTES_MAX >> 20);
             }

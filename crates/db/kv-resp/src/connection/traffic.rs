@@ -8,13 +8,14 @@ use std::io;
 use std::time::Instant;
 
 use bytes::{Buf as _, BytesMut};
+use listen::Boxed;
 use resp::Encoder;
 use tokio::io::AsyncReadExt as _;
 
-use super::Connection;
 use super::backlog::Backlog;
 use super::observe::Marks;
-use super::socket::{Sender, Socket};
+use super::socket::Sender;
+use super::{Connection, keepalive, run_transaction};
 use crate::limits;
 
 impl Connection {
@@ -69,7 +70,7 @@ impl Connection {
             self.input = BytesMut::new();
             self.decoder.shrink();
             self.pending.shrink_to(limits::READS_PER_VIEW_MAX);
-            let Self { socket: Socket { stream, .. }, client, .. } = &mut *self;
+            let (stream, client) = (self.socket.stream(), &self.client);
             let interrupted = poll_fn(|context| {
                 if client.poll_stopped(context.waker()).is_ready() {
                     return Poll::Ready(Ok(Some(0)));
@@ -96,8 +97,8 @@ impl Connection {
         }
         reserve(&mut self.input, ahead);
         let room = self.input.capacity() - self.input.len();
-        let Self { socket: Socket { stream, .. }, input, client, .. } = &mut *self;
-        let mut read = pin!(stream.read_buf(input));
+        let Self { socket, input, client, .. } = &mut *self;
+        let mut read = pin!(socket.stream().read_buf(input));
         let bytes = poll_fn(|context| {
             let bytes = read.as_mut().poll(context);
             if bytes.is_pending() && client.poll_stopped(context.waker()).is_ready() {
@@ -138,6 +139,73 @@ impl Connection {
         self.flush().await?;
         Ok(0)
     }
+}
+
+/// Whether the open transaction needs a [`keepalive`].
+#[inline]
+pub(super) fn is_paced(connection: &Connection) -> bool {
+    let is_large = connection.transaction.as_ref().is_some_and(|it| {
+        it.count > keepalive::UNPACED_COMMANDS_MAX || it.bytes > keepalive::UNPACED_BYTES_MAX
+    });
+    // Muted and deferred replies are edits of the output, which is not final until then.
+    is_large && !connection.mute.is_active() && connection.mode.deferred == 0
+}
+
+/// Whether the client is still sending, and hence does not wait for the output.
+pub(super) fn is_receiving(connection: &mut Connection) -> bool {
+    !connection.output.is_empty()
+        && (connection.done < connection.input.len() || connection.socket.has_input())
+}
+
+/// Sends the output, except for the keepalive's reserve.
+pub(super) async fn flush_surplus(connection: &mut Connection) -> io::Result<()> {
+    let surplus = connection.output.len().saturating_sub(keepalive::RESERVE_BYTES);
+    let reserve = connection.output[surplus..].to_vec();
+    connection.output.truncate(surplus);
+    connection.flush().await?;
+    connection.output.extend_from_slice(&reserve);
+    Ok(())
+}
+
+/// Reads input, and sends the reserve only if none comes. Returns false at the end of the input.
+pub(super) async fn fill_with_reserve(connection: &mut Connection) -> io::Result<bool> {
+    flush_surplus(connection).await?;
+    let filled = tokio::time::timeout(keepalive::INPUT_WAIT_MAX, connection.fill(true)).await;
+    let bytes = filled.ok().transpose()?;
+    if matches!(bytes, None | Some(0)) {
+        connection.flush().await?;
+    }
+    Ok(bytes != Some(0))
+}
+
+/// Runs the queued transaction, and meanwhile sends the earlier output as a [`keepalive`].
+pub(super) async fn run_paced(connection: &mut Connection) {
+    let mut stream = connection.socket.stream.take().expect("no other EXEC is running");
+    // The output stays in place, because deferred replies refer to its offsets.
+    let earlier = connection.output.to_vec();
+    let mut unsent = earlier.as_slice();
+    let running: Boxed<'_, ()> = Box::pin(async {
+        run_transaction(connection).await;
+        if connection.mode.deferred > 0 {
+            connection.complete_deferred().await;
+        }
+    });
+    let pacing = async {
+        if let Err(error) = keepalive::trickle(&mut stream, &mut unsent).await {
+            // As in Redis, a received `EXEC` runs without its client. The next flush fails too.
+            tracing::debug!("lost a Redis client during its EXEC: {error}");
+        }
+        core::future::pending::<()>().await;
+    };
+    tokio::select! {
+        biased;
+        () = pacing => {}
+        () = running => {}
+    }
+    let sent = earlier.len() - unsent.len();
+    connection.socket.stream = Some(stream);
+    connection.output.advance(sent);
+    connection.frontend.stats.thread(connection.thread).bytes_out.add(sent as u64);
 }
 
 /// The bytes of the unanswered input and of any open transaction.
