@@ -71,3 +71,20 @@ async fn a_long_transaction_causes_no_election() {
     assert_eq!(client.call("SET after 1").await, "OK");
     assert_eq!(term(), first_term);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_paced_transaction_keeps_its_replies_whether_or_not_the_client_waits_for_them() {
+    let (site, leader) = bare_majority().await;
+    let mut client = site.connect(leader).await;
+    client.write("SET key before").await;
+    let writes = format!("SET key {}\n", "v".repeat(4_000)).repeat(400);
+    for is_pipelined in [true, false] {
+        let exec = if is_pipelined { "EXEC" } else { "" };
+        client.send(&format!("MULTI\n{writes}PUBLISH channel message\nPING\n{exec}")).await;
+        client.expect(&[vec!["OK"], vec!["QUEUED"; 402]].concat()).await;
+        if !is_pipelined {
+            client.send("EXEC").await;
+        }
+        assert_eq!(client.next().await, format!("[{}0 PONG]", "OK ".repeat(400)));
+    }
+}
