@@ -160,7 +160,7 @@ pub(super) struct Connection {
     batch: Batch,
     pending: Vec<Pending>,
     budget: Budget,
-    /// At most the reads of one batch, with the replies between them.
+    /// At most the reads of one batch, with the replies between them, or those of one `EXEC`.
     owed: Vec<owed::Owed>,
     /// This replica cannot follow the leader, so the reads of the next batch run there.
     reads_at_leader: bool,

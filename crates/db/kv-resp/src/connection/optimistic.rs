@@ -10,7 +10,7 @@ use resp::{Decoder, Encoder};
 use super::redirect::admit_here;
 use super::transaction::{NOT_IN_TRANSACTION, Queue};
 use super::watched::Watched;
-use super::{Connection, check};
+use super::{Connection, check, owed};
 use crate::error::CommandError;
 use crate::executor::{Caller, Work};
 use crate::limits;
@@ -88,11 +88,15 @@ impl Connection {
         }
         let frontend = &*self.frontend;
         let mut session = Session { frontend, client: &self.client, protocol: &mut self.protocol };
+        // Local commands refer to offsets in the output, so no reply before one can be moved.
+        let copied = outcome.encoded.iter().rposition(Option::is_none).map_or(0, |at| at + 1);
         let mut replies = outcome.encoded.into_iter();
         let end = out.len() + kv_commands::REPLY_BYTES_MAX;
         out.array(replies.len());
+        let mut head = replies.by_ref().take(copied);
         queue.for_each(|request| {
-            if let Some(reply) = replies.next().flatten() {
+            let Some(reply) = head.next() else { return };
+            if let Some(reply) = reply {
                 return out.raw(&reply);
             }
             let result = match check(frontend, request).map(|it| (it, it.spec.handler)) {
@@ -102,6 +106,9 @@ impl Connection {
             };
             result.unwrap_or_else(|error| out.error(error.text()));
         });
+        for reply in replies.flatten() {
+            owed::append(&mut self.output, &mut self.owed, reply);
+        }
         Ok(())
     }
 }

@@ -78,8 +78,11 @@ impl Plan {
 impl Connection {
     /// Sends the replies that the connection owes. It must close if one breaks off.
     pub(super) async fn send_owed(&mut self) -> io::Result<()> {
-        for owed in core::mem::take(&mut self.owed) {
+        self.owed.reverse();
+        while !self.owed.is_empty() {
+            // It charges those that are still listed to the client's quota.
             self.flush().await?;
+            let Some(owed) = self.owed.pop() else { break };
             let mut has_sent = false;
             let outcome = match owed {
                 Owed::Read(request) => send(self, &request, None, &mut has_sent).await,
@@ -105,6 +108,7 @@ impl Connection {
                 }
             }
         }
+        self.owed.shrink_to_fit();
         Ok(())
     }
 }

@@ -14,6 +14,7 @@ use tokio::io::AsyncReadExt as _;
 
 use super::backlog::Backlog;
 use super::observe::Marks;
+use super::owed::Owed;
 use super::socket::Sender;
 use super::{Connection, keepalive, run_transaction};
 use crate::limits;
@@ -28,7 +29,7 @@ impl Connection {
         if self.output.is_empty() {
             return Ok(());
         }
-        let request_bytes = request_bytes(self);
+        let request_bytes = request_bytes(self) + self.owed.iter().map(Owed::bytes).sum::<usize>();
         let refused = self.socket.hold(request_bytes + self.output.len());
         if let Err(error) = &refused {
             // Replace the pending output with a final error.
@@ -42,7 +43,8 @@ impl Connection {
             Sender { socket, output, mute, client, is_authenticated, request_bytes, stall: None };
         poll_fn(move |context| sender.poll_send(context)).await?;
         self.frontend.stats.thread(self.thread).bytes_out.add(bytes as u64);
-        if self.output.capacity() > limits::OUTPUT_BYTES_KEPT {
+        // The capacity excludes the bytes that were sent, although they are still allocated.
+        if self.output.capacity() > limits::OUTPUT_BYTES_KEPT || bytes > limits::OUTPUT_BYTES_MAX {
             self.output = BytesMut::new();
         } else {
             self.output.clear();
