@@ -260,6 +260,13 @@ impl Spec {
         self
     }
 
+    /// Whether it is a read whose whole reply is its key's string, or a part of that. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn returns_one_string(&self) -> bool {
+        matches!(self.streamed, Some(Streamed::Value))
+    }
+
     pub(crate) const fn growth(mut self, growth: Growth) -> Self {
         self.growth = growth;
         self

@@ -14,6 +14,7 @@ mod declared;
 mod functions;
 mod host;
 mod job;
+mod large_string;
 mod listing;
 mod no_loop;
 mod outages;

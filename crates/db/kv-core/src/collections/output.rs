@@ -63,6 +63,9 @@ const ERROR: u8 = 8;
 /// The most bytes that a token takes besides its text.
 const TOKEN_BYTES: usize = 9;
 
+/// The room around a large string, in which a frontend can put its own framing.
+const REFRAMING_BYTES: usize = 32;
+
 /// A reply of up to this size is copied out of the buffer, which a run then reuses. A longer one
 /// is likely to grow further, and gets [`LONG_BYTES`] at once.
 const SHORT_BYTES_MAX: usize = 128;
@@ -333,6 +336,9 @@ pub(crate) fn bulk_reply(
     fill: impl FnOnce(&mut Vec<u8>) -> Done,
 ) -> Result<Reply, Failure> {
     let mut out = Output::new(is_wanted).limited(bytes_max);
+    if is_wanted && length <= bytes_max {
+        out.buf.reserve_exact(length + REFRAMING_BYTES);
+    }
     if out.begin_token(BULK, length) {
         put_varint(&mut out.buf, length as u64);
         fill(&mut out.buf)?;

@@ -20,10 +20,10 @@ use kv_script::Abort;
 use resp::{Decoder, Encoder, Request, encode_request};
 use tokio::runtime::Runtime;
 
-use super::Caller;
 use super::listing::add_writes;
 use super::outages::is_staged_key;
 use super::timer::{TICK, Timer};
+use super::{Caller, large_string};
 use crate::commands::check_channel;
 use crate::connection::{allows, explain, track};
 use crate::denials::Origin;
@@ -216,6 +216,8 @@ pub(super) struct Host {
     pub(super) overlay: Overlay,
     /// Present once the overlay was admitted as a large one.
     pub(super) memory: Option<WorkingMemory>,
+    /// The bytes of the large strings that the round's transactions return.
+    returned_bytes: usize,
     /// The running job has begun a listing.
     pub(super) has_listed: bool,
     caller: Option<Caller>,
@@ -240,6 +242,7 @@ impl Host {
             node: None,
             overlay: Overlay::new(0, 0),
             memory: None,
+            returned_bytes: 0,
             has_listed: false,
             caller: None,
             database: 0,
@@ -276,7 +279,8 @@ impl Host {
     pub(super) fn execute(&mut self, command: &kv_core::Command<'_>) -> Result<Reply, Stop> {
         let node = self.node.as_mut().expect(IN_A_ROUND);
         let reply = self.overlay.execute(node, command);
-        let bytes = self.overlay.memory_bytes();
+        let string_bytes = reply.as_ref().ok().and_then(large_string::length).unwrap_or(0);
+        let bytes = self.overlay.memory_bytes() + self.returned_bytes + string_bytes;
         if bytes > UNCOUNTED_BYTES_MAX {
             let admit =
                 || node.runtime.block_on(Staging(node.frontend.handle.database()).admit_overlay());
@@ -314,12 +318,23 @@ impl Host {
         holds.map_err(|interrupt| node.stop(interrupt))
     }
 
-    /// Runs a request that the caller may run.
+    /// Moves a reply to `target`, if there is one and the reply is a large string.
+    fn move_string(&mut self, reply: &mut Reply, target: Option<&mut BytesMut>) -> bool {
+        let Some(target) = target else { return false };
+        let Some(encoded) = large_string::take_encoded(reply) else { return false };
+        self.returned_bytes += encoded.len();
+        *target = encoded;
+        true
+    }
+
+    /// Runs a request that the caller may run. If `large` is given, a reply that is one large
+    /// string replaces that, instead of being copied to `out`.
     pub(super) fn run(
         &mut self,
         command: Command,
         request: &Request<'_>,
         out: &mut Encoder<'_>,
+        mut large: Option<&mut BytesMut>,
     ) -> Ran {
         let spec = command.spec;
         Ok(match spec.handler {
@@ -327,8 +342,10 @@ impl Host {
                 let mut batch = core::mem::take(&mut self.batch);
                 let shape = write(request, &mut batch);
                 for (command, _) in batch.each() {
-                    let reply = self.execute(&command)?;
-                    if let Ok(shape) = shape {
+                    let mut reply = self.execute(&command)?;
+                    if let Ok(shape) = shape
+                        && !self.move_string(&mut reply, large.take())
+                    {
                         write_reply(&reply, spec.name, shape, out);
                     }
                 }
@@ -338,7 +355,13 @@ impl Host {
             }
             Handler::Read(read) => match read.commands(spec, request, Placement::AtData) {
                 Ok(commands) => {
-                    let replies = self.read_each(&commands)?;
+                    let mut replies = self.read_each(&commands)?;
+                    if let [reply] = &mut replies[..]
+                        && spec.returns_one_string()
+                        && self.move_string(reply, large)
+                    {
+                        return Ok(Ok(()));
+                    }
                     let source = kv_commands::Source::Replies(&replies);
                     // The replies carry the script's own time, which is frozen.
                     let mut context = Context::new(&|| 0).with_accesses(self.node());
@@ -477,7 +500,7 @@ impl kv_script::Host for Host {
         let ran = match decoder.decode(qualified.as_deref().unwrap_or(request)) {
             Ok(Some(request)) if !request.is_empty() => {
                 let ran = match self.admit(&request) {
-                    Ok(command) => self.run(command, &request, reply),
+                    Ok(command) => self.run(command, &request, reply, None),
                     Err(error) => Ok(Err(error)),
                 };
                 self.decoder = Some(decoder);

@@ -518,16 +518,16 @@ impl Rounds {
         command: kv_commands::Command,
         request: &Request<'_>,
     ) -> Result<BytesMut, Stop> {
-        let mut reply = BytesMut::with_capacity(REPLY_BYTES);
+        let (mut reply, mut large) = (BytesMut::with_capacity(REPLY_BYTES), BytesMut::new());
         let out = &mut Encoder::new(&mut reply, caller.protocol);
         self.host.borrow_mut().set_caller(caller);
         self.host.borrow_mut().overlay.begin_request(false);
         let result = match command.spec.handler {
             Handler::Control(_) => self.scripts.run(command, request, out)?,
-            _ => self.host.borrow_mut().run(command, request, out)?,
+            _ => self.host.borrow_mut().run(command, request, out, Some(&mut large))?,
         };
         result.unwrap_or_else(|error| out.error(error.text()));
-        Ok(reply)
+        Ok(if large.is_empty() { reply } else { large })
     }
 }
 
