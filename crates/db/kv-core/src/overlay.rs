@@ -409,9 +409,13 @@ impl Overlay {
         let mut machine = self.machine.take().unwrap_or_default();
         let mut table = OverlayTable::new(self, source);
         let time = table.begin(command.first_key(), has_duration(command))?;
+        if scans_string(command) {
+            table.begin_scan();
+        }
         let reply = machine.at(time, rules).execute(&mut table, command, true)?;
-        let pinned = table.pinned;
-        if table.has_written {
+        let (pinned, has_written) = (table.pinned, table.has_written);
+        drop(table);
+        if has_written {
             self.wrote(command);
         }
         self.machine = Some(machine);
@@ -486,6 +490,19 @@ impl Overlay {
 
 fn value_bytes(record: Option<&(Meta, Bytes)>) -> usize {
     record.map_or(0, |(_, value)| value.len())
+}
+
+/// Returns true if a command may read all pages of a large string, in order.
+const fn scans_string(command: &Command<'_>) -> bool {
+    use crate::StringCommand::{Digest, PutLarge, Range};
+    matches!(
+        command,
+        Command::Get { .. }
+            | Command::GetDelete { .. }
+            | Command::GetExpire { .. }
+            | Command::Put(_)
+            | Command::String(Digest { .. } | PutLarge(_) | Range { .. })
+    )
 }
 
 /// Returns true if a command sets a deadline by a duration.

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{FRAMING_BYTES, Interrupt, OptimisticCommand, Overlay, Source, patches, value_bytes};
+use super::{
+    Entry, FRAMING_BYTES, Interrupt, OptimisticCommand, Overlay, Source, patches, value_bytes,
+};
 use crate::collections::is_reserved;
 use crate::command::Command;
 use crate::effects::Effect;
@@ -16,6 +18,10 @@ use crate::table::{Patch, Record, Table};
 use crate::time::ClusterTime;
 use crate::transaction::{Compare, Transaction};
 use crate::value::{Kind, Meta};
+
+/// The pages that stay cached after a command has scanned a string. All of them would be a second
+/// copy of its reply.
+const SCANNED_PAGES_KEPT: usize = 64;
 
 pub(super) struct OverlayTable<'o> {
     overlay: &'o mut Overlay,
@@ -32,6 +38,9 @@ pub(super) struct OverlayTable<'o> {
     pub(super) has_written: bool,
     /// The entries from this position on are new, and no page or event refers to them.
     pub(super) pinned: usize,
+    /// Once the overlay has this many entries, a page that is read replaces `uncached` instead.
+    cached_max: usize,
+    uncached: Option<(Meta, Bytes)>,
 }
 
 impl<'o> OverlayTable<'o> {
@@ -46,6 +55,8 @@ impl<'o> OverlayTable<'o> {
             others: BTreeSet::new(),
             has_duration: false,
             has_written: false,
+            cached_max: usize::MAX,
+            uncached: None,
         }
     }
 
@@ -61,6 +72,22 @@ impl<'o> OverlayTable<'o> {
             self.time = self.overlay.entries[at].clock;
         }
         Ok(self.time)
+    }
+
+    /// Prepares a command that reads each page once.
+    pub(super) const fn begin_scan(&mut self) {
+        self.cached_max = self.overlay.entries.len() + SCANNED_PAGES_KEPT;
+    }
+
+    /// Reads a page that the overlay lacks, and leaves no entry. The commit compares its owner.
+    fn read_uncached(&mut self, page: &[u8]) -> Result<Option<Record<'_>>, Interrupt> {
+        let at = self.open_page(page, true)?;
+        let record = self.overlay.entries[at].record.take();
+        self.overlay.held_bytes -= page.len() + value_bytes(record.as_ref()) + size_of::<Entry>();
+        self.uncached = record.map(|(meta, value)| (self.convert(at, meta, 1), value));
+        self.overlay.unlink(at);
+        self.overlay.entries.truncate(at);
+        Ok(self.uncached.as_ref().map(|(meta, value)| Record { meta: *meta, value }))
     }
 
     /// Fetches a user's key unless it is here, and adds it to the running unit.
@@ -210,6 +237,11 @@ impl Table for OverlayTable<'_> {
             return Ok(None);
         }
         let at = match is_reserved(key) {
+            true if self.overlay.entries.len() >= self.cached_max
+                && self.overlay.position(key).is_none() =>
+            {
+                return self.read_uncached(key);
+            }
             true => self.open_page(key, true)?,
             false => self.open(key)?,
         };

@@ -335,6 +335,29 @@ fn patches_of_a_long_string_survive_rollbacks_and_commit_only_their_bytes() {
 }
 
 #[test]
+fn a_large_string_is_read_without_keeping_its_pages() {
+    let (key, value, mut group) = (&b"k"[..], b"0123456".repeat(400_000), Group::default());
+    let [mut writer, mut reader] = [1, 2].map(|seed| {
+        let mut overlay = Overlay::new(DATE_MS, seed);
+        overlay.allow_staging();
+        overlay.begin_unit();
+        overlay
+    });
+    let write = Command::SetRange { key, offset: 17_000_000, value: &value };
+    assert_eq!(writer.execute(&mut group, &write), Ok(Reply::Integer(19_800_000)));
+    assert_eq!(group.commit(DATE_MS, &writer), [(vec![0], true)]);
+    let (get, change) =
+        (Command::Get { key }, Command::SetRange { key, offset: 19_000_000, value: b"x" });
+    for command in [&get, &change, &get] {
+        let expected = writer.execute(&mut Group::default(), command).unwrap();
+        assert!(reader.execute(&mut group, command) == Ok(expected), "the replies differ");
+    }
+    assert!(reader.memory_bytes() < value.len() / 2, "{}", reader.memory_bytes());
+    group.run(&Command::Delete { keys: vec![key] });
+    assert_eq!(reader.execute(&mut group, &get).err(), Some(Interrupt::Conflict));
+}
+
+#[test]
 fn a_large_overlay_rolls_back_unsaved_writes_and_its_pieces_are_its_commit() {
     let names: Vec<_> = (0..66_000).map(|it| it.to_string()).collect();
     let many = Command::Delete { keys: names.iter().map(String::as_bytes).collect() };
