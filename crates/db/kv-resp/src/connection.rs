@@ -126,12 +126,6 @@ enum Next {
     Close,
 }
 
-/// Why a connection leaves its thread.
-enum Exit {
-    Closed,
-    LargeInput,
-}
-
 /// A client's connection.
 pub(super) struct Connection {
     frontend: Arc<Frontend>,
@@ -218,77 +212,6 @@ impl Connection {
             marks: observe::Marks::default(),
             mute: mute::Mute::default(),
             written: written::Written::default(),
-        }
-    }
-
-    async fn serve(&mut self, mut first: Option<Next>) -> io::Result<Exit> {
-        loop {
-            if first.is_none() && has_large_request(self) {
-                return Ok(Exit::LargeInput);
-            }
-            let next = first.take().unwrap_or_else(|| self.process());
-            match next {
-                Next::Read if traffic::is_paced(self) && traffic::is_receiving(self) => {
-                    if !Box::pin(traffic::fill_with_reserve(self)).await? {
-                        return Ok(Exit::Closed);
-                    }
-                }
-                Next::Read => {
-                    if !self.written.is_empty() && self.transaction.is_none() {
-                        Box::pin(notices::add_invalidations(self)).await;
-                    }
-                    self.flush().await?;
-                    if self.receive().await? == 0 {
-                        return Ok(Exit::Closed);
-                    }
-                }
-                Next::Flush if traffic::is_paced(self) => {
-                    Box::pin(traffic::flush_surplus(self)).await?;
-                }
-                Next::Flush => {
-                    let is_answered = self.pending.is_empty() && self.transaction.is_none();
-                    if is_answered && !self.written.is_empty() {
-                        Box::pin(notices::add_invalidations(self)).await;
-                    }
-                    self.flush().await?;
-                }
-                Next::Yield => self.yield_thread().await,
-                Next::Execute => self.execute().await,
-                Next::Fetch(reads) => {
-                    self.frontend.handle.database().reads(self.freshness()).fetch(&reads).await;
-                }
-                Next::Estimate(at, read) => Box::pin(divert_if_large(self, at, read)).await,
-                Next::Stream => Box::pin(self.send_owed()).await?,
-                Next::Barrier => self.wait_to_read().await,
-                Next::Listing(command, parse) => self.list(command, parse).await,
-                Next::Transaction if traffic::is_paced(self) => {
-                    Box::pin(traffic::run_paced(self)).await;
-                }
-                Next::Transaction => run_transaction(self).await,
-                Next::Throttle => Box::pin(self.frontend.eviction().wait()).await,
-                Next::Deferred => self.complete_deferred().await,
-                Next::Scripts(command) => Box::pin(self.run_scripts(command)).await,
-                Next::Watch => self.watch().await,
-                Next::Block(command, blocking) => {
-                    if !Box::pin(self.block(command, *blocking)).await? {
-                        return Ok(Exit::Closed);
-                    }
-                }
-                Next::Lock => {
-                    if !self.take_lock().await? {
-                        return Ok(Exit::Closed);
-                    }
-                }
-                Next::Prove => self.auth.confirm_users(&self.frontend).await,
-                Next::Users(command, control) => self.run_user_command(command, control).await,
-                Next::Slots(control) => self.change_slots(control).await,
-                Next::Sleep(pause) => {
-                    tokio::time::sleep(pause).await;
-                    self.took(pause);
-                }
-                Next::Dump => return Box::pin(send_dump(self)).await.map(|()| Exit::Closed),
-                Next::Close => return self.flush().await.map(|()| Exit::Closed),
-            }
         }
     }
 
