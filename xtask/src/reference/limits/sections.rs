@@ -75,6 +75,8 @@ pub(super) const SECTIONS: &[(&str, &[Source])] = &[
             "Comparisons, and operations, of a gRPC transaction or of all those in a `Batch`."),
         Named("kv-node/node/watches.rs", "WATCHES_MAX", "Watches of one replica."),
         Named("kv-core/streamed.rs", "STREAMED_BYTES_MAX", "A streamed reply."),
+        Named("engine/pin.rs", "IMAGE_BYTES_MAX",
+            "Data that may be overwritten while it is being streamed."),
         Named("kv-node/accounts.rs", "UNAUTHENTICATED_REQUEST_BYTES_MAX",
             "A request before authentication."),
         Named("listen/handshakes.rs", "PENDING_MAX",
