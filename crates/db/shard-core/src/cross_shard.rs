@@ -42,7 +42,6 @@ use self::reservations::Reserved;
 pub use self::reservations::{postpone_keys, release_keys, reserve_keys};
 use self::rewrite::{Rewrite, expiry_of, holds_collection, needs_rewrite};
 pub use self::shares::merge;
-pub(crate) use self::snapshot::try_snapshot;
 use crate::configuration::HOME;
 use crate::join::join_all;
 use crate::known::Known;

@@ -21,17 +21,14 @@ use stdx::GroupId;
 
 use self::enqueues::Deferral;
 pub use self::plan::safe_to_retry;
-use self::plan::{BUNDLE_BYTES_MAX, BUNDLE_COMMANDS_MAX, Route, Step, place, plan};
+use self::plan::{Route, Step, place, plan};
 pub use self::shared::{is_shareable, ordered_groups, route_shared, shareable_groups};
 use self::split::Split;
-use crate::cross_shard::{Coordinator, is_moving, run_across, try_snapshot};
+use crate::cross_shard::{Coordinator, is_moving, run_across};
 use crate::join::join_all;
 use crate::staging::run_staged;
 
 const NOT_RUN: Reply = Reply::Error(ReplyError::NotReached);
-
-/// Fewer reads run one by one in strict order: a snapshot needs two requests to each group.
-const SNAPSHOT_READS_MIN: usize = 8;
 
 /// Which commands of a batch take effect in the order in which they were sent.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -117,7 +114,6 @@ async fn route_in_steps<R: Router>(
         outcomes: vec![None; items.len()],
         failed: BTreeSet::new(),
         is_degraded: false,
-        snapshot_reads_max: BUNDLE_COMMANDS_MAX,
     };
     routing.run(answers, backoff).await;
     let outcomes = routing.outcomes;
@@ -206,8 +202,6 @@ struct Routing<'r, 'a, R: Router> {
     failed: BTreeSet<GroupId>,
     /// A request has timed out, so the rest of the batch does not wait again.
     is_degraded: bool,
-    /// Shrinks with each snapshot that fails, so that a batch wastes few attempts.
-    snapshot_reads_max: usize,
 }
 
 impl<R: Router> Routing<'_, '_, R> {
@@ -250,12 +244,6 @@ impl<R: Router> Routing<'_, '_, R> {
         let Some(known) = self.router.known() else {
             return (queue.len(), queue.to_vec());
         };
-        if self.order == Order::Strict
-            && self.router.supports_slot_locks()
-            && let Some(count) = self.snapshot(queue, attempt).await
-        {
-            return (count, Vec::new());
-        }
         let (router, items, configuration) = (self.router, self.items, known.at(attempt));
         let place = |command: &Command<'_>| place(command, configuration, router);
         let commands = queue.iter().map(|nth| &items[*nth].command);
@@ -293,30 +281,6 @@ impl<R: Router> Routing<'_, '_, R> {
         let is_refused = matches!(&self.outcomes[queue[0]], Some(Ok(reply)) if is_moving(reply));
         let refused = if is_refused { &queue[..count] } else { &[] };
         (count, refused.to_vec())
-    }
-
-    /// Answers the leading reads at one instant, which keeps their order. Returns their number.
-    async fn snapshot(&mut self, queue: &[usize], attempt: usize) -> Option<usize> {
-        let (items, mut reads, mut bytes) = (self.items, Vec::new(), 0);
-        for nth in queue.iter().take(self.snapshot_reads_max) {
-            let Item { command, encoded: Some(encoded) } = &items[*nth] else { break };
-            bytes += encoded.len();
-            let is_keyed = command.first_key().is_some() && !command.is_keyspace_wide();
-            if !command.is_read() || !is_keyed || bytes > BUNDLE_BYTES_MAX {
-                break;
-            }
-            reads.push(command.clone());
-        }
-        let count = reads.len();
-        if count < SNAPSHOT_READS_MIN {
-            return None;
-        }
-        let Some(outcome) = try_snapshot(self.router, reads, attempt).await else {
-            self.snapshot_reads_max = count / 4;
-            return None;
-        };
-        self.conclude(&queue[..count], outcome);
-        Some(count)
     }
 
     /// Runs a bundle in a shared transaction; false if it did not run. With a transaction each, many

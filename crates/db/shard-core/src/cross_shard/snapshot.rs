@@ -31,32 +31,6 @@ struct Collected {
     replies: Vec<Reply>,
 }
 
-impl Collected {
-    fn into_reply(self) -> Reply {
-        Reply::Transaction(Box::new(TransactionReply { succeeded: true, replies: self.replies }))
-    }
-}
-
-/// Tries once to answer reads of keys from one snapshot, without locks. `None` if a writer
-/// interferes, or if their replies are too large together.
-pub(crate) async fn try_snapshot<C: Coordinator>(
-    coordinator: &C,
-    reads: Vec<Command<'_>>,
-    attempt: usize,
-) -> Option<Result<Vec<Reply>, C::Error>> {
-    let reads = only_if(Vec::new(), reads);
-    let placement = locate(coordinator, &reads, None, attempt)?;
-    let shares = &split(&reads, &placement)?;
-    let snapshot = Snapshot { coordinator, shares };
-    let replies = match snapshot.optimistic().await {
-        Ok(collected) => collected.into_iter().map(Collected::into_reply).collect(),
-        Err(abort) => return abort.err().map(Err),
-    };
-    let replies = merge_replies(&reads, shares, replies)?.replies;
-    let is_complete = !replies.contains(&Reply::Error(ReplyError::AnswerTooLarge));
-    is_complete.then_some(Ok(replies))
-}
-
 /// Runs a transaction of reads on one snapshot, optionally only over some slots.
 pub(super) async fn read<C: Coordinator>(
     coordinator: &C,
@@ -77,7 +51,9 @@ pub(super) async fn read<C: Coordinator>(
     }
     let snapshot = Snapshot { coordinator, shares };
     let rounds = if scope.is_some() { 1 } else { OPTIMISTIC_ROUNDS };
-    let replies = snapshot.take(rounds).await?.into_iter().map(Collected::into_reply);
+    let replies = snapshot.take(rounds).await?.into_iter().map(|it| {
+        Reply::Transaction(Box::new(TransactionReply { succeeded: true, replies: it.replies }))
+    });
     let merged = merge_replies(&reads, snapshot.shares, replies.collect());
     evaluate(transaction, merged.ok_or(Ok(RETRY))?.replies).map_err(Ok)
 }

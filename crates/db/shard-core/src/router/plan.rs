@@ -10,8 +10,8 @@ use crate::configuration::{Configuration, HOME};
 use crate::cross_shard::is_moving;
 
 /// The most commands, and bytes of values, in one bundle.
-pub(super) const BUNDLE_COMMANDS_MAX: usize = 4_096;
-pub(super) const BUNDLE_BYTES_MAX: usize = 1 << 20;
+const BUNDLE_COMMANDS_MAX: usize = 4_096;
+const BUNDLE_BYTES_MAX: usize = 1 << 20;
 
 /// The encoding overhead of a key-value pair in a log entry.
 const PAIR_BYTES: usize = 2;

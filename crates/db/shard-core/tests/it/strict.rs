@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use kv_core::{Batch, Command, Reply, ReplyError, TransactionReply};
+use kv_core::{Batch, Command, Reply, ReplyError};
 use shard_core::{Coordinator, Known, Order, Router, route};
 use stdx::GroupId;
 
@@ -21,10 +21,6 @@ enum Fault {
     Locked,
     /// A shared transaction has an unknown outcome.
     Unknown,
-    /// No snapshot is still valid in its second round.
-    Conflict,
-    /// The replies of a snapshot exceed its limit.
-    TooLarge,
 }
 
 /// Answers each command with its key.
@@ -38,16 +34,6 @@ struct Cluster {
 impl Cluster {
     fn answer(&self, command: &Command<'_>) -> Reply {
         match (command, self.fault) {
-            (Command::Read(read), Some(Fault::Conflict)) if read.validates.is_some() => HELD,
-            (Command::Read(read), _) if read.validates.is_some() => Reply::Ok,
-            (Command::Read(read), fault) => {
-                let mut replies = vec![Reply::Version(1), Reply::Value(Some(Bytes::new()))];
-                replies.extend(read.reads.iter().map(echo));
-                if fault == Some(Fault::TooLarge) {
-                    *replies.last_mut().unwrap() = Reply::Error(ReplyError::AnswerTooLarge);
-                }
-                Reply::Transaction(Box::new(TransactionReply { succeeded: true, replies }))
-            }
             (_, Some(Fault::Locked)) if command.first_key() == Some(KEYS[1]) => HELD,
             _ => echo(command),
         }
@@ -156,15 +142,4 @@ fn writes_before_a_read_share_a_transaction_whose_failure_ends_the_pipeline() {
     let mut expected = vec![Reply::Error(ReplyError::Undecided); 9];
     expected.push(Reply::Error(ReplyError::NotReached));
     assert_eq!(run(&commands, Some(Fault::Unknown)), (expected, vec![(SHARED, 9)]));
-}
-
-#[test]
-fn many_reads_take_one_snapshot_or_run_one_by_one_after_few_attempts() {
-    let commands: Vec<_> = (0..59).map(read).chain([write(2)]).collect();
-    let round = [(1, 1), (2, 1), (3, 1)];
-    assert_eq!(requests(&commands, None), [round.repeat(2), vec![(3, 1)]].concat());
-    for fault in [Fault::Conflict, Fault::TooLarge] {
-        // Two rounds each for 59 reads and for 14.
-        assert_eq!(requests(&commands, Some(fault)).len(), 4 * round.len() + commands.len());
-    }
 }
