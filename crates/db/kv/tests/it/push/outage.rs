@@ -56,7 +56,7 @@ async fn every_request_gets_exactly_one_reply() {
 async fn a_failed_watch_aborts_the_transaction() {
     let mut site = minority().await;
     let mut client = site.connect(n(1)).await;
-    client.until("WATCH k", "-CLUSTERDOWN").await;
+    client.until("GET k", "-CLUSTERDOWN").await;
     client.call("UNWATCH").await;
     assert!(client.call("WATCH k").await.starts_with("-CLUSTERDOWN"));
     site.cluster.start(n(2)).await;
