@@ -89,4 +89,25 @@ async fn line_requests_and_strict_pipelines_take_effect_in_order_across_groups()
     }
     let length = Client::connect(reader.local_addr()).call(&["LLEN", list]);
     assert_eq!(length, Value::Integer(i64::try_from(5 * ROUNDS).unwrap()));
+
+    // Pipelined reads in the reverse order never find an earlier key behind a later one.
+    let keys = keys("read-");
+    let pipeline = keys.each_ref().map(|key| format!("APPEND {key} x\r\n")).concat() + "PING\r\n";
+    let reads = [2, 1, 0].map(|nth: usize| format!("STRLEN {}\r\n", keys[nth]).repeat(8)).concat();
+    let address = strict.local_addr();
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(testkit::DEADLINE)).unwrap();
+    let mut replies = BufReader::new(stream.try_clone().unwrap()).lines();
+    let mut lengths = || -> Vec<usize> {
+        stream.write_all(reads.as_bytes()).unwrap();
+        replies.by_ref().take(24).map(|line| line.unwrap()[1..].parse().unwrap()).collect()
+    };
+    thread::scope(|scope| {
+        let writer = scope.spawn(|| send_rounds(address, &pipeline, "+PONG"));
+        while !writer.is_finished() {
+            let found = lengths();
+            assert!(found.is_sorted(), "{found:?}");
+        }
+    });
+    assert_eq!(lengths(), [ROUNDS; 24]);
 }
