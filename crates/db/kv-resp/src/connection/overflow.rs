@@ -3,6 +3,7 @@
 //! The log returns a large value too, but its group serves nothing else meanwhile, and it cannot
 //! undo a transaction whose replies exceed their limit. The executor has neither fault.
 
+use core::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::collections::Call;
@@ -19,6 +20,9 @@ pub(super) const REFUSED: CommandError = CommandError::fixed(
     "EXECABORT Transaction discarded: its replies would exceed 1 GiB; this attempt wrote nothing",
 );
 
+/// The bytes of names that a forecast substitutes. Each use of a short name may copy a long one.
+const SUBSTITUTED_BYTES_MAX: usize = 64 << 20;
+
 /// Commands that would now return about as much as those of a transaction.
 #[derive(Default)]
 pub(super) struct Forecast {
@@ -30,8 +34,7 @@ pub(super) struct Forecast {
     pub(super) has_keyless: bool,
     /// The numbers of the collection writes that return elements.
     pops: BTreeSet<u16>,
-    /// For each target of a rename or copy, the key that has its value now.
-    sources: BTreeMap<Vec<u8>, Vec<u8>>,
+    sources: Sources,
 }
 
 impl Forecast {
@@ -45,8 +48,8 @@ impl Forecast {
         while let Ok(command) = Command::decode(&mut encoded) {
             self.has_keyless |= command.first_key().is_none();
             if let Some((source, target)) = moved(&command) {
-                let source = source_of(&self.sources, source).to_vec();
-                self.sources.insert(target.to_vec(), source);
+                let source = self.sources.of(source).to_vec();
+                self.sources.names.insert(target.to_vec(), source);
             }
             let Some(read) = equivalent(&command, &self.pops, &self.sources) else { continue };
             let mut may_have_pages = false;
@@ -88,17 +91,33 @@ fn moved<'c>(command: &'c Command<'_>) -> Option<(&'c [u8], &'c [u8])> {
     }
 }
 
-fn source_of<'a>(sources: &'a BTreeMap<Vec<u8>, Vec<u8>>, key: &'a [u8]) -> &'a [u8] {
-    sources.get(key).map_or(key, Vec::as_slice)
+/// For each target of a rename or copy, the key that has its value now.
+#[derive(Default)]
+struct Sources {
+    names: BTreeMap<Vec<u8>, Vec<u8>>,
+    substituted_bytes: Cell<usize>,
+}
+
+impl Sources {
+    /// The key to measure in place of `key`. After [`SUBSTITUTED_BYTES_MAX`] it is `key` itself.
+    fn of<'a>(&'a self, key: &'a [u8]) -> &'a [u8] {
+        match self.names.get(key) {
+            Some(source) if self.substituted_bytes.get() < SUBSTITUTED_BYTES_MAX => {
+                self.substituted_bytes.update(|bytes| bytes + source.len());
+                source
+            }
+            _ => key,
+        }
+    }
 }
 
 /// The command to measure in place of one that returns stored values.
 fn equivalent<'c>(
     command: &'c Command<'_>,
     pops: &BTreeSet<u16>,
-    sources: &'c BTreeMap<Vec<u8>, Vec<u8>>,
+    sources: &'c Sources,
 ) -> Option<Command<'c>> {
-    let key = source_of(sources, command.first_key()?);
+    let key = sources.of(command.first_key()?);
     Some(match *command {
         Command::Get { .. }
         | Command::Look { with_value: true, .. }
@@ -112,9 +131,23 @@ fn equivalent<'c>(
             Command::String(StringCommand::Range { key, start, end })
         }
         Command::Call(ref call) if command.is_read() || pops.contains(&call.op().number) => {
-            let args = call.args().iter().skip(1).map(|arg| source_of(sources, arg));
+            let args = call.args().iter().skip(1).map(|arg| sources.of(arg));
             Command::Call(Call::new(call.op(), args, 0))
         }
         _ => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_uses_of_a_renamed_key_copy_a_bounded_number_of_bytes() {
+        let source = vec![b'k'; 1 << 15];
+        let names = [(b"a".to_vec(), source.clone())].into();
+        let sources = Sources { names, ..Sources::default() };
+        let followed = (0..100_000).filter(|_| sources.of(b"a").len() == source.len()).count();
+        assert_eq!(followed * source.len(), SUBSTITUTED_BYTES_MAX);
+    }
 }
