@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use group_core::Outcome;
-use kv_core::limits::COMMAND_KEYS_MAX;
+use kv_core::limits::MATCHING_KEYS_MAX;
 use kv_core::{Batch, Reply, ReplyError};
 use stdx::GroupId;
 
@@ -96,7 +96,7 @@ fn encoded_bytes_max(reply: &Reply) -> usize {
             FRAMING + done.replies.iter().map(encoded_bytes_max).sum::<usize>()
         }
         // The peer would not decode it.
-        Reply::Listing(page) if page.items.len() > COMMAND_KEYS_MAX => OUTCOME_BYTES_MAX,
+        Reply::Listing(page) if page.items.len() > MATCHING_KEYS_MAX => OUTCOME_BYTES_MAX,
         Reply::Listing(page) => reply.payload_bytes() + FRAMING + page.items.len() * FRAMING / 2,
         _ => reply.payload_bytes() + FRAMING,
     }
@@ -104,7 +104,20 @@ fn encoded_bytes_max(reply: &Reply) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use kv_core::ListPage;
+    use kv_core::limits::COMMAND_KEYS_MAX;
+    use kv_core::view::key_only;
+
     use super::*;
+
+    #[test]
+    fn a_listing_of_more_keys_than_a_command_has_is_delivered() {
+        let items = vec![key_only(Bytes::from_static(b"k")); COMMAND_KEYS_MAX + 1];
+        let listing = Reply::Listing(Box::new(ListPage { items, ..ListPage::default() }));
+        let fitted = fit(vec![listing], OUTCOME_BYTES_MAX, ReplyError::Undecided);
+        assert!(matches!(fitted[..], [Reply::Listing(_)]));
+    }
 
     #[test]
     fn only_the_replies_beyond_a_frame_are_replaced() {
