@@ -25,6 +25,17 @@ pub(super) struct Labels {
     pub(super) library_version: Vec<u8>,
 }
 
+impl Labels {
+    /// Whether the library is known to skip a push that it does not know. Others may take it for
+    /// the reply, as redis-py before version 8 can with an old hiredis.
+    pub(super) fn ignores_unknown_pushes(&self) -> bool {
+        let major = self.library_version.split(|byte| *byte == b'.').next();
+        let major = major.and_then(|it| str::from_utf8(it).ok()?.parse::<u32>().ok());
+        // Frameworks append their own name, as in `redis-py(django-redis_v7)`.
+        self.library.split(|byte| *byte == b'(').next() == Some(b"redis-py") && major >= Some(8)
+    }
+}
+
 /// A connection's shared state, and the means to close it.
 #[derive(Debug)]
 pub(super) struct Client {
@@ -41,6 +52,8 @@ pub(super) struct Client {
     /// The client is changing users, perhaps its own password.
     pub(super) is_changing: AtomicBool,
     pub(super) resp3: AtomicBool,
+    /// See [`Labels::ignores_unknown_pushes`].
+    pub(super) accepts_heartbeats: AtomicBool,
     pub(super) no_evict: AtomicBool,
     pub(super) no_touch: AtomicBool,
     /// Held while a blocking pop is in flight, whose reply precedes its invalidations.
@@ -214,6 +227,7 @@ impl Clients {
             resp3: AtomicBool::new(false),
             no_evict: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
+            accepts_heartbeats: AtomicBool::new(false),
             popping: tokio::sync::Mutex::new(()),
             dump_options: Default::default(),
             database: AtomicU8::new(0),
@@ -304,6 +318,27 @@ impl Clients {
                 client.stop();
             }
             empty.await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Labels;
+
+    #[test]
+    fn only_redis_py_from_version_8_is_known_to_ignore_pushes() {
+        for (library, version, expected) in [
+            ("redis-py", "8.2.1", true),
+            ("redis-py(django-redis_v7)", "10.0.0", true),
+            ("redis-py", "7.1.0", false),
+            ("redis-py", "", false),
+            ("redis-pyx", "8.0.0", false),
+            ("redis-rb", "8.0.0", false),
+        ] {
+            let (library, library_version) = (library.into(), version.into());
+            let labels = Labels { library, library_version, ..Labels::default() };
+            assert_eq!(labels.ignores_unknown_pushes(), expected, "{labels:?}");
         }
     }
 }

@@ -72,6 +72,7 @@ fn setinfo(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
     };
     check_label(value, what)?;
     *slot = value.to_vec();
+    session.client.accepts_heartbeats.store(labels.ignores_unknown_pushes(), Ordering::Relaxed);
     out.ok();
     Ok(Flow::Continue)
 }

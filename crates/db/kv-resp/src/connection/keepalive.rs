@@ -1,9 +1,11 @@
-//! Paces the last `+QUEUED` replies while a large `EXEC` runs, so that the client's read timeout
-//! does not expire. redis-py would send the transaction again, up to ten times.
+//! Keeps a client's read timeout from expiring during a long command. redis-py would send the
+//! command again, up to ten times.
 //!
-//! RESP2 has no heartbeat, but a pipelining client sends `EXEC` before it reads those replies. Only
-//! their timing changes. If `EXEC` arrives after the input has run dry, none are left: until then,
-//! the client was indistinguishable from one that waits for them.
+//! A client that is known to ignore them gets RESP3 pushes as heartbeats.
+//!
+//! RESP2 has no heartbeat, but a pipelining client sends a large `EXEC` before it reads the last
+//! `+QUEUED` replies, so those are paced. If `EXEC` arrives after the input has run dry, none are
+//! left: until then, the client was indistinguishable from one that waits for them.
 
 use core::time::Duration;
 use std::io;
@@ -27,6 +29,8 @@ const REPLY_PERIOD: Duration = Duration::from_secs(2);
 const BYTE_PERIOD: Duration = Duration::from_secs(3);
 const SCARCE_BYTES: usize = 45;
 
+const HEARTBEAT: &[u8] = b">1\r\n$17\r\nkontiki-heartbeat\r\n";
+
 /// Sends `unsent` slowly, and advances it. Cancel safe, if the stream is flushed later.
 pub(super) async fn trickle(stream: &mut Stream, unsent: &mut &[u8]) -> io::Result<()> {
     while let Some((pause, bytes)) = next_piece(unsent) {
@@ -36,6 +40,23 @@ pub(super) async fn trickle(stream: &mut Stream, unsent: &mut &[u8]) -> io::Resu
         stream.flush().await?;
     }
     Ok(())
+}
+
+/// Sends a heartbeat in each period at whose end `is_alive` holds. If this is cancelled, `unsent` is
+/// the rest of one, which must precede the next reply.
+pub(super) async fn send_heartbeats(
+    stream: &mut Stream,
+    unsent: &mut &[u8],
+    is_alive: impl Fn() -> bool,
+) -> io::Result<()> {
+    loop {
+        tokio::time::sleep(BYTE_PERIOD).await;
+        if is_alive() {
+            *unsent = HEARTBEAT;
+            stream.write_all_buf(unsent).await?;
+            stream.flush().await?;
+        }
+    }
 }
 
 /// The pause before the next write, and its length.

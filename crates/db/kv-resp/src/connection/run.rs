@@ -68,22 +68,11 @@ impl Connection {
                     self.flush().await?;
                 }
                 Next::Yield => self.yield_thread().await,
-                Next::Execute => self.execute().await,
                 Next::Fetch(reads) => {
                     self.frontend.handle.database().reads(self.freshness()).fetch(&reads).await;
                 }
-                Next::Estimate(at, read) => Box::pin(divert_if_large(self, at, read)).await,
                 Next::Stream => Box::pin(self.send_owed()).await?,
-                Next::Barrier => self.wait_to_read().await,
-                Next::Listing(command, parse) => self.list(command, parse).await,
-                Next::Transaction if traffic::is_paced(self) => {
-                    Box::pin(traffic::run_paced(self)).await;
-                }
-                Next::Transaction => run_transaction(self).await,
-                Next::Throttle => Box::pin(self.frontend.eviction().wait()).await,
                 Next::Deferred => self.complete_deferred().await,
-                Next::Scripts(command) => Box::pin(self.run_scripts(command)).await,
-                Next::Watch => self.watch().await,
                 Next::Block(command, blocking) => {
                     if !Box::pin(self.block(command, *blocking)).await? {
                         return Ok(Exit::Closed);
@@ -103,8 +92,30 @@ impl Connection {
                 }
                 Next::Dump => return Box::pin(send_dump(self)).await.map(|()| Exit::Closed),
                 Next::Close => return self.flush().await.map(|()| Exit::Closed),
+                step if traffic::has_heartbeats(self)
+                    || matches!(step, Next::Transaction) && traffic::is_paced(self) =>
+                {
+                    let running = traffic::with_keepalive(self, |it| Box::pin(run_step(it, step)));
+                    Box::pin(running).await;
+                }
+                step => run_step(self, step).await,
             }
         }
+    }
+}
+
+/// Runs a step that waits for the node, and does not use the socket.
+async fn run_step(connection: &mut Connection, step: Next) {
+    match step {
+        Next::Execute => connection.execute().await,
+        Next::Estimate(at, read) => Box::pin(divert_if_large(connection, at, read)).await,
+        Next::Barrier => connection.wait_to_read().await,
+        Next::Listing(command, parse) => connection.list(command, parse).await,
+        Next::Transaction => run_transaction(connection).await,
+        Next::Throttle => Box::pin(connection.frontend.eviction().wait()).await,
+        Next::Scripts(command) => Box::pin(connection.run_scripts(command)).await,
+        Next::Watch => connection.watch().await,
+        _ => unreachable!("`serve` runs the other steps"),
     }
 }
 

@@ -19,7 +19,7 @@ use crate::limits;
 
 /// A client's socket, with its flow control.
 pub(super) struct Socket {
-    /// `None` while a paced `EXEC`, which does no I/O on it, borrows the connection.
+    /// `None` while a keepalive borrows it.
     pub(super) stream: Option<Stream>,
     /// The client's use of its memory quota, if there is one.
     held: Option<Held>,
@@ -40,7 +40,7 @@ impl Socket {
 
     #[inline]
     pub(super) fn stream(&mut self) -> &mut Stream {
-        self.stream.as_mut().expect("no EXEC is running")
+        self.stream.as_mut().expect("no keepalive is running")
     }
 
     /// Whether more input has arrived. Tokio's readiness may be stale, so this asks the kernel.
@@ -120,7 +120,7 @@ impl Sender<'_> {
         let timer = self.stall.get_or_insert_with(|| Box::pin(sleep(limits::BACKLOG_DELAY)));
         ready!(timer.as_mut().poll(context));
         let reason = loop {
-            let stream = self.socket.stream.as_mut().expect("no EXEC is running");
+            let stream = self.socket.stream.as_mut().expect("no keepalive is running");
             ready!(self.socket.backlog.poll_read(context, stream));
             if self.socket.backlog.bytes() > limits::BACKLOG_BYTES_MAX {
                 break format!("more than {} MiB are waiting", limits::BACKLOG_BYTES_MAX >> 20);

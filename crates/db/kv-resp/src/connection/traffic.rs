@@ -5,18 +5,19 @@ use core::pin::pin;
 use core::sync::atomic::Ordering;
 use core::task::{Poll, ready};
 use std::io;
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Buf as _, BytesMut};
 use listen::Boxed;
-use resp::Encoder;
+use resp::{Encoder, Protocol};
 use tokio::io::AsyncReadExt as _;
 
 use super::backlog::Backlog;
 use super::observe::Marks;
 use super::owed::Owed;
 use super::socket::Sender;
-use super::{Connection, keepalive, run_transaction};
+use super::{Connection, keepalive};
 use crate::limits;
 
 impl Connection {
@@ -149,8 +150,20 @@ pub(super) fn is_paced(connection: &Connection) -> bool {
     let is_large = connection.transaction.as_ref().is_some_and(|it| {
         it.count > keepalive::UNPACED_COMMANDS_MAX || it.bytes > keepalive::UNPACED_BYTES_MAX
     });
-    // Muted and deferred replies are edits of the output, which is not final until then.
-    is_large && !connection.mute.is_active() && connection.mode.deferred == 0
+    is_large && is_output_final(connection)
+}
+
+/// Whether the client gets heartbeats while it waits for the node.
+#[inline]
+pub(super) fn has_heartbeats(connection: &Connection) -> bool {
+    connection.protocol == Protocol::Resp3
+        && connection.client.accepts_heartbeats.load(Ordering::Relaxed)
+        && is_output_final(connection)
+}
+
+/// Muted and deferred replies are edits of the output.
+fn is_output_final(connection: &Connection) -> bool {
+    !connection.mute.is_active() && connection.mode.deferred == 0
 }
 
 /// Whether the client is still sending, and hence does not wait for the output.
@@ -180,33 +193,48 @@ pub(super) async fn fill_with_reserve(connection: &mut Connection) -> io::Result
     Ok(bytes != Some(0))
 }
 
-/// Runs the queued transaction, and meanwhile sends the earlier output as a [`keepalive`].
-pub(super) async fn run_paced(connection: &mut Connection) {
-    let mut stream = connection.socket.stream.take().expect("no other EXEC is running");
+/// Runs a step that does not use the socket. Meanwhile it sends the earlier output, and then any
+/// heartbeats, as a [`keepalive`].
+pub(super) async fn with_keepalive(
+    connection: &mut Connection,
+    step: impl for<'a> FnOnce(&'a mut Connection) -> Boxed<'a, ()> + Send,
+) {
+    let (has_heartbeats, frontend) = (has_heartbeats(connection), Arc::clone(&connection.frontend));
+    let mut stream = connection.socket.stream.take().expect("no other step is running");
     // The output stays in place, because deferred replies refer to its offsets.
     let earlier = connection.output.to_vec();
-    let mut unsent = earlier.as_slice();
+    let (mut unsent, mut heartbeat) = (earlier.as_slice(), &[][..]);
     let running: Boxed<'_, ()> = Box::pin(async {
-        run_transaction(connection).await;
+        step(connection).await;
         if connection.mode.deferred > 0 {
             connection.complete_deferred().await;
         }
     });
     let pacing = async {
-        if let Err(error) = keepalive::trickle(&mut stream, &mut unsent).await {
-            // As in Redis, a received `EXEC` runs without its client. The next flush fails too.
-            tracing::debug!("lost a Redis client during its EXEC: {error}");
+        let mut sent = keepalive::trickle(&mut stream, &mut unsent).await;
+        if sent.is_ok() && has_heartbeats {
+            // The clients of a partitioned node must time out, and find another.
+            let has_leader = || frontend.handle.monitor().leader().is_some();
+            sent = keepalive::send_heartbeats(&mut stream, &mut heartbeat, has_leader).await;
+        }
+        if let Err(error) = sent {
+            // As in Redis, a received command runs without its client. The next flush fails too.
+            tracing::debug!("lost a Redis client during its command: {error}");
         }
         core::future::pending::<()>().await;
     };
     tokio::select! {
         biased;
-        () = pacing => {}
         () = running => {}
+        () = pacing => {}
     }
     let sent = earlier.len() - unsent.len();
     connection.socket.stream = Some(stream);
     connection.output.advance(sent);
+    if !heartbeat.is_empty() {
+        let replies = core::mem::replace(&mut connection.output, heartbeat.into());
+        connection.output.unsplit(replies);
+    }
     connection.frontend.stats.thread(connection.thread).bytes_out.add(sent as u64);
 }
 

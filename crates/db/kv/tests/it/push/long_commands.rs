@@ -6,11 +6,13 @@ use stdx::NodeId;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
-use super::Site;
+use super::{Client, Site};
 use crate::cluster::{TestCluster, n};
 
 /// It outlasts the longest election timeout.
 const LONG: Duration = Duration::from_millis(2_200);
+
+const HEARTBEAT: &str = ">[kontiki-heartbeat]";
 
 /// A cluster of three with one follower down, and its leader.
 async fn bare_majority() -> (Site, NodeId) {
@@ -86,5 +88,31 @@ async fn a_paced_transaction_keeps_its_replies_whether_or_not_the_client_waits_f
             client.send("EXEC").await;
         }
         assert_eq!(client.next().await, format!("[{}0 PONG]", "OK ".repeat(400)));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn redis_py_gets_the_earlier_replies_and_then_heartbeats_while_its_script_runs() {
+    let site = Site::of(1).await;
+    let (mut client, mut other) = (site.connect(n(1)).await, site.connect(n(1)).await);
+    client.write("SET key before").await;
+    client.call("HELLO 3").await;
+    client.send("CLIENT SETINFO LIB-NAME redis-py\nCLIENT SETINFO LIB-VER 8.2.1").await;
+    client.expect(&["OK", "OK"]).await;
+    let endless = ["EVAL", "while true do end", "0"];
+    client.0.send_all(vec![vec!["GET"], endless.to_vec(), vec!["GET", "key"]]).await;
+    assert!(client.next().await.starts_with("-ERR wrong number of arguments"));
+    client.expect(&[HEARTBEAT]).await;
+    other.until("SCRIPT KILL", "OK").await;
+    assert!(reply_after_heartbeats(&mut client).await.contains("killed"));
+    assert_eq!(reply_after_heartbeats(&mut client).await, "before");
+}
+
+async fn reply_after_heartbeats(client: &mut Client) -> String {
+    loop {
+        let reply = client.next().await;
+        if reply != HEARTBEAT {
+            return reply;
+        }
     }
 }
