@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use kv_commands::databases::{number, qualify};
@@ -209,6 +209,20 @@ impl Source for Node {
     }
 }
 
+/// Reads for a job until it must leave its round.
+struct TimedSource<'a>(&'a mut Node, &'a mut Timer);
+
+impl Source for TimedSource<'_> {
+    fn read(&mut self, command: &kv_core::Command<'_>) -> Option<Reply> {
+        let Self(node, timer) = self;
+        if timer.admits_read(Instant::now()) {
+            return node.read(command);
+        }
+        node.failure = Some(Stop::Preempted);
+        None
+    }
+}
+
 /// The state of a round that scripts reach.
 pub(super) struct Host {
     /// Present during a round only: it would keep the frontend alive.
@@ -278,7 +292,7 @@ impl Host {
 
     pub(super) fn execute(&mut self, command: &kv_core::Command<'_>) -> Result<Reply, Stop> {
         let node = self.node.as_mut().expect(IN_A_ROUND);
-        let reply = self.overlay.execute(node, command);
+        let reply = self.overlay.execute(&mut TimedSource(node, &mut self.timer), command);
         let string_bytes = reply.as_ref().ok().and_then(large_string::length).unwrap_or(0);
         let bytes = self.overlay.memory_bytes() + self.returned_bytes + string_bytes;
         if bytes > UNCOUNTED_BYTES_MAX {

@@ -28,7 +28,7 @@ use super::pool::Worker;
 use super::schedule::Needs;
 use super::scripts::Scripts;
 use super::stall::{answer_early, needs_busy_group, unless_stalled};
-use super::timer::{Others, TIME_SLICE};
+use super::timer::{Others, TIME_SLICE, Timer};
 use super::{Caller, Job, Outcome, Work};
 use crate::databases::selected_by;
 use crate::error::{CommandError, FromNode as _};
@@ -184,7 +184,7 @@ impl Rounds {
         {
             let began = Instant::now();
             let others = self.others(&job, ran.is_empty());
-            self.host.borrow_mut().timer.others = others;
+            self.host.borrow_mut().timer = Timer::new(others);
             let result = self.run(frontend, &mut job);
             let others = core::mem::take(&mut self.host.borrow_mut().timer.others);
             job.needs.is_slow = matches!(others, Others::Absent);

@@ -1,11 +1,11 @@
-//! What happens to a script that outlasts its time slice.
+//! What happens to a script, or a command, that outlasts its time slice.
 //!
 //! The other jobs of its round must not wait for it. If it is the first, they go back to the queue.
 //! Otherwise it is aborted, so that they can commit, and runs again in a round of its own.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -42,9 +42,22 @@ pub(super) struct Timer {
     /// because reading this clock for every script would cost a system call.
     cpu_since: Option<Duration>,
     ticks: u32,
+    /// The time from which a read ticks. A running script's own ticks keep postponing it.
+    read_ticks_at: Option<Instant>,
 }
 
 impl Timer {
+    /// The timer of a job that begins now.
+    pub(super) fn new(others: Others) -> Self {
+        Self { others, ..Self::default() }
+    }
+
+    /// Whether the job may read another record. One command can read pages for seconds, during which
+    /// no script ticks.
+    pub(super) fn admits_read(&mut self, now: Instant) -> bool {
+        now < *self.read_ticks_at.get_or_insert(now + 2 * TICK) || self.tick().is_some()
+    }
+
     pub(super) const fn begin_script(&mut self) {
         (self.cpu_since, self.ticks) = (None, 0);
     }
@@ -53,7 +66,7 @@ impl Timer {
     pub(super) fn tick(&mut self) -> Option<Duration> {
         let now = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
         let used = TICK + now.saturating_sub(*self.cpu_since.get_or_insert(now));
-        self.ticks = self.ticks.saturating_add(1);
+        (self.ticks, self.read_ticks_at) = (self.ticks.saturating_add(1), None);
         if used < TIME_SLICE && self.ticks < TICKS_MAX {
             return Some(used);
         }
@@ -66,5 +79,20 @@ impl Timer {
             self.others = Others::Absent;
             used
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_that_keeps_reading_leaves_the_round_unless_it_is_alone() {
+        for (others, may_stay) in [(Others::Bound, false), (Others::Absent, true)] {
+            let (mut timer, start) = (Timer::new(others), Instant::now());
+            assert!((0..1_000).all(|_| timer.admits_read(start)));
+            let mut times = (0..10 * TICKS_MAX).map(|nth| start + nth * TICK);
+            assert_eq!(times.all(|now| timer.admits_read(now)), may_stay);
+        }
     }
 }
