@@ -17,7 +17,7 @@ const ENGINE_MEMORY_MAX: ByteSize = ByteSize::mib(4 << 10);
 const OTHER_MEMORY: ByteSize = ByteSize::mib(1 << 10);
 
 /// The dirty bytes of all groups may reach this multiple of the checkpoint threshold, because small
-/// checkpoints cost more per byte.
+/// checkpoints cost more per byte. They cannot be evicted, so half of the memory budget caps them.
 const CHECKPOINTS_WAITING: u64 = 4;
 
 /// Nothing is evicted while a checkpoint is written, so dirty data then exceeds the memory budget.
@@ -49,13 +49,14 @@ impl Shares {
         };
         let memory = share(large.left_of(config.engine_memory), |it| it.resident_bytes);
         let history = share(config.watch_history.get(), |it| it.history_bytes);
-        let dirty = config.checkpoint_dirty.get();
+        let dirty = config.checkpoint_dirty.get().saturating_mul(CHECKPOINTS_WAITING);
+        let dirty = dirty.min((config.engine_memory.get() / 2).max(DIRTY_MAX_LEAST.get()));
         Self {
             engine: Budget {
                 memory_bytes_max: ByteSize::bytes(memory),
                 history_bytes_max: ByteSize::bytes(history),
             },
-            dirty_bytes: share(dirty.saturating_mul(CHECKPOINTS_WAITING), |it| it.dirty_bytes),
+            dirty_bytes: share(dirty, |it| it.dirty_bytes),
             log_bytes: level(config.checkpoint_log.get(), logged),
         }
     }
@@ -113,6 +114,16 @@ mod tests {
         let total = config.checkpoint_log.get();
         assert_eq!(share(vec![total]), total);
         assert_eq!(share(vec![total / 8; 16]), total / 16);
+    }
+
+    #[test]
+    fn the_dirty_data_of_all_groups_is_checkpointed_within_the_memory_budget() {
+        let groups = [(); 8].map(|()| EngineStats { dirty_bytes: 1 << 30, ..Default::default() });
+        for (memory, share) in [(16, 4), (128, 8), (4_096, 32)] {
+            let config = Config { engine_memory: ByteSize::mib(memory), ..Config::default() };
+            let shares = Shares::of(&config, &LargeOperations::default(), &groups, Vec::new());
+            assert_eq!(shares.dirty_bytes, share << 20);
+        }
     }
 
     #[test]
