@@ -40,6 +40,13 @@ impl<'a> Pipeline<'a> {
         self.0.is_sharded()
     }
 
+    /// Whether commands on different keys may take effect out of order.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_reorder_keys(self, order: Order) -> bool {
+        order == Order::PerKey && self.0.is_sharded()
+    }
+
     fn retry_without_additions(
         self,
         batch: Batch,

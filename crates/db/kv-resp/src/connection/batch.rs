@@ -160,8 +160,7 @@ fn may_be_streamed(database: &Database, spec: &Spec, request: &Request<'_>) -> b
 
 /// Whether the read that some requests begin with may take effect after their writes.
 fn may_move(frontend: &Frontend, requests: &[u8]) -> bool {
-    frontend.order == Order::PerKey
-        && frontend.handle.database().is_sharded()
+    Pipeline(frontend.handle.database()).may_reorder_keys(frontend.order)
         && may_pass_writes(&frontend.commands, requests)
 }
 
