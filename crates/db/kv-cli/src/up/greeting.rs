@@ -11,7 +11,8 @@ const GRPC_PORT: u16 = 7379;
 /// A table of the nodes and their processes, and commands to try. Narrow, for small terminals.
 /// `tls` is the directory with the CA certificate, if TLS is enabled.
 pub(crate) fn greeting(nodes: &[(NodePlan, u32)], tls: Option<&Path>) -> String {
-    let mut text = format!("Kontiki, {} nodes on 127.0.0.1\n\n", nodes.len());
+    let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+    let mut text = format!("Kontiki, {} {noun} on 127.0.0.1\n\n", nodes.len());
     text.push_str("node  Redis   gRPC   HTTP  process  data\n");
     for (node, process) in nodes {
         let written = writeln!(
