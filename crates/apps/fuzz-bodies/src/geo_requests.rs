@@ -23,10 +23,10 @@ struct Region {
 /// Every request must get exactly one well-formed reply, and reclaiming must not change the number
 /// of keys. The pseudo-command `REGISTER space name value` stands for a write by another region.
 pub(crate) fn run(mut input: &[u8]) {
-    let life = Incarnation::new(1);
+    let incarnation = Incarnation::new(1);
     let login = Login { name: DEFAULT_USER.into(), proof: Proof::Node };
     let mut region = Region {
-        replica: Replica::new(Identity::new("eu", Origin::new(life, 1), 1, 0)),
+        replica: Replica::new(Identity::new("eu", Origin::new(incarnation, 1), 1, 0)),
         cursors: Cursors::default(),
         session: Session::new(1, String::new(), login, Arc::default()),
         wall_ms: 1_800_000_000_000,
@@ -43,7 +43,7 @@ pub(crate) fn run(mut input: &[u8]) {
     }
     let horizon_ms = region.wall_ms - STEP_MS;
     let before = region.batch(|keys| keys.view().key_counts());
-    region.batch(|keys| Reclaimer::new(life).step(keys, horizon_ms));
+    region.batch(|keys| Reclaimer::new(incarnation).step(keys, horizon_ms));
     assert_eq!(region.batch(|keys| keys.view().key_counts()), before);
 }
 
