@@ -20,12 +20,16 @@ use crate::cold_scan::ColdScan;
 use crate::error::EngineError;
 use crate::key_index::KeySnapshot;
 use crate::scan_request::ScanRequest;
+use crate::yielder::Yielder;
 
 /// The most bytes of keys that a pattern returns from one group.
 const MATCHING_BYTES_MAX: usize = 512 << 20;
 
 /// Matching keys share allocations of this size.
 const CHUNK_BYTES: usize = 64 << 10;
+
+/// Matching checks whether to yield the CPU after this many keys.
+const KEYS_PER_TURN: usize = 256;
 
 /// The replies to a batch of reads. See [`crate::ReadView::answer_batch`].
 #[derive(Debug)]
@@ -150,7 +154,13 @@ fn matching(
     let (mut items, mut chunk) = (Vec::new(), BytesMut::new());
     let (mut fits, matches) = (true, pattern.compile());
     let range = ListQuery::new(pattern.prefix(), None, usize::MAX);
+    // All groups match at once, while writers may still wait for the release of the last locks.
+    let (mut yielder, mut visited) = (Yielder::default(), 0);
     keys.for_each(&range, machine.as_deref(), &mut |key| {
+        visited += 1;
+        if visited % KEYS_PER_TURN == 0 {
+            yielder.yield_if_due();
+        }
         if matches(key) {
             if chunk.capacity() < key.len() {
                 chunk = BytesMut::with_capacity(CHUNK_BYTES);
