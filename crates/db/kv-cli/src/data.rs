@@ -2,12 +2,13 @@
 
 use std::io::{self, Read as _, Write as _};
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
 use cli_base::note;
-use kv::client::{Consistency, Expected, Expiry, Listing, Options, Swap};
+use kv::client::{Consistency, Expected, Expiry, Failed, Listing, Options, Swap};
+use tonic::Code;
 
 use crate::client::{ClientArgs, committed, unanswered};
 use crate::error::Hint;
@@ -18,6 +19,8 @@ use crate::span::Span;
 const NO: u8 = 1;
 /// The page size of a listing.
 const PAGE: u32 = 1000;
+/// How long a page is waited for while the cluster works.
+const KEY_INDEX_WAIT_MAX: Duration = Duration::from_hours(1);
 
 /// Read a key.
 #[derive(Args, Clone, Debug)]
@@ -171,9 +174,14 @@ pub(crate) async fn list(args: ListArgs) -> Result<ExitCode> {
         true => out.write_all(bytes),
         false => write!(out, "{}", bytes.escape_ascii()),
     };
+    let has_leader = || async {
+        let statuses = client.status_of_all().await;
+        statuses.iter().any(|(_, status)| status.as_ref().is_ok_and(|it| it.leader != 0))
+    };
     while left > 0 {
         listing.limit = Some(u32::try_from(left).unwrap_or(PAGE).min(PAGE));
-        let page = client.list(&listing).await.map_err(|failed| unanswered(&failed))?;
+        let page = wait_for_key_index(|| client.list(&listing), has_leader).await;
+        let page = page.map_err(|failed| unanswered(&failed))?;
         for (key, value) in &page.entries {
             print(&mut out, key)?;
             if let Some(value) = value {
@@ -190,6 +198,23 @@ pub(crate) async fn list(args: ListArgs) -> Result<ExitCode> {
         listing.after = page.next;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Repeats a listing that has timed out although the cluster works. A node's first listing reads all
+/// of its keys, and that continues after a timeout.
+async fn wait_for_key_index<T, L: Future<Output = Result<T, Failed>>, H: Future<Output = bool>>(
+    list: impl Fn() -> L,
+    has_leader: impl Fn() -> H,
+) -> Result<T, Failed> {
+    let began = Instant::now();
+    loop {
+        let page = list().await;
+        let is_late = page.as_ref().is_err_and(|it| it.code == Code::DeadlineExceeded);
+        if !is_late || began.elapsed() >= KEY_INDEX_WAIT_MAX || !has_leader().await {
+            return page;
+        }
+        note!("still waiting: a node's first listing builds its key index");
+    }
 }
 
 /// Compare and set: store a value only if the key is as expected.
@@ -246,4 +271,29 @@ fn value_bytes(argument: String) -> Result<Vec<u8>> {
 
 fn consistency(stale: bool) -> Consistency {
     if stale { Consistency::Stale } else { Consistency::Linearizable }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::ready;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_listing_is_repeated_only_after_a_timeout_of_a_working_cluster() {
+        for (code, has_leader, expected) in [
+            (Code::DeadlineExceeded, true, Some(3)),
+            (Code::DeadlineExceeded, false, None),
+            (Code::Unavailable, true, None),
+        ] {
+            let (calls, failed) =
+                (Cell::new(0), Failed { code, message: "".into(), reason: "".into() });
+            let list = || {
+                calls.set(calls.get() + 1);
+                ready(if calls.get() < 3 { Err(failed.clone()) } else { Ok(calls.get()) })
+            };
+            assert_eq!(wait_for_key_index(list, || ready(has_leader)).await.ok(), expected);
+        }
+    }
 }
