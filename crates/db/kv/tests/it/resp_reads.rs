@@ -195,13 +195,17 @@ async fn a_pipeline_of_slow_reads_lets_other_clients_run() {
         let [mut slow, mut other] = [(); 2].map(|()| Client::connect(server.local_addr()));
         let run = move || {
             let members: Vec<_> = (0..10_000).map(|it| it.to_string()).collect();
-            assert_eq!(slow.line(&format!("SADD s {}", members.join(" "))), ":10000");
             let reads = "SINTERCARD 2 s s\r\n".repeat(600);
-            slow.send(format!("SET started 1\r\n{reads}").as_bytes());
-            testkit::eventually("the first write", || other.line("EXISTS started") == ":1");
-            assert_eq!(other.line("DEL s"), ":1");
-            let replies: Vec<_> = (0..=600).map(|_| show(&slow.receive())).collect();
-            assert_eq!(replies[600], ":0");
+            // An election or a slow commit can delay a deletion until the reads are over.
+            testkit::eventually("a deletion between the first read and the last", || {
+                other.line("DEL s started");
+                assert_eq!(slow.line(&format!("SADD s {}", members.join(" "))), ":10000");
+                slow.send(format!("SET started 1\r\n{reads}").as_bytes());
+                testkit::eventually("the first write", || other.line("EXISTS started") == ":1");
+                assert_eq!(other.line("DEL s"), ":1");
+                let replies: Vec<_> = (0..=600).map(|_| show(&slow.receive())).collect();
+                replies[1] == ":10000" && replies[600] == ":0"
+            });
         };
         spawn_blocking(run).await.unwrap();
     }
