@@ -6,7 +6,7 @@ mod compact;
 mod disk;
 pub(crate) mod propose;
 pub(crate) mod publish;
-mod read;
+pub(crate) mod read;
 mod saturation;
 pub(crate) mod task;
 mod time;
@@ -137,6 +137,9 @@ impl<H: Host> Group<H> {
         busy |= self.release(now);
         busy |= self.watch_disk(now);
         self.fail_unknown();
+        if self.task_began.is_some() {
+            self.reads.release_system_reads(&mut self.host, &mut self.raft);
+        }
         if let Some(heartbeats) = heartbeats {
             if self.host.take_was_read() {
                 self.raft.on_local_read(now);

@@ -49,6 +49,8 @@ pub use group::Group;
 pub use group::propose::pause_proposals;
 pub use group::publish::{Leadership, Publication};
 #[doc(hidden)]
+pub use group::read::read_system;
+#[doc(hidden)]
 pub use group::task::ApplyTask;
 pub use host::{Host, Notice, Outcome};
 pub use in_flight::InFlight;

@@ -183,6 +183,8 @@ pub use progress::{PeerProgress, ProgressState};
 pub use proposals::{Fate, Proposals};
 pub use quiesce::LivenessEvent;
 pub use raft::{Proposed, Raft};
+#[doc(hidden)]
+pub use read::take_confirmed_reads;
 pub use read_lease::{ReadLease, ReadLeaseMessage};
 pub use snapshot::{ChunkRead, SnapshotAction, SnapshotFailure};
 pub use true_time::TrueTime;

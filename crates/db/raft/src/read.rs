@@ -21,6 +21,7 @@ use std::collections::VecDeque;
 
 use stdx::{Instant, LogIndex, NodeId, Prng};
 
+pub use self::roles::take_confirmed_reads;
 use crate::event::{Event, ReadFailure, ReadToken};
 use crate::message::{ReadIndexReply, Round};
 use crate::node::Node;

@@ -1,7 +1,7 @@
 //! Entries that another thread applies, however long it takes.
 
-use group_core::{ApplyTask, ExecuteError, Host as _};
-use kv_core::Reply;
+use group_core::{ApplyTask, ExecuteError, Host as _, read_system};
+use kv_core::{Batch, Command, Reply, SystemChange};
 
 use crate::trio::{CONFIG, MS, Trio};
 
@@ -67,4 +67,41 @@ fn no_writer_waits_forever_for_a_stuck_task() {
     let writes = &mut trio.groups[0].host.writes;
     writes.sort_by_key(|(writer, _)| *writer);
     assert_eq!(*writes, [(1, Err(ExecuteError::Unknown)), (2, Err(ExecuteError::Overloaded))]);
+}
+
+#[test]
+fn a_read_of_system_records_passes_a_long_entry_at_every_replica() {
+    let mut trio = applying([true; 3]);
+    for group in &mut trio.groups {
+        group.read(trio.now, [8]);
+        read_system(group, trio.now, [9]);
+    }
+    trio.settle_all();
+    assert!(trio.groups.iter().all(|it| it.host.reads == [(9, Ok(()))]));
+    finish(&mut trio);
+    assert!(trio.groups.iter().all(|it| it.host.reads == [(9, Ok(())), (8, Ok(()))]));
+}
+
+#[test]
+fn a_read_of_system_records_waits_for_their_change_behind_a_long_entry() {
+    let mut trio = applying([false, true, false]);
+    let (mut batch, writes) = (Batch::new(), vec![(&b"name"[..], Some(&b"value"[..]))]);
+    batch.push(&Command::System(Box::new(SystemChange { expected: Vec::new(), writes })));
+    trio.groups[0].propose(trio.now, [(2, batch)]);
+    trio.until(|trio| trio.groups[0].host.writes.len() == 2);
+    read_system(&mut trio.groups[1], trio.now, [9]);
+    pass_seconds(&mut trio, 1);
+    assert_eq!(trio.groups[1].host.reads, []);
+    finish(&mut trio);
+    assert_eq!(trio.groups[1].host.reads, [(9, Ok(()))]);
+}
+
+#[test]
+fn a_partitioned_leader_confirms_no_read_of_system_records() {
+    let mut trio = applying([true, false, false]);
+    trio.away = Some(0);
+    trio.until_another_leads(Some(0));
+    read_system(&mut trio.groups[0], trio.now, [9]);
+    pass_seconds(&mut trio, 2);
+    assert!(matches!(trio.groups[0].host.reads[..], [(9, Err(_))]));
 }

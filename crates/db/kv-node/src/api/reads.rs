@@ -19,6 +19,7 @@ use crate::error::{ExecuteError, ReadError};
 use crate::ids::HOME_GROUP;
 use crate::node::cold::{Fetching, is_cold};
 use crate::node::handle::ReplicaHandle;
+use crate::node::inbox::ReadScope;
 use crate::node::replica::Replica;
 
 /// Reads of one freshness. In a sharded cluster all of them are linearizable.
@@ -172,6 +173,13 @@ impl<'a> Reads<'a> {
         }
         let view = replica.engine.view();
         (view.time(), view.system().clone())
+    }
+
+    /// Waits until the system records of [`Self::home_state`] are linearizable, which a long
+    /// command does not delay. Internal.
+    #[doc(hidden)]
+    pub async fn wait_for_system(self) -> Result<(), ReadError> {
+        self.database.home.barrier_of(ReadScope::SystemRecords).await
     }
 
     /// Waits for a read barrier. [`Freshness::Any`] then suffices for the reads that had arrived.

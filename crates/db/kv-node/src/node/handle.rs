@@ -19,7 +19,7 @@ use crate::clock;
 use crate::error::{AdminError, ExecuteError, ReadError};
 use crate::node::cold::Fetching;
 use crate::node::full_disk::{self, Finder};
-use crate::node::inbox::{Admin, Control, Reader, Refusal};
+use crate::node::inbox::{Admin, Control, ReadScope, Reader, Refusal};
 use crate::node::publish::LeaseEpoch;
 use crate::node::replica::Replica;
 use crate::node::shared::Shared;
@@ -250,7 +250,12 @@ impl ReplicaHandle {
     /// # Errors
     ///
     /// When that cannot be confirmed in time. The call has no effect.
-    pub(crate) async fn read_barrier(&self) -> Result<(), ReadError> {
+    pub(crate) fn read_barrier(&self) -> impl Future<Output = Result<(), ReadError>> {
+        self.barrier_of(ReadScope::Everything)
+    }
+
+    /// [`Self::read_barrier`] for a part of the state.
+    pub(crate) async fn barrier_of(&self, scope: ReadScope) -> Result<(), ReadError> {
         if self.try_read().is_some() {
             return Ok(());
         }
@@ -267,7 +272,7 @@ impl ReplicaHandle {
             loop {
                 let (answer, answered) = oneshot::channel();
                 let question = replica.staleness.ask();
-                replica.node.inbox.read(Reader { group: replica.group, answer }).map_err(
+                replica.node.inbox.read(Reader { group: replica.group, scope, answer }).map_err(
                     |refusal| match refusal {
                         Refusal::Full => ReadError::Overloaded,
                         Refusal::Closed => ReadError::ShuttingDown,
@@ -283,7 +288,9 @@ impl ReplicaHandle {
                         pause *= 2;
                     }
                     Ok(Ok(())) => {
-                        replica.staleness.answered(question);
+                        if scope == ReadScope::Everything {
+                            replica.staleness.answered(question);
+                        }
                         return Ok(());
                     }
                     Ok(Err(error)) => return Err(error),

@@ -34,7 +34,15 @@ pub(crate) struct Limits {
 #[derive(Debug)]
 pub(crate) struct Reader {
     pub(crate) group: GroupId,
+    pub(crate) scope: ReadScope,
     pub(crate) answer: oneshot::Sender<Result<(), ReadError>>,
+}
+
+/// The state that a read barrier brings up to date.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) enum ReadScope {
+    Everything,
+    SystemRecords,
 }
 
 /// An administrative request.
@@ -420,11 +428,14 @@ mod tests {
     fn a_closed_inbox_drops_who_waits() {
         let inbox = inbox();
         let (answer, answered) = oneshot::channel();
-        inbox.read(Reader { group: GroupId::new(1), answer }).unwrap();
+        inbox
+            .read(Reader { group: GroupId::new(1), scope: ReadScope::Everything, answer })
+            .unwrap();
         inbox.close();
         assert!(answered.blocking_recv().is_err());
         let (answer, _) = oneshot::channel();
-        let refused = inbox.read(Reader { group: GroupId::new(1), answer });
+        let refused =
+            inbox.read(Reader { group: GroupId::new(1), scope: ReadScope::Everything, answer });
         assert_eq!(refused, Err(Refusal::Closed));
     }
 }

@@ -51,7 +51,7 @@ use crate::node::disk_watch::Hang;
 use crate::node::fetcher;
 use crate::node::group::{self, Group};
 use crate::node::groups::Groups;
-use crate::node::inbox::{Admin, Control, Drained, Inbox};
+use crate::node::inbox::{Admin, Control, Drained, Inbox, ReadScope};
 use crate::node::log_writer::{Job, LogQueue};
 use crate::node::offload::Offload;
 use crate::node::publish::Snapshot;
@@ -268,12 +268,15 @@ impl Worker {
         }
         // Dispatch the readers to their groups, in arrival order.
         let readers = &mut drained.readers;
-        readers.sort_by_key(|reader| reader.group);
-        while let Some(id) = readers.last().map(|reader| reader.group) {
-            let own = readers.drain(readers.partition_point(|reader| reader.group < id)..);
-            // Readers of groups that this node doesn't host are dropped, which notifies them.
-            if let Some(group) = self.groups.wake(id) {
-                group.read(now, own.map(|reader| reader.answer));
+        readers.sort_by_key(|it| (it.group, it.scope));
+        while let Some((id, scope)) = readers.last().map(|it| (it.group, it.scope)) {
+            let first = readers.partition_point(|it| (it.group, it.scope) < (id, scope));
+            let own = readers.drain(first..).map(|it| it.answer);
+            match (self.groups.wake(id), scope) {
+                (Some(group), ReadScope::Everything) => group.read(now, own),
+                (Some(group), ReadScope::SystemRecords) => group_core::read_system(group, now, own),
+                // Readers of groups that this node doesn't host are dropped, which notifies them.
+                (None, _) => {}
             }
         }
         let submissions = &mut drained.submissions;

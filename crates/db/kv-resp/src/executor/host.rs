@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use engine::ReadView;
 use kv_commands::databases::{number, qualify};
 use kv_commands::{
     AccessCounts, Command, Context, Flags, Handler, Listing, Lookup, Method, Placement, Role,
@@ -72,13 +73,25 @@ pub(super) struct Node {
     pub(super) frontend: Arc<Frontend>,
     pub(super) runtime: Rc<Runtime>,
     reads: LocalReads,
+    /// The barrier has covered only system records, as the cluster was sharded then.
+    was_sharded: bool,
     /// Why the last read failed.
     failure: Option<Stop>,
 }
 
 impl Node {
-    pub(super) fn new(frontend: Arc<Frontend>, runtime: Rc<Runtime>, reads: LocalReads) -> Self {
-        Self { frontend, runtime, reads, failure: None }
+    pub(super) fn new(
+        frontend: Arc<Frontend>,
+        runtime: Rc<Runtime>,
+        reads: LocalReads,
+        was_sharded: bool,
+    ) -> Self {
+        Self { frontend, runtime, reads, was_sharded, failure: None }
+    }
+
+    /// A linearizable view of all keys, if this node has one.
+    fn complete_view(&self) -> Option<ReadView<'_>> {
+        (!self.was_sharded).then(|| self.frontend.handle.database().complete_view())?
     }
 
     /// A linearizable read, wherever its keys are.
@@ -91,9 +104,8 @@ impl Node {
     /// all slots.
     fn read_listing(&self, command: &kv_core::Command<'_>, name: &str) -> Result<Reply, Stop> {
         use kv_core::Command::{Scan, Transaction};
-        let view = matches!(command, Scan { .. } | Transaction(_))
-            .then(|| self.frontend.handle.database().complete_view())
-            .flatten();
+        let view =
+            matches!(command, Scan { .. } | Transaction(_)).then(|| self.complete_view()).flatten();
         let answer = view.map(|it| it.answer(command)).transpose();
         match answer.map_err(CommandError::storage)?.flatten() {
             Some(Reply::Error(_)) | None => self.read_all(command, name),
@@ -127,7 +139,7 @@ impl Node {
             batch.push(command);
             self.runtime.block_on(reads.fetch(&batch));
         }
-        let at_home = database.complete_view().map(|it| it.answer(command));
+        let at_home = self.complete_view().map(|it| it.answer(command));
         let answer = at_home
             .or_else(|| self.reads.answer_now(database, command))
             .unwrap_or_else(|| self.runtime.block_on(self.reads.answer(database, command)));

@@ -114,13 +114,17 @@ impl Rounds {
         let database = frontend.handle.database();
         let locks = self.lock(frontend);
         let mut reserved = if locks.is_some() { BTreeSet::new() } else { self.reserve(database) };
-        let may_split = database.is_sharded() && reserved.is_empty() && !self.jobs[0].needs.is_slow;
+        let is_sharded = database.is_sharded();
+        let may_split = is_sharded && reserved.is_empty() && !self.jobs[0].needs.is_slow;
         let is_busy = || may_split && database.reads(Freshness::Any).is_busy(None);
-        let barrier = self.worker.runtime.block_on(unless_stalled(
-            pin!(database.read_barrier()),
-            is_busy(),
-            is_busy,
-        ));
+        // Sharded keys are read after the barriers of their own groups.
+        let barrier = pin!(async {
+            match is_sharded {
+                true => database.reads(Freshness::Any).wait_for_system().await,
+                false => database.read_barrier().await,
+            }
+        });
+        let barrier = self.worker.runtime.block_on(unless_stalled(barrier, is_busy(), is_busy));
         if let Some(Err(error)) = barrier {
             for job in self.jobs.drain(..) {
                 job.done.send(Err(CommandError::of_read(error)));
@@ -144,9 +148,10 @@ impl Rounds {
             return self.worker.end_round(core::mem::take(&mut self.jobs), Vec::new());
         }
         let reads = locks.as_ref().map(ScriptLocks::reads).unwrap_or_default();
-        let node = Node::new(Arc::clone(frontend), Rc::clone(&self.worker.runtime), reads);
+        let runtime = Rc::clone(&self.worker.runtime);
+        let node = Node::new(Arc::clone(frontend), runtime, reads, is_sharded);
         self.host.borrow_mut().begin(node, overlay);
-        self.scripts.begin_round(barrier.is_none());
+        self.scripts.begin_round(barrier.is_none(), is_busy());
         let mut ran = self.run_jobs(frontend);
         if !self.jobs.is_empty() {
             let kept: Vec<_> = ran.iter().map(|it| &it.0.needs).collect();

@@ -29,8 +29,10 @@ pub(super) struct Scripts {
     /// Scripts that this round has run.
     recent: Vec<Script>,
     libraries: Libraries,
-    /// The round has not waited for the home group, which stores scripts and libraries.
+    /// The round has not waited for a change of system records that is behind a long command.
     is_stale: bool,
+    /// A change of code would hold up the round's other jobs until a long command has ended.
+    is_home_busy: bool,
 }
 
 /// The code that a request runs.
@@ -50,12 +52,13 @@ impl Scripts {
             recent: Vec::new(),
             libraries: Libraries::default(),
             is_stale: false,
+            is_home_busy: false,
         }
     }
 
     /// Its jobs may follow a `SCRIPT FLUSH` of another thread or node.
-    pub(super) fn begin_round(&mut self, is_stale: bool) {
-        self.is_stale = is_stale;
+    pub(super) fn begin_round(&mut self, is_stale: bool, is_home_busy: bool) {
+        (self.is_stale, self.is_home_busy) = (is_stale, is_home_busy);
         self.recent.clear();
     }
 
@@ -77,10 +80,13 @@ impl Scripts {
     ) -> Ran {
         let role = command.spec.role;
         // Only a digest always names the same code.
-        if self.is_stale && (role == Role::CallFunction || !command.spec.runs_script()) {
+        if self.is_stale && role == Role::CallFunction {
             return Err(Stop::Preempted);
         }
         if !command.spec.runs_script() {
+            if self.is_stale || self.is_home_busy {
+                return Err(Stop::Preempted);
+            }
             self.recent.clear();
             return Ok(self.manage(&self.node(), role, request, out));
         }

@@ -69,6 +69,12 @@ impl Raft {
     }
 }
 
+/// Removes the confirmed reads that the driver can answer although their index is not applied. No
+/// event follows for them. Internal.
+pub fn take_confirmed_reads(raft: &mut Raft, mut takes: impl FnMut(ReadToken, LogIndex) -> bool) {
+    raft.node.readers.confirmed.retain(|&(index, token)| !takes(token, index));
+}
+
 impl Role {
     fn pending_reads(&self, node: &Node) -> usize {
         let at_leader =

@@ -28,6 +28,10 @@ async fn other_groups_answer_while_one_applies_a_long_command() {
     let is_declared = || handle.database().view().system().list(b"doors/resp/").next().is_some();
     site.cluster.until("the RESP address", |_| is_declared()).await;
     assert_eq!(long.call(&format!("SADD {home} a b")).await, "2");
+    let library = "#!lua name=l\nredis.register_function('f', function(keys) \
+        return redis.call('get', keys[1]) end)";
+    other.send_words(&["FUNCTION", "LOAD", library]).await;
+    assert_eq!(other.next().await, "l");
 
     // The command lasts as long as this view.
     let ((held, is_held), (release, is_released)) = (oneshot::channel(), sync_channel(1));
@@ -47,6 +51,12 @@ async fn other_groups_answer_while_one_applies_a_long_command() {
         assert_eq!(other.call(&line).await, "OK");
     }
     assert_eq!(other.call(&format!("GET {second}")).await, "2");
+    // That group stores the code.
+    assert_eq!(other.call(&format!("FCALL f 1 {second}")).await, "2");
+    assert!(other.call(&format!("EVALSHA {:040} 0", 0)).await.contains("NOSCRIPT"));
+    // A change of code waits for that group, and holds up no script.
+    let mut loader = site.connect(n(1)).await;
+    loader.send("SCRIPT LOAD return(1)").await;
     // More scripts wait for that group than there can be rounds.
     let (increment, mut scripts) = ("EVAL return(redis.call('incr',KEYS[1])) 1", Vec::new());
     for number in 0..20 {
@@ -58,6 +68,7 @@ async fn other_groups_answer_while_one_applies_a_long_command() {
     release.send(()).unwrap();
     view.await.unwrap();
     assert_eq!([long.next().await, reader.next().await], ["2", "2"]);
+    assert_eq!(loader.next().await.len(), 40);
     for client in &mut scripts {
         assert_eq!(client.next().await, "1");
     }
