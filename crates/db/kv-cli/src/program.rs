@@ -73,6 +73,9 @@ enum DatabaseCommand {
     /// Delete keys.
     Del(data::DelArgs),
     /// List keys and values by prefix.
+    ///
+    /// A node's first listing builds its key index. While the cluster has a leader, the command
+    /// waits for that beyond --timeout, for up to an hour.
     List(data::ListArgs),
     /// Compare and set: store a value only if the key is as expected.
     Cas(data::CasArgs),
