@@ -30,6 +30,8 @@ struct State {
     queue: VecDeque<Job>,
     threads: usize,
     running: usize,
+    /// A thread has been notified, and has not run yet.
+    is_waking: bool,
     is_closed: bool,
 }
 
@@ -62,9 +64,14 @@ impl Pool {
             return Err(job);
         }
         state.queue.push_back(job);
-        drop(state);
-        self.has_work.notify_one();
+        self.wake(&mut state);
         Ok(())
+    }
+
+    /// Wakes one thread at a time. So a burst costs its submitter one system call, and short jobs
+    /// are taken by the threads that run already.
+    fn wake(&self, state: &mut State) {
+        state.is_waking = state.is_waking || !state.queue.is_empty() && self.has_work.notify_one();
     }
 
     /// Drops the queued jobs, and waits for the running ones.
@@ -82,14 +89,15 @@ impl Pool {
         while !state.is_closed {
             if let Some(job) = state.queue.pop_front() {
                 state.running += 1;
+                self.wake(&mut state);
                 if MutexGuard::unlocked(&mut state, || catch_unwind(AssertUnwindSafe(job))).is_err()
                 {
                     tracing::error!("a job of {} panicked", self.name);
                 }
                 state.running -= 1;
-            } else if self.has_work.wait_for(&mut state, IDLE_TIMEOUT).timed_out()
-                && state.queue.is_empty()
-            {
+            } else if !self.has_work.wait_for(&mut state, IDLE_TIMEOUT).timed_out() {
+                state.is_waking = false;
+            } else if state.queue.is_empty() {
                 break;
             }
         }
@@ -103,6 +111,21 @@ mod tests {
     use std::sync::Barrier;
 
     use super::*;
+
+    #[test]
+    fn a_burst_wakes_as_many_idle_threads_as_it_has_jobs() {
+        let (pool, barrier) = (Pool::new("test".to_owned(), 8), Arc::new(Barrier::new(9)));
+        for _ in 0..100 {
+            for barrier in core::iter::repeat_n(Arc::clone(&barrier), 8) {
+                let meet = move || {
+                    barrier.wait();
+                };
+                assert!(pool.submit(Box::new(meet)).is_ok());
+            }
+            barrier.wait();
+        }
+        pool.close();
+    }
 
     #[test]
     fn as_many_jobs_run_at_once_as_there_are_threads_and_closing_waits_for_them() {
