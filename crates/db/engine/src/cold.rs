@@ -1,8 +1,8 @@
 //! Reads evicted records ahead of the commands that need them, without the engine's lock.
 //!
-//! A fetch keeps nothing: it leaves the record's blocks in the block cache and the page cache, where
-//! the command finds them. So no result can depend on a fetch, and one that is skipped or outdated
-//! only costs time. The pages that a collection command needs are found by a dry run of it.
+//! A fetch only fills caches: [`crate::fetched`], the block cache and the page cache, where the
+//! command finds the record. So no result can depend on a fetch, and one that is skipped or
+//! outdated only costs time. The pages that a collection command needs are found by a dry run.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -23,6 +23,7 @@ use crate::error::EngineError;
 use crate::fjall_engine::FjallEngine;
 use crate::slots::Located;
 use crate::state::State;
+use crate::table_set::Purpose;
 
 /// The most fetches for one batch.
 const FETCHES_MAX: usize = 1 << 16;
@@ -71,6 +72,36 @@ impl ColdRecords<'_> {
         let mut plan = Plan::new(self.0);
         keys.iter().for_each(|key| plan.add_key(key));
         plan.fetches
+    }
+
+    /// Whether some encoded commands use only their keys' own records, and those are in memory or
+    /// have just been fetched. Never blocks.
+    #[must_use]
+    pub fn are_available(self, mut commands: &[u8]) -> bool {
+        let Some(state) = self.0.spin_for_state() else { return false };
+        let (store, mut are_all) = (&state.store, true);
+        let has_no_pages = |(meta, value): (Meta, &[u8])| is_whole(meta.kind, value);
+        let is_available = |key: Located<'_>| {
+            if let Some(entry) = store.slots.find(key) {
+                return entry.value().is_none_or(has_no_pages);
+            }
+            let stored_key = store.disk.record_key(key.slot, key.bytes);
+            let fetched = store.disk.lsm().ok().and_then(|it| it.tables.fetched(&stored_key));
+            fetched.is_some_and(|it| {
+                it.stored.as_deref().and_then(split_value).is_none_or(has_no_pages)
+            })
+        };
+        while are_all && !commands.is_empty() {
+            match Command::decode(&mut commands) {
+                Ok(command @ (Command::Put(_) | Command::Increment { .. } | Command::Call(_)))
+                    if is_bounded(&command) =>
+                {
+                    command.for_each_key(&mut |key| are_all &= is_available(Located::new(key)));
+                }
+                _ => return false,
+            }
+        }
+        are_all
     }
 
     /// Runs a fetch, and returns the number of its look-ups on disk.
@@ -246,7 +277,7 @@ impl<'e> DryRun<'e> {
         let disk = Arc::clone(&state.store.disk);
         drop(state);
         self.disk_reads += 1;
-        let stored = disk.get_uncounted(located.slot, key).map_err(Stop::Failed)?;
+        let stored = disk.look_up(located.slot, key, Purpose::Fetch).map_err(Stop::Failed)?;
         if !self.seen.heads.is_empty() {
             drop(self.lock()?);
         }

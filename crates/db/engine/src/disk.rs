@@ -23,7 +23,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
 use fjall::{Database, Keyspace, Slice};
@@ -41,6 +41,7 @@ use crate::damage::Damage;
 use crate::error::{EngineError, says_disk_full};
 use crate::lsm::Lsm;
 use crate::options::Options;
+use crate::table_set::Purpose;
 
 /// The version of the directory's format.
 const FORMAT_VERSION: u32 = 1;
@@ -301,18 +302,17 @@ impl Disk {
     /// The stored value of a key.
     pub(crate) fn get(&self, slot: u16, key: &[u8]) -> Result<Option<Slice>, EngineError> {
         self.reads.fetch_add(1, Ordering::Relaxed);
-        self.get_uncounted(slot, key)
+        self.look_up(slot, key, Purpose::Command)
     }
 
-    /// As [`Self::get`], for a look-up that is going to be repeated.
-    pub(crate) fn get_uncounted(
+    /// As [`Self::get`], without counting.
+    pub(crate) fn look_up(
         &self,
         slot: u16,
         key: &[u8],
+        purpose: Purpose,
     ) -> Result<Option<Slice>, EngineError> {
-        let began = Instant::now();
-        let stored = self.lsm()?.tables.get(&self.record_key(slot, key));
-        crate::read_latency::record(began.elapsed());
+        let stored = self.lsm()?.tables.get(&self.record_key(slot, key), purpose);
         stored.map_err(|error| self.failed("read a record")(error.into()))
     }
 

@@ -57,6 +57,7 @@ mod entry;
 mod error;
 mod excerpt;
 mod export;
+mod fetched;
 mod fjall_engine;
 mod fjall_view;
 mod found;

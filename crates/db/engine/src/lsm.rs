@@ -203,6 +203,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
+    use crate::table_set::Purpose;
 
     type Model = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
@@ -246,7 +247,10 @@ mod tests {
         let _locked = lsm.keyspace.tree.get_version_history_lock();
         for key in (0..keys).map(key) {
             let expected = model.get(&key).and_then(Option::as_deref);
-            assert_eq!(lsm.tables.get(&key).unwrap().as_deref(), expected);
+            // The first one meets what a check of an earlier list has fetched.
+            for purpose in [Purpose::Command, Purpose::Fetch, Purpose::Command] {
+                assert_eq!(lsm.tables.get(&key, purpose).unwrap().as_deref(), expected);
+            }
         }
     }
 
@@ -262,6 +266,7 @@ mod tests {
         let _snapshot = lsm.database.snapshot();
         for _ in 0..11 {
             model.extend(ingest(&lsm, &mut prng, (5_000, 12_000), 4));
+            check(&lsm, &model, 500);
             lsm.compact_step().unwrap();
         }
         let mut before = u64::MAX;

@@ -8,24 +8,44 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use kv_core::layout::split_key;
 use kv_core::{SLOT_COUNT, SlotSet};
 use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, SeqNo, Slice, Table};
 use parking_lot::RwLock;
 
+use crate::fetched::{self, Fetched};
+use crate::read_latency;
 use crate::table_filter::{Probe, TableFilter};
 
 /// Filters take at most this fraction of the memory budget, those of the newest tables first.
 const FILTERS_PART: u64 = 4;
 
+static NEXT_LIST_NUMBER: AtomicU64 = AtomicU64::new(1);
+
 /// The tables of one LSM.
 pub(crate) struct TableSet {
-    /// The newest run first, each in key order.
-    runs: RwLock<Arc<Vec<Vec<Arc<Member>>>>>,
+    list: RwLock<Arc<List>>,
     filter_bytes_max: AtomicU64,
     filter_bytes: Arc<AtomicU64>,
     disk_bytes: AtomicU64,
+}
+
+#[derive(Default)]
+struct List {
+    /// Unique in the process, unless the list is empty.
+    number: u64,
+    /// The newest run first, each in key order.
+    runs: Vec<Vec<Arc<Member>>>,
+}
+
+/// Why a record is looked up.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(crate) enum Purpose {
+    Command,
+    /// A command is going to repeat the look-up.
+    Fetch,
 }
 
 struct Member {
@@ -44,7 +64,7 @@ impl TableSet {
     /// An empty set, until it is refreshed.
     pub(crate) fn new(memory_bytes_max: u64) -> Self {
         Self {
-            runs: RwLock::default(),
+            list: RwLock::default(),
             filter_bytes_max: AtomicU64::new(memory_bytes_max / FILTERS_PART),
             filter_bytes: Arc::default(),
             disk_bytes: AtomicU64::new(0),
@@ -52,19 +72,23 @@ impl TableSet {
     }
 
     /// The value of a record's stored key.
-    pub(crate) fn get(&self, key: &[u8]) -> lsm_tree::Result<Option<Slice>> {
-        let probe = Probe::new(key);
-        let runs = Arc::clone(&self.runs.read());
-        for run in runs.iter() {
-            let at = run.partition_point(|it| **it.table.metadata.key_range.max() < *key);
-            if let Some(member) = run.get(at)
-                && **member.table.metadata.key_range.min() <= *key
-                && let Some(found) = member.get(&probe)?
-            {
-                return Ok((!found.is_tombstone()).then_some(found.value));
-            }
+    pub(crate) fn get(&self, key: &[u8], purpose: Purpose) -> lsm_tree::Result<Option<Slice>> {
+        let (probe, list) = (Probe::new(key), Arc::clone(&self.list.read()));
+        if let Some(fetched) = fetched::find(list.number, &probe) {
+            return Ok(fetched.stored);
         }
-        Ok(None)
+        let began = Instant::now();
+        let stored = list.get(&probe)?;
+        read_latency::record(began.elapsed());
+        if purpose == Purpose::Fetch {
+            fetched::keep(list.number, &probe, stored.as_deref());
+        }
+        Ok(stored)
+    }
+
+    /// The result of a recent fetch, if it still holds.
+    pub(crate) fn fetched(&self, key: &[u8]) -> Option<Fetched> {
+        fetched::find(self.list.read().number, &Probe::new(key))
     }
 
     pub(crate) fn disk_bytes(&self) -> u64 {
@@ -91,9 +115,9 @@ impl TableSet {
     /// Copies the current list. Returns the paths of the tables that have left it. Calls must not
     /// overlap, or an older list could replace a newer one.
     pub(crate) fn refresh(&self, tree: &AnyTree) -> Vec<Arc<PathBuf>> {
-        let before = Arc::clone(&self.runs.read());
+        let before = Arc::clone(&self.list.read());
         let mut old: HashMap<_, _> =
-            before.iter().flatten().map(|it| (it.table.id(), it)).collect();
+            before.runs.iter().flatten().map(|it| (it.table.id(), it)).collect();
         let (room, mut wanted) = (self.filter_bytes_max.load(Ordering::Relaxed), 0);
         let mut member_of = |table: &Table| {
             wanted += u64::from(table.filter_size());
@@ -113,10 +137,26 @@ impl TableSet {
         for level in version.iter_levels() {
             runs.extend(level.iter().map(|run| run.iter().map(&mut member_of).collect::<Vec<_>>()));
         }
-        *self.runs.write() = Arc::new(runs);
+        let number = NEXT_LIST_NUMBER.fetch_add(1, Ordering::Relaxed);
+        *self.list.write() = Arc::new(List { number, runs });
         let bytes = version.iter_tables().map(|it| it.metadata.file_size).sum();
         self.disk_bytes.store(bytes, Ordering::Relaxed);
         old.into_values().map(|it| Arc::clone(&it.table.path)).collect()
+    }
+}
+
+impl List {
+    fn get(&self, probe: &Probe<'_>) -> lsm_tree::Result<Option<Slice>> {
+        for run in &self.runs {
+            let at = run.partition_point(|it| **it.table.metadata.key_range.max() < *probe.key);
+            if let Some(member) = run.get(at)
+                && **member.table.metadata.key_range.min() <= *probe.key
+                && let Some(found) = member.get(probe)?
+            {
+                return Ok((!found.is_tombstone()).then_some(found.value));
+            }
+        }
+        Ok(None)
     }
 }
 

@@ -58,6 +58,31 @@ fn a_fetch_reads_as_many_records_as_its_command_and_none_that_are_in_memory() {
 }
 
 #[test]
+fn a_fetched_record_is_available_until_the_next_checkpoint_unless_it_has_pages() {
+    let dir = temporary();
+    let engine = FjallEngine::open(dir.path(), without_memory()).unwrap();
+    let members: Vec<_> = (0..5_000).map(|it| it.to_string()).collect();
+    apply(&engine, &call(&format!("sadd large {}", members.join(" "))));
+    apply(&engine, &call("sadd small a"));
+    let is_available = |batch: &Batch| engine.cold_records().unwrap().are_available(batch.bytes());
+    for (line, expected) in [
+        ("sadd small b", true),
+        ("sadd small c", true),
+        ("sadd missing a", true),
+        ("sadd large a", false),
+        ("sunionstore copy small", false),
+    ] {
+        engine.checkpoint().unwrap();
+        let batch = call(line);
+        assert!(!is_available(&batch), "{line}");
+        // The fetch of another test may displace the result.
+        let attempt = |_| fetch(&engine, batch.bytes()) > 0 && is_available(&batch);
+        assert_eq!((0..10).any(attempt), expected, "{line}");
+        apply(&engine, &batch);
+    }
+}
+
+#[test]
 fn fetches_that_race_with_entries_and_checkpoints_change_no_reply() {
     let (dir, model, mut workload) = (temporary(), MemoryEngine::new(), Workload::new(7, 30));
     let engine = FjallEngine::open(dir.path(), without_memory()).unwrap();

@@ -95,7 +95,7 @@ pub(crate) fn is_cold(replica: &Replica) -> bool {
 }
 
 #[inline]
-fn cold_records(replica: &Replica) -> Option<ColdRecords<'_>> {
+pub(super) fn cold_records(replica: &Replica) -> Option<ColdRecords<'_>> {
     let threads = &replica.node.config.threads;
     let pays = (engine::is_disk_slow() || threads.offloads_everything) && threads.io > 0;
     pays.then(|| replica.engine.cold_records())?

@@ -18,7 +18,7 @@ use raft::{Committed, Entry, Payload};
 use stdx::{GroupId, Instant, LogIndex};
 
 use crate::clock;
-use crate::node::cold::{Fetching, is_cold};
+use crate::node::cold::{Fetching, cold_records, is_cold};
 use crate::node::group::{self, Group};
 use crate::node::inbox::Control;
 use crate::node::replica::Replica;
@@ -53,9 +53,9 @@ impl Reason {
         if threads.apply == 0 {
             return None;
         }
+        let payloads = || entries.iter().filter_map(payload_of);
+        let is_small = payloads().map(<[u8]>::len).sum::<usize>() <= INLINE_BYTES_MAX;
         if node.shards.is_sharded() || threads.offloads_everything {
-            let payloads = || entries.iter().filter_map(payload_of);
-            let is_small = payloads().map(<[u8]>::len).sum::<usize>() <= INLINE_BYTES_MAX;
             let count = || payloads().map(count_if_bounded).sum::<Option<usize>>();
             let Some(commands) = is_small.then(count).flatten() else {
                 return Some(Self::Long);
@@ -71,7 +71,14 @@ impl Reason {
                 return Some(Self::Parallel);
             }
         }
-        is_cold(replica).then_some(Self::Cold)
+        let records = cold_records(replica)?;
+        let is_available = |mut payload: &[u8]| {
+            // A sweep reads the records that it removes.
+            let due_ms = replica.engine.next_deadline().unwrap_or(u64::MAX);
+            take_payload_header(&mut payload).is_ok_and(|it| it.stamp.now_ms < due_ms)
+                && records.are_available(payload)
+        };
+        (!(is_small && payloads().all(is_available))).then_some(Self::Cold)
     }
 }
 
