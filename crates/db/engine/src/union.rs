@@ -6,7 +6,7 @@ use std::fmt;
 use std::io::{self, Read};
 
 use kv_core::layout::{split_value, take_record};
-use kv_core::{Meta, SlotSet, StateMachine, hash_slot};
+use kv_core::{ClusterTime, Meta, SlotSet, StateMachine, hash_slot};
 use stdx::{LogIndex, Term};
 
 use crate::error::EngineError;
@@ -14,6 +14,10 @@ use crate::snapshot::{Header, SnapshotReader, SnapshotSource, Writer, damaged};
 
 /// The approximate size of one refill.
 const CHUNK_BYTES: usize = 256 << 10;
+
+/// The largest difference between the dates at which groups reach one write barrier. A larger one
+/// means that only some of them have corrected their calendars after a wall-clock step.
+const SKEW_MS_MAX: u64 = 5_000;
 
 /// The snapshot of all groups.
 pub struct Union<R> {
@@ -67,7 +71,7 @@ impl<R: Read> Union<R> {
         let Some(mut writer) = self.writer.take() else {
             return Ok(false);
         };
-        let now_ms = self.header.machine.now_ms();
+        let home = self.header.machine.time();
         let mut bytes = 0;
         while bytes < CHUNK_BYTES {
             let parts = self.parts.iter_mut().filter(|part| part.next.is_some());
@@ -78,7 +82,7 @@ impl<R: Read> Union<R> {
             // The slot is in this part only.
             let slot = part.next;
             while part.next == slot && bytes < CHUNK_BYTES {
-                bytes += part.pass_on(now_ms, &mut writer)?;
+                bytes += part.pass_on(home, &mut writer)?;
             }
         }
         writer.pass(&mut self.ready);
@@ -118,9 +122,8 @@ impl<R: Read> Part<R> {
         }
     }
 
-    /// Writes the next record, with its remaining TTL rebased on the home group's time. Returns its
-    /// size.
-    fn pass_on(&mut self, home_ms: u64, writer: &mut Writer) -> Result<usize, EngineError> {
+    /// Writes the next record, with its deadline in the home group's time. Returns its size.
+    fn pass_on(&mut self, home: ClusterTime, writer: &mut Writer) -> Result<usize, EngineError> {
         let records = self.snapshot.records();
         let mut rest = &records[self.at..];
         let (key, stored) = take_record(&mut rest).ok_or_else(|| damaged("a record"))?;
@@ -128,9 +131,7 @@ impl<R: Read> Part<R> {
         if meta.expires_ms == 0 {
             writer.stored(key, &[stored]);
         } else {
-            let now_ms = self.snapshot.machine().now_ms();
-            let left_ms = meta.expires_ms.saturating_sub(now_ms).max(1);
-            let expires_ms = home_ms.saturating_add(left_ms);
+            let expires_ms = rebase(meta.expires_ms, self.snapshot.machine().time(), home);
             writer.record(key, Meta { expires_ms, ..meta }, value);
         }
         let bytes = records.len() - rest.len() - self.at;
@@ -138,6 +139,22 @@ impl<R: Read> Part<R> {
         self.find()?;
         Ok(bytes)
     }
+}
+
+/// Converts a group's deadline to the home group's count, at least 1 ms ahead of it.
+///
+/// It keeps its date, which clients see. Beyond [`SKEW_MS_MAX`], it keeps its remaining TTL.
+fn rebase(deadline_ms: u64, group: ClusterTime, home: ClusterTime) -> u64 {
+    let (group_date_ms, home_date_ms) =
+        (group.date_of(group.now_ms()), home.date_of(home.now_ms()));
+    let keeps_date =
+        deadline_ms > group.now_ms() && group_date_ms.abs_diff(home_date_ms) <= SKEW_MS_MAX;
+    let left_ms = if keeps_date {
+        group.date_of(deadline_ms).saturating_sub(home_date_ms)
+    } else {
+        deadline_ms.saturating_sub(group.now_ms())
+    };
+    home.now_ms().saturating_add(left_ms.max(1))
 }
 
 impl<R: Read> Read for Union<R> {

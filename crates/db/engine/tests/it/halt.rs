@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BytesMut;
 use engine::{Digest, Engine, FjallEngine, MemoryEngine, Options, SnapshotReader, Union, Waiting};
+use kv_core::batch::begin_payload_with_calendar;
 use kv_core::shards::{PartStep, ShiftStep};
 use kv_core::{
     Batch, Command, Deadline, Expiry, Part, Put, Reply, Shift, SlotSet, begin_payload, hash_slot,
@@ -163,6 +164,39 @@ fn the_snapshots_of_all_groups_become_one_as_of_a_single_group() {
     real.install(&mut &bytes[..]).unwrap();
     let missing = Union::open([&snapshots[1][..]]).map(drop).unwrap_err();
     assert!(missing.to_string().contains("none of the groups"), "{missing}");
+}
+
+#[test]
+fn a_union_keeps_expiry_dates_when_groups_reach_the_barrier_at_different_times() {
+    const DATE_MS: i64 = 1_000_000;
+    for skew_ms in [-900, -2, 0, 2, 900] {
+        let (home, other) = (MemoryEngine::new(), MemoryEngine::new());
+        let slots: SlotSet = (8_000..16_384).collect();
+        apply(&other, 70_000, &shift(ShiftStep::Found));
+        let freeze = ShiftStep::Freeze { slots: slots.clone() };
+        assert_eq!(apply(&home, 1_000, &shift(freeze)), Reply::Ok);
+        for step in
+            [ShiftStep::Open { slots }, ShiftStep::Seal { versions: vec![] }, ShiftStep::Take]
+        {
+            assert_eq!(apply(&other, 70_000, &shift(step)), Reply::Ok);
+        }
+        let groups = [(&home, b"b", 1_000_u32, DATE_MS), (&other, b"a", 70_000, DATE_MS + skew_ms)];
+        let snapshots = groups.map(|(engine, key, now_ms, date_ms)| {
+            let mut payload = BytesMut::new();
+            begin_payload_with_calendar(&mut payload, now_ms.into(), date_ms - i64::from(now_ms));
+            engine.apply(engine.applied().next(), Term::new(1), &payload, None).unwrap();
+            let expiry = Expiry::Set(Deadline::At(DATE_MS + 5_000));
+            halted(engine, now_ms.into(), &Command::Put(Put { expiry, ..Put::new(key, b"value") }))
+        });
+        let mut union = Union::open(snapshots.iter().map(|it| &it[..])).unwrap();
+        let whole = MemoryEngine::new();
+        whole.install(&mut union).unwrap();
+        let view = whole.view();
+        for key in [b"a", b"b"] {
+            let date_ms = view.time().expiry_date_ms(view.get(key).unwrap().unwrap().meta);
+            assert_eq!(date_ms.cast_signed(), DATE_MS + 5_000, "a skew of {skew_ms} ms");
+        }
+    }
 }
 
 #[test]

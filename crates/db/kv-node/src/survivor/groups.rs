@@ -238,7 +238,7 @@ fn shift(engine: &FjallEngine, id: u64, step: ShiftStep<'_>) -> Result<(), Survi
 }
 
 /// Advances all groups to the date of the latest. An idle group's time stands still, and [`Union`]
-/// keeps each key's remaining time to live, which is right only for a single instant.
+/// keeps expiry dates only if the groups are at nearly the same instant.
 fn align(groups: &[SurvivingGroup]) -> Result<(), SurvivorError> {
     let date_ms = |left: &SurvivingGroup| {
         let time = left.engine.view().time();
