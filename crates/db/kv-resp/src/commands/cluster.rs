@@ -80,7 +80,19 @@ fn one_shard(session: &Session<'_>) -> Topology {
 
 /// The leaders of the groups, if they are shown.
 fn leaders(session: &Session<'_>) -> Option<Topology> {
-    session.frontend.shows_leaders.then(|| session.frontend.handle.monitor().topology())?
+    let monitor = session.frontend.handle.monitor();
+    let mut topology = session.frontend.shows_leaders.then(|| monitor.topology()).flatten()?;
+    let live = monitor.live_nodes();
+    let down = topology.places.iter().filter(|it| !live.contains(&it.node)).count();
+    // `CLUSTER NODES` calls every node a master, so redis-rb may send writes to a listed replica.
+    // Omit those that are down, unless this node may be the partitioned one.
+    if 2 * down < topology.places.len() {
+        for nodes in topology.groups.values_mut() {
+            let leader = nodes.first().copied();
+            nodes.retain(|node| Some(*node) == leader || live.contains(node));
+        }
+    }
+    Some(topology)
 }
 
 /// The topology shown to clients.

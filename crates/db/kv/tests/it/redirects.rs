@@ -137,3 +137,34 @@ async fn a_count_fails_instead_of_omitting_a_group_without_a_leader() {
     let error = within("an answer", count).await.unwrap().unwrap_err();
     assert_eq!(error.code(), Some("CLUSTERDOWN"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_node_is_not_listed_as_a_replica() {
+    let mut cluster = TestCluster::started(3).await;
+    let options =
+        Options { listen: "127.0.0.1:0".to_owned(), shows_leaders: true, ..Options::default() };
+    let start = |node| RespServer::start(cluster.handle(n(node)), &options).unwrap();
+    let [first, _second, third] = [1, 2, 3].map(start);
+    let handle = cluster.handle(n(1));
+    change(&handle, |it| it.join(group(2), vec![n(1), n(2), n(3)])).await;
+    let has_all = |_: &_| handle.monitor().topology().is_some_and(|it| it.places.len() == 3);
+    cluster.until("the addresses of all nodes", has_all).await;
+    let client = redis::Client::open(format!("redis://{}/", first.local_addr())).unwrap();
+    let mut connection = client.get_multiplexed_async_connection().await.unwrap();
+    let port = format!("int({})", third.local_addr().port());
+    let mut until_listed = async |wanted: bool| {
+        let mut command = redis::cmd("CLUSTER");
+        command.arg("SLOTS");
+        loop {
+            let runs: Value = command.query_async(&mut connection).await.unwrap();
+            if format!("{runs:?}").contains(&port) == wanted {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    within("node 3 to be listed", until_listed(true)).await;
+    drop(third);
+    cluster.kill(n(3));
+    within("node 3 to be omitted", until_listed(false)).await;
+}
