@@ -4,8 +4,8 @@ Each program in `failover_clients` takes a kind of client, a CA file or "", and 
 It increments the key $KEY ten times a second, and prints `ok` for each success. The exit code is 1
 if a client's writes pause for more than five seconds.
 
-It needs redis-py and valkey-glide in this Python, ioredis and redis in NODE_PATH, and Debian's
-ruby-redis, php-cli and php-redis.
+It needs redis-py and valkey-glide in this Python, ioredis and redis in NODE_PATH, Cargo, and
+Debian's ruby-redis, php-cli and php-redis.
 """
 
 import argparse
@@ -33,7 +33,10 @@ PYTHON = [sys.executable, str(HERE / "failover_clients/client.py")]
 NODE = ["node", str(HERE / "failover_clients/client.js")]
 RUBY = ["ruby", str(HERE / "failover_clients/client.rb")]
 PHP = ["php", str(HERE / "failover_clients/client.php")]
+RUST_TARGET = HERE.parents[2] / "target/failover-client"
+RUST = [str(RUST_TARGET / "debug/failover-client")]
 
+# A "recreated" client connects again after an error.
 CLIENTS = {
     "redis-py sentinel": PYTHON,
     "redis-py cluster": PYTHON,
@@ -42,13 +45,24 @@ CLIENTS = {
     "ioredis cluster": NODE,
     "node-redis sentinel": NODE,
     "node-redis cluster with refresh": NODE,
+    "redis-rs sentinel recreated": RUST,
+    "redis-rs async cluster": RUST,
+    "redis-rs blocking cluster recreated": RUST,
     "redis-rb sentinel": RUBY,
     "redis-rb cluster": RUBY,
+    "phpredis sentinel recreated": PHP,
     "phpredis cluster recreated": PHP,
 }
 
 # These keep dialling the dead node, so they need an address that all nodes share.
-REDIALLING = {"node-redis cluster": NODE, "phpredis cluster": PHP}
+REDIALLING = {
+    "node-redis cluster": NODE,
+    "redis-rs blocking cluster": RUST,
+    "phpredis cluster": PHP,
+}
+
+# These check a sentinel's ROLE, so they need the ports of --sentinel-listen.
+CHECKING_ROLE = {"redis-rs sentinel recreated"}
 
 
 def spawn(stack: contextlib.ExitStack, command: list[str], log: Path) -> Process:
@@ -108,24 +122,31 @@ def pauses(clients: dict[str, Process], kill: Callable[[], None]) -> dict[str, f
 
 def run(options: argparse.Namespace, stack: contextlib.ExitStack) -> dict[str, float]:
     directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-    binary, first, ca, tls = os.path.abspath(options.binary), free_ports(9), "", []
+    binary, first, ca, tls = os.path.abspath(options.binary), free_ports(12), "", []
     if options.tls:
         for words in (["init"], ["node", "localhost", "127.0.0.1"]):
             subprocess.run([binary, "cert", *words], cwd=directory, check=True, capture_output=True)
         ca, tls = f"{directory}/localhost/ca.crt", [f"--tls-dir={directory}/localhost"]
     ports = [first, first + 1, first + 2]
-    public, backends = list(ports), list(ports)
+    sentinels = [port + 9 for port in ports]
     mappings = [stack.enter_context(contextlib.ExitStack()) for _ in ports]
-    if options.addresses == "mapped":
-        public = [mappings[nth].enter_context(balancer([port])) for nth, port in enumerate(ports)]
-    elif options.addresses == "shared":
-        public = [stack.enter_context(balancer(backends))] * len(ports)
+    backends = [list(ports), list(sentinels)]
+
+    def publish(own: list[int]) -> list[int]:
+        if options.addresses == "mapped":
+            return [mappings[nth].enter_context(balancer([port])) for nth, port in enumerate(own)]
+        if options.addresses == "shared":
+            return [stack.enter_context(balancer(own))] * len(own)
+        return list(own)
+
+    public, public_sentinels = map(publish, backends)
     peers = ",".join(f"{nth + 1}=127.0.0.1:{port + 3}" for nth, port in enumerate(ports))
     nodes = []
     for nth, port in enumerate(ports):
         command = [binary, "serve", f"--node-id={nth + 1}", f"--peers={peers}", *tls]
         command += [f"--data-dir={directory}/{nth}", f"--resp-listen=127.0.0.1:{port}"]
         command += [f"--grpc-listen=127.0.0.1:{port + 3}", f"--http-listen=127.0.0.1:{port + 6}"]
+        command.append(f"--sentinel-listen=127.0.0.1:{sentinels[nth]}")
         if public != ports:
             command.append(f"--resp-advertise=127.0.0.1:{public[nth]}")
         nodes.append(spawn(stack, command, options.logs / f"node {nth + 1}.log"))
@@ -134,11 +155,16 @@ def run(options: argparse.Namespace, stack: contextlib.ExitStack) -> dict[str, f
         join = [binary, "shard", "join", str(group), "--nodes=1,2,3", *tls]
         subprocess.run([*join, f"--endpoint=127.0.0.1:{first + 3}"], check=True)
     victim = leader(ports, ca)
-    backends.insert(0, backends.pop(victim))
-    seeds = [str(port) for port in dict.fromkeys([public[victim], *public])]
+    for own in backends:
+        own.insert(0, own.pop(victim))
+
+    def seeds(name: str) -> list[str]:
+        known = public_sentinels if name in CHECKING_ROLE else public
+        return [str(port) for port in dict.fromkeys([known[victim], *known])]
+
     programs = CLIENTS | (REDIALLING if options.addresses == "shared" else {})
     clients = {
-        name: spawn(stack, [*program, name, ca, *seeds], options.logs / f"{name}.log")
+        name: spawn(stack, [*program, name, ca, *seeds(name)], options.logs / f"{name}.log")
         for name, program in programs.items()
     }
 
@@ -165,6 +191,8 @@ def main() -> int:
     parser.add_argument("--logs", type=Path, default=Path("target/failover"))
     options = parser.parse_args()
     options.logs.mkdir(parents=True, exist_ok=True)
+    build = ["cargo", "build", "--quiet", "--locked", f"--target-dir={RUST_TARGET}"]
+    subprocess.run(build, cwd=HERE / "failover_clients", check=True)
     with contextlib.ExitStack() as stack:
         measured = run(options, stack)
     for name, seconds in measured.items():

@@ -5,11 +5,41 @@ declare(strict_types=1);
 
 const WRITES = 1500;
 [, $kind, $ca] = $argv;
-$seeds = array_map(fn ($port) => "127.0.0.1:$port", array_slice($argv, 3));
+$ports = array_map('intval', array_slice($argv, 3));
+
+function cluster(array $ports, string $ca): RedisCluster
+{
+    $seeds = array_map(fn ($port) => "127.0.0.1:$port", $ports);
+    return new RedisCluster(null, $seeds, 0, 0, false, null, $ca ? ['cafile' => $ca] : null);
+}
+
+// RedisSentinel only wraps one sentinel's commands, so the application does the discovery.
+function master(array $ports, string $ca): Redis
+{
+    $scheme = $ca ? 'tls://' : '';
+    // Before version 6, RedisSentinel has no TLS options.
+    $ca && putenv("SSL_CERT_FILE=$ca");
+    foreach ($ports as $port) {
+        $options = ['host' => "{$scheme}127.0.0.1", 'port' => $port];
+        try {
+            $sentinel = version_compare(phpversion('redis'), '6', '<')
+                ? new RedisSentinel(...array_values($options))
+                : new RedisSentinel($options);
+            if ($address = $sentinel->getMasterAddrByName('mymaster')) {
+                $client = new Redis();
+                $client->connect($scheme . $address[0], (int) $address[1]);
+                return $client;
+            }
+        } catch (RedisException $error) {
+            fwrite(STDERR, $error->getMessage() . "\n");
+        }
+    }
+    throw new RedisException('no sentinel names a reachable master');
+}
 
 for ($write = 0; $write < WRITES; $write++) {
     try {
-        $client ??= new RedisCluster(null, $seeds, 0, 0, false, null, $ca ? ['cafile' => $ca] : null);
+        $client ??= str_contains($kind, 'sentinel') ? master($ports, $ca) : cluster($ports, $ca);
         echo $client->incr(getenv('KEY')) ? "ok\n" : '';
     } catch (RedisClusterException | RedisException $error) {
         fwrite(STDERR, $error->getMessage() . "\n");
