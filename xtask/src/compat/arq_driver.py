@@ -7,6 +7,7 @@ from typing import Any
 import driver
 from arq import Worker, create_pool, func
 from arq.connections import RedisSettings
+from arq.constants import job_key_prefix, result_key_prefix
 
 settings = RedisSettings.from_dsn(driver.URL)
 loop = asyncio.new_event_loop()
@@ -23,7 +24,11 @@ def pool() -> Any:
 
 
 def submit(job: int) -> None:
-    loop.run_until_complete(pool().enqueue_job("perform", job, _job_id=str(job)))
+    if loop.run_until_complete(pool().enqueue_job("perform", job, _job_id=str(job))) is None:
+        # arq takes a connection that breaks during EXEC for a job that exists already.
+        keys = (f"{job_key_prefix}{job}", f"{result_key_prefix}{job}")
+        if not loop.run_until_complete(pool().exists(*keys)):
+            raise ConnectionError(f"job {job} was not enqueued")
 
 
 def work() -> None:
