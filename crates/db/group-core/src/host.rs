@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use kv_core::batch::Rules;
-use kv_core::{Batch, ClusterTime, Reply};
+use kv_core::{Batch, ClusterTime, Reply, SystemChange};
 use raft::{Entry, Membership, TransferError};
-use stdx::{Instant, NodeId};
+use stdx::{Instant, LogIndex, NodeId};
 
 use crate::error::{AdminError, ExecuteError, ReadError};
 
@@ -65,6 +65,13 @@ pub trait Host {
     #[doc(hidden)]
     fn reserve_sweep(&mut self, now: Instant, _length: core::time::Duration) -> Instant {
         now
+    }
+
+    /// Shows readers of system records the changes of a committed entry before it is applied, and
+    /// after those of all earlier entries. Returns false if that is not possible.
+    #[doc(hidden)]
+    fn publish_system_changes(&mut self, _index: LogIndex, _changes: &[SystemChange<'_>]) -> bool {
+        false
     }
 
     /// The cluster time of the applied state.

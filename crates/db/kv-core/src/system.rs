@@ -145,8 +145,9 @@ impl SystemRecords {
     }
 
     /// Changes records if all have the expected versions. Reply: `Version`, the revision of the
-    /// change; or the version that was found instead.
-    pub(crate) fn change(&mut self, change: &SystemChange<'_>) -> Reply {
+    /// change; or the version that was found instead. Internal.
+    #[doc(hidden)]
+    pub fn change(&mut self, change: &SystemChange<'_>) -> Reply {
         for (name, version) in &change.expected {
             let current = self.get(name).map_or(0, |record| record.version);
             if current != *version {

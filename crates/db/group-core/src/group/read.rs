@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::Command;
 use kv_core::batch::take_payload_header;
+use kv_core::{Command, SystemChange};
 use raft::{Entry, Payload, Raft, ReadToken};
 use stdx::{Instant, LogIndex};
 
@@ -17,10 +17,10 @@ pub(super) struct PendingReads<H: Host> {
     last_token: u64,
     /// The tokens whose readers need only the system records.
     of_system: BTreeSet<u64>,
-    /// No unapplied entry up to this committed one changes system records.
-    unchanged_through: LogIndex,
-    /// The last entry that was found to change them.
-    last_change: LogIndex,
+    /// The host shows the system records as of this committed entry.
+    published_through: LogIndex,
+    /// The last entry whose changes it could not show in advance.
+    last_unknown: LogIndex,
 }
 
 impl<H: Host> PendingReads<H> {
@@ -29,8 +29,8 @@ impl<H: Host> PendingReads<H> {
             waiting: BTreeMap::new(),
             last_token: 0,
             of_system: BTreeSet::new(),
-            unchanged_through: LogIndex::ZERO,
-            last_change: LogIndex::ZERO,
+            published_through: LogIndex::ZERO,
+            last_unknown: LogIndex::ZERO,
         }
     }
 
@@ -39,23 +39,26 @@ impl<H: Host> PendingReads<H> {
         answer(host, self.waiting.remove(&token.0).unwrap_or_default(), result);
     }
 
-    /// Answers the confirmed reads of system records that no unapplied entry affects.
+    /// Publishes the system records of unapplied entries, and answers the reads that they cover.
     pub(super) fn release_system_reads(&mut self, host: &mut H, raft: &mut Raft) {
-        if self.of_system.is_empty() || self.last_change > raft.applied() {
+        if self.of_system.is_empty() || self.last_unknown > raft.applied() {
             return;
         }
-        self.unchanged_through = self.unchanged_through.max(raft.applied());
-        while self.unchanged_through < raft.committed()
-            && let Some(entry) = raft.cached_entry(self.unchanged_through.next())
+        self.published_through = self.published_through.max(raft.applied());
+        while self.published_through < raft.committed()
+            && let Some(entry) = raft.cached_entry(self.published_through.next())
         {
-            if may_change_system(entry) {
-                self.last_change = entry.index;
+            let is_published = system_changes(entry).is_some_and(|changes| {
+                changes.is_empty() || host.publish_system_changes(entry.index, &changes)
+            });
+            if !is_published {
+                self.last_unknown = entry.index;
                 break;
             }
-            self.unchanged_through = entry.index;
+            self.published_through = entry.index;
         }
         raft::take_confirmed_reads(raft, |token, index| {
-            let is_ready = index <= self.unchanged_through && self.of_system.contains(&token.0);
+            let is_ready = index <= self.published_through && self.of_system.contains(&token.0);
             if is_ready {
                 self.finish(host, token, Ok(()));
             }
@@ -93,8 +96,8 @@ impl<H: Host> Group<H> {
     }
 }
 
-/// As [`Group::read`], for readers of the system records alone. They wait for an apply task only if
-/// an unapplied entry may change those. Internal.
+/// As [`Group::read`], for readers of the system records alone. They do not wait for an apply task:
+/// see [`Host::publish_system_changes`]. Internal.
 pub fn read_system<H: Host>(
     group: &mut Group<H>,
     now: Instant,
@@ -107,15 +110,19 @@ pub fn read_system<H: Host>(
     }
 }
 
-fn may_change_system(entry: &Entry) -> bool {
-    let Payload::Data(payload) = &entry.payload else { return false };
-    let mut commands = &payload[..];
-    let mut may_change = take_payload_header(&mut commands).is_err();
-    while !may_change && !commands.is_empty() {
-        let command = Command::decode(&mut commands);
-        may_change = matches!(command, Ok(Command::System(_) | Command::Restore(_)) | Err(_));
+/// An entry's changes of system records; `None` if only the state machine can tell them.
+fn system_changes(entry: &Entry) -> Option<Vec<SystemChange<'_>>> {
+    let Payload::Data(payload) = &entry.payload else { return Some(Vec::new()) };
+    let (mut commands, mut changes) = (&payload[..], Vec::new());
+    take_payload_header(&mut commands).ok()?;
+    while !commands.is_empty() {
+        match Command::decode(&mut commands).ok()? {
+            Command::System(change) => changes.push(*change),
+            Command::Restore(_) => return None,
+            _ => {}
+        }
     }
-    may_change
+    Some(changes)
 }
 
 fn answer<H: Host>(host: &mut H, waiting: Vec<H::Reader>, result: Result<(), ReadError>) {

@@ -1,7 +1,7 @@
 //! Entries that another thread applies, however long it takes.
 
 use group_core::{ApplyTask, ExecuteError, Host as _, read_system};
-use kv_core::{Batch, Command, Reply, SystemChange};
+use kv_core::{Batch, Command, Reply, Restore, RestoreStep, SystemChange};
 
 use crate::trio::{CONFIG, MS, Trio};
 
@@ -82,15 +82,31 @@ fn a_read_of_system_records_passes_a_long_entry_at_every_replica() {
     assert!(trio.groups.iter().all(|it| it.host.reads == [(9, Ok(())), (8, Ok(()))]));
 }
 
-#[test]
-fn a_read_of_system_records_waits_for_their_change_behind_a_long_entry() {
-    let mut trio = applying([false, true, false]);
-    let (mut batch, writes) = (Batch::new(), vec![(&b"name"[..], Some(&b"value"[..]))]);
-    batch.push(&Command::System(Box::new(SystemChange { expected: Vec::new(), writes })));
+/// A trio whose second node has a command behind a long entry, and a read of system records.
+fn reading_behind(command: &Command<'_>) -> Trio {
+    let (mut trio, mut batch) = (applying([false, true, false]), Batch::new());
+    batch.push(command);
     trio.groups[0].propose(trio.now, [(2, batch)]);
     trio.until(|trio| trio.groups[0].host.writes.len() == 2);
     read_system(&mut trio.groups[1], trio.now, [9]);
     pass_seconds(&mut trio, 1);
+    trio
+}
+
+#[test]
+fn a_change_of_system_records_behind_a_long_entry_is_published_once() {
+    let writes = vec![(&b"name"[..], Some(&b"value"[..]))];
+    let change = SystemChange { expected: Vec::new(), writes };
+    let mut trio = reading_behind(&Command::System(Box::new(change)));
+    read_system(&mut trio.groups[1], trio.now, [10]);
+    trio.settle_all();
+    assert_eq!(trio.groups[1].host.reads, [(9, Ok(())), (10, Ok(()))]);
+    assert_eq!(trio.groups[1].host.published, [trio.groups[0].raft.applied()]);
+}
+
+#[test]
+fn a_read_of_system_records_waits_for_a_restore_behind_a_long_entry() {
+    let mut trio = reading_behind(&Command::Restore(Restore { id: 1, step: RestoreStep::Abandon }));
     assert_eq!(trio.groups[1].host.reads, []);
     finish(&mut trio);
     assert_eq!(trio.groups[1].host.reads, [(9, Ok(()))]);

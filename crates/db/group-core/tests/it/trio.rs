@@ -39,6 +39,8 @@ pub(crate) struct Notebook {
     pub(crate) transfers: Vec<Result<NodeId, AdminError>>,
     /// The number of submissions in each entry.
     pub(crate) entries: Vec<usize>,
+    /// The entries whose system records were published before their apply.
+    pub(crate) published: Vec<LogIndex>,
     pub(crate) deadline: Option<u64>,
     /// The deadline stays due, and the sweeps of other groups take this long.
     pub(crate) backlog: Option<Duration>,
@@ -98,6 +100,11 @@ impl Host for Notebook {
 
     fn reserve_sweep(&mut self, now: Instant, _: Duration) -> Instant {
         now.after(self.backlog.expect("only a backlog needs a turn"))
+    }
+
+    fn publish_system_changes(&mut self, index: LogIndex, _: &[kv_core::SystemChange<'_>]) -> bool {
+        self.published.push(index);
+        true
     }
 
     fn applied_time(&self) -> ClusterTime {

@@ -168,11 +168,11 @@ impl<'a> Reads<'a> {
     #[must_use]
     pub fn home_state(self) -> (kv_core::ClusterTime, kv_core::SystemRecords) {
         let replica = &self.database.home.replica;
-        if replica.is_applying_long() {
-            return (replica.time.published(), replica.system.lock().clone());
-        }
-        let view = replica.engine.view();
-        (view.time(), view.system().clone())
+        let time = match replica.is_applying_long() {
+            true => replica.time.published(),
+            false => replica.engine.view().time(),
+        };
+        (time, replica.system_records())
     }
 
     /// Waits until the system records of [`Self::home_state`] are linearizable, which a long

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use group_core::{ApplyTask, Host, InFlight, Leadership, Notice, Outcome};
 use kv_core::batch::Rules;
-use kv_core::{Batch, ClusterTime, Reply};
+use kv_core::{Batch, ClusterTime, Reply, SystemChange};
 use raft::{Committed, Entry, Membership, Payload, Raft};
 use shard_core::CONTROLLER;
 use stdx::{Instant, LogIndex, NodeId};
@@ -56,7 +56,7 @@ impl Shell {
         replica.time.publish(view.time());
         match replica.group {
             HOME_GROUP => {
-                replica.system.lock().clone_from(view.system());
+                replica.system.lock().on_applied(&view);
                 replica.node.permissions.applied(view.system());
                 replica.node.push.settings_applied(view.system());
                 replica.node.roster_applied(view.system());
@@ -125,6 +125,10 @@ impl Host for Shell {
         let start = now.max(*until);
         *until = start.after(length);
         start
+    }
+
+    fn publish_system_changes(&mut self, index: LogIndex, changes: &[SystemChange<'_>]) -> bool {
+        self.replica.group == HOME_GROUP && self.replica.system.lock().on_committed(index, changes)
     }
 
     fn applied_time(&self) -> ClusterTime {
@@ -263,10 +267,7 @@ pub(crate) fn apply(
 /// Ends a task of the apply pool, with the same effects.
 pub(super) fn finish(group: &mut Group, task: ApplyTask, now: Instant) {
     group.host.is_offloaded = false;
-    if group.host.replica.is_applying_long.swap(false, Ordering::AcqRel) {
-        // A follower may go from one staged step straight to the next.
-        group.host.replica.check_backlog();
-    }
+    group.host.replica.is_applying_long.store(false, Ordering::Release);
     let count = task.committed().entries.len();
     trace_apply(group, task.committed());
     let took = task.finish(group, now);

@@ -122,7 +122,9 @@ impl Offload {
         });
         let fetches: Vec<_> = fetches.collect();
         group.host.is_offloaded = true;
-        replica.is_applying_long.store(reason == Reason::Long, Ordering::Release);
+        if reason == Reason::Long {
+            replica.begin_long_apply(now);
+        }
         let task = ApplyTask::begin(group, committed, now);
         if fetches.is_empty() {
             return submit(replica, task);

@@ -4,20 +4,23 @@ use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use engine::Engine;
+use engine::{Engine, EngineError, EngineStats};
+use kv_core::database::Counts;
 use kv_core::{Batch, SystemRecords};
 use parking_lot::{Mutex, RwLock};
-use stdx::GroupId;
+use stdx::{GroupId, Instant, LogIndex};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
 use tokio::task::block_in_place;
 
 use crate::node::blocking_permits::BlockingPermits;
 use crate::node::budget::dirty_bytes_max;
+use crate::node::figures::Figures;
 use crate::node::full_disk::Refusal;
 use crate::node::publish::Published;
 use crate::node::shared::Shared;
 use crate::node::staleness::Staleness;
+use crate::node::system::PublishedSystem;
 use crate::node::timekeeping::Timekeeping;
 use crate::node::waiters::Waiters;
 use crate::verify::state::Verification;
@@ -30,8 +33,7 @@ pub(crate) struct Replica {
     pub(crate) staleness: Staleness,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) time: Timekeeping,
-    /// The home group's system records as of its last finished apply.
-    pub(crate) system: Mutex<SystemRecords>,
+    pub(super) system: Mutex<PublishedSystem>,
     pub(crate) waiters: Arc<Waiters>,
     pub(crate) blocking_permits: BlockingPermits,
     pub(crate) verification: Verification,
@@ -40,8 +42,7 @@ pub(crate) struct Replica {
     /// A snapshot is being installed, which holds the engine's checkpoint lock.
     pub(crate) is_installing: AtomicBool,
     pub(super) is_applying_long: AtomicBool,
-    /// The last result of [`Self::check_backlog`].
-    has_backlog: AtomicBool,
+    figures: Mutex<Figures>,
     /// The group has moved to other nodes: this replica must get no requests.
     is_retired: AtomicBool,
     pub(super) needs_full_peer: AtomicBool,
@@ -81,7 +82,7 @@ impl Replica {
             applied_bytes: AtomicU64::new(0),
             is_installing: AtomicBool::new(false),
             is_applying_long: AtomicBool::new(false),
-            has_backlog: AtomicBool::new(false),
+            figures: Mutex::default(),
             is_retired: AtomicBool::new(false),
             needs_full_peer: AtomicBool::new(false),
             used: watch::Sender::new(()),
@@ -102,14 +103,44 @@ impl Replica {
         self.is_applying_long.load(Ordering::Acquire)
     }
 
-    /// Whether the engine has over half of its dirty limit, and a checkpoint can help. During a long
-    /// apply it repeats the last result instead of waiting.
+    /// Notes that the apply pool gets such a command, and keeps the [`Figures`] from before it.
+    pub(super) fn begin_long_apply(&self, now: Instant) {
+        self.figures.lock().update(&*self.engine, now);
+        self.is_applying_long.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn applied(&self) -> LogIndex {
+        self.during_long_apply(|it| it.applied).unwrap_or_else(|| self.engine.applied())
+    }
+
+    pub(crate) fn stats(&self) -> EngineStats {
+        self.during_long_apply(|it| it.stats).unwrap_or_else(|| self.engine.stats())
+    }
+
+    pub(crate) fn is_staging(&self) -> bool {
+        let before = self.during_long_apply(|it| it.is_staging);
+        before.unwrap_or_else(|| self.engine.view().machine().is_staging())
+    }
+
+    pub(crate) fn database_sizes(&self) -> Result<[Counts; 2], EngineError> {
+        let before = self.during_long_apply(|it| it.database_sizes);
+        before.map_or_else(|| self.engine.view().database_sizes(), Ok)
+    }
+
+    fn during_long_apply<T>(&self, read: impl FnOnce(&Figures) -> T) -> Option<T> {
+        self.is_applying_long().then(|| read(&self.figures.lock()))
+    }
+
+    /// The newest system records that this replica of the home group knows.
+    pub(crate) fn system_records(&self) -> SystemRecords {
+        let view = (!self.is_applying_long()).then(|| self.engine.view());
+        self.system.lock().newest(view.as_ref())
+    }
+
+    /// Whether the engine has over half of its dirty limit, and a checkpoint can help.
     pub(super) fn check_backlog(&self) -> bool {
-        if !self.is_applying_long() {
-            let is_over = self.engine.stats().dirty_bytes > dirty_bytes_max(&self.node.config) / 2;
-            self.has_backlog.store(is_over && !self.node.full_disk.is_full(), Ordering::Relaxed);
-        }
-        self.has_backlog.load(Ordering::Relaxed)
+        self.stats().dirty_bytes > dirty_bytes_max(&self.node.config) / 2
+            && !self.node.full_disk.is_full()
     }
 
     /// Reads the engine for a spawned task of the node. If that may wait, the thread's other tasks

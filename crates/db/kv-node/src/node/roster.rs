@@ -86,7 +86,7 @@ impl ReplicaHandle {
 
     /// Reads the record, because [`Roster`] is updated only after its writer has the reply.
     fn applied_roster(&self) -> Option<BTreeSet<Zone>> {
-        self.node().roster_in(self.view().system())
+        self.node().roster_in(&self.replica.system_records())
     }
 
     /// Sets the leaders' policy, then the roster. Each step is safe without the other.

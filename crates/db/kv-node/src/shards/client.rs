@@ -51,7 +51,7 @@ impl GroupClient {
 
     /// Whether a replica on this node has a staged transaction.
     pub(super) fn is_staging(&self) -> bool {
-        self.node.replicas.all().iter().any(|it| it.engine.view().machine().is_staging())
+        self.node.replicas.all().iter().any(|it| it.is_staging())
     }
 
     /// Waits while a local replica moves the records of a `FLUSHDB` or `SWAPDB`, and makes progress.

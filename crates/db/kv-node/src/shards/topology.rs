@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use engine::Engine;
 use kv_core::{Batch, Command, SlotSet, SystemChange, SystemRecord};
 use listen::host_of;
 use shard_core::NodeZones;
@@ -110,7 +109,7 @@ pub(super) async fn declare_resp_address(home: &ReplicaHandle) -> Result<(), Sha
         None => (client_host(home, listener.ip()), listener.port()),
     };
     let (name, address) = (name_of(own), format!("{host}:{port}"));
-    let known = home.replica.read_in_task(Engine::view).system().get(&name).cloned();
+    let known = home.replica.system_records().get(&name).cloned();
     if known.is_some_and(|known| known.value == address.as_bytes()) {
         return Ok(());
     }
@@ -183,7 +182,7 @@ impl Monitor {
         let known = self.home.node().shards.known()?;
         let configuration = &known.configuration;
         let home = self.home.of_group(HOME_GROUP)?;
-        let system = home.view().system().clone();
+        let system = home.replica.system_records();
         let places: Vec<_> = system.list(PREFIX).filter_map(Place::read).collect();
         let has_listener = |node: &NodeId| places.iter().any(|place| place.node == *node);
         let mut groups = BTreeMap::new();
@@ -242,6 +241,6 @@ impl Monitor {
         }
         let home = self.home.of_group(HOME_GROUP)?;
         let name = Bytes::from(name_of(leader));
-        Place::read((&name, home.view().system().get(&name)?))
+        Place::read((&name, home.replica.system_records().get(&name)?))
     }
 }

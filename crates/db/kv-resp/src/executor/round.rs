@@ -151,7 +151,7 @@ impl Rounds {
         let runtime = Rc::clone(&self.worker.runtime);
         let node = Node::new(Arc::clone(frontend), runtime, reads, is_sharded);
         self.host.borrow_mut().begin(node, overlay);
-        self.scripts.begin_round(barrier.is_none(), is_busy());
+        self.scripts.begin_round(barrier.is_none(), may_split);
         let mut ran = self.run_jobs(frontend);
         if !self.jobs.is_empty() {
             let kept: Vec<_> = ran.iter().map(|it| &it.0.needs).collect();

@@ -10,7 +10,7 @@ use parking_lot::MutexGuard;
 use resp::{Encoder, Request};
 
 use super::cache::{BODY, Cache, FLUSHED};
-use super::functions::Libraries;
+use super::functions::{self, Libraries};
 use super::host::{Host, Node, Ran, Stop};
 use super::registry::check_size;
 use super::timer::TICK;
@@ -29,10 +29,10 @@ pub(super) struct Scripts {
     /// Scripts that this round has run.
     recent: Vec<Script>,
     libraries: Libraries,
-    /// The round has not waited for a change of system records that is behind a long command.
+    /// The round has not waited for the system records, which hold scripts and libraries.
     is_stale: bool,
-    /// A change of code would hold up the round's other jobs until a long command has ended.
-    is_home_busy: bool,
+    /// A change of code gets a round of its own: it may wait for a long command of the home group.
+    may_split: bool,
 }
 
 /// The code that a request runs.
@@ -52,13 +52,13 @@ impl Scripts {
             recent: Vec::new(),
             libraries: Libraries::default(),
             is_stale: false,
-            is_home_busy: false,
+            may_split: false,
         }
     }
 
     /// Its jobs may follow a `SCRIPT FLUSH` of another thread or node.
-    pub(super) fn begin_round(&mut self, is_stale: bool, is_home_busy: bool) {
-        (self.is_stale, self.is_home_busy) = (is_stale, is_home_busy);
+    pub(super) fn begin_round(&mut self, is_stale: bool, may_split: bool) {
+        (self.is_stale, self.may_split) = (is_stale, may_split);
         self.recent.clear();
     }
 
@@ -84,7 +84,9 @@ impl Scripts {
             return Err(Stop::Preempted);
         }
         if !command.spec.runs_script() {
-            if self.is_stale || self.is_home_busy {
+            let changes_code = functions::changes(command)
+                || matches!(role, Role::Script(ScriptAction::Load | ScriptAction::Flush));
+            if self.is_stale || self.may_split && changes_code {
                 return Err(Stop::Preempted);
             }
             self.recent.clear();

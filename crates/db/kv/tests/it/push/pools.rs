@@ -51,12 +51,17 @@ async fn other_groups_answer_while_one_applies_a_long_command() {
         assert_eq!(other.call(&line).await, "OK");
     }
     assert_eq!(other.call(&format!("GET {second}")).await, "2");
+    assert!(other.call("INFO").await.contains("db0:keys=3,"));
+    for line in ["CLUSTER INFO", "CLUSTER SLOTS", "CLUSTER NODES", "ROLE", "SENTINEL MASTERS"] {
+        assert!(!other.call(line).await.contains("ERR"), "{line}");
+    }
     // That group stores the code.
     assert_eq!(other.call(&format!("FCALL f 1 {second}")).await, "2");
     assert!(other.call(&format!("EVALSHA {:040} 0", 0)).await.contains("NOSCRIPT"));
     // A change of code waits for that group, and holds up no script.
     let mut loader = site.connect(n(1)).await;
     loader.send("SCRIPT LOAD return(1)").await;
+    assert!(other.call(&format!("SCRIPT EXISTS {:040}", 0)).await.contains('0'));
     // More scripts wait for that group than there can be rounds.
     let (increment, mut scripts) = ("EVAL return(redis.call('incr',KEYS[1])) 1", Vec::new());
     for number in 0..20 {
