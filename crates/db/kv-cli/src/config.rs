@@ -78,7 +78,8 @@ pub(crate) struct Settings {
     /// [default: one]
     #[arg(long, env = "KONTIKI_CLUSTER_VIEW", value_name = "VIEW")]
     cluster_view: Option<ClusterView>,
-    /// Which pipelined Redis commands keep their order across shards [default: per-key]
+    /// Which pipelined Redis commands keep their order across shards
+    /// [default: strict, or per-key with --cluster-view leaders or redirects]
     #[arg(long, env = "KONTIKI_PIPELINE_ORDER", value_name = "ORDER")]
     pipeline_order: Option<PipelineOrder>,
     /// Maximum staleness of Redis clients' bounded reads, such as 500ms [default: 1s]
@@ -216,9 +217,13 @@ fn redis_options(
     max_staleness: Option<Span>,
 ) -> resp_server::Options {
     let usual = resp_server::Options::default();
+    let shows_leaders = matches!(view, Some(ClusterView::Leaders | ClusterView::Redirects));
+    // A client that sees several shards expects no order between them.
+    let order = if shows_leaders { PipelineOrder::PerKey } else { PipelineOrder::Strict };
     resp_server::Options {
         read_only: reads == Some(ReadMode::Bounded),
-        shows_leaders: matches!(view, Some(ClusterView::Leaders | ClusterView::Redirects)),
+        shows_leaders,
+        pipeline_order: order.into(),
         redirects: view == Some(ClusterView::Redirects),
         max_staleness: max_staleness.map_or(usual.max_staleness, |Span(span)| span),
         ..usual
@@ -241,7 +246,7 @@ enum ClusterView {
 enum PipelineOrder {
     /// Commands that share a key; others may overlap, as in Redis Cluster
     PerKey,
-    /// All commands, as on a single Redis; slower on a sharded cluster
+    /// All commands, as on a single Redis
     Strict,
 }
 
@@ -348,11 +353,12 @@ impl Settings {
             log_keep: self.log_keep.unwrap_or(default.log_keep),
             ..default
         };
+        let usual = redis_options(self.read_mode, self.cluster_view, self.max_staleness);
         let resp = resp_server::Options {
             listen: resp_listen,
             reach,
-            pipeline_order: self.pipeline_order.map(Into::into).unwrap_or_default(),
-            ..redis_options(self.read_mode, self.cluster_view, self.max_staleness)
+            pipeline_order: self.pipeline_order.map_or(usual.pipeline_order, Into::into),
+            ..usual
         };
         let line = self.line_listen.map(|listen| line_options(listen, reach));
         let resp_advertise = self.resp_advertise.map(advertised).transpose()?;

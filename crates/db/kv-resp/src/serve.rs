@@ -69,7 +69,7 @@ pub struct Options {
     /// Replies `MOVED` if another node leads the slot of a key, instead of forwarding. Default
     /// false.
     pub redirects: bool,
-    /// Which pipelined commands keep their order across shards. Default: those that share a key.
+    /// Which pipelined commands keep their order across shards. Default: all.
     pub pipeline_order: Order,
 }
 
@@ -85,7 +85,7 @@ impl Default for Options {
             max_staleness: Duration::from_secs(1),
             shows_leaders: false,
             redirects: false,
-            pipeline_order: Order::PerKey,
+            pipeline_order: Order::Strict,
         }
     }
 }

@@ -65,8 +65,8 @@ pub use places::NodeZones;
 pub use progress::{MigrationCounters, Progress};
 pub use relief::Relief;
 pub use router::{
-    Order, Router, anchor, is_shareable, ordered_groups, route, route_shared, safe_to_retry,
-    shareable_groups,
+    Order, Router, anchor, is_shareable, ordered_groups, route, route_after_sharing, route_shared,
+    safe_to_retry, shareable_groups,
 };
 pub use sizing::{Autoscaler, Sizing};
 #[doc(hidden)]

@@ -6,6 +6,11 @@
 //! a retry cannot reorder the batch. A batch of single-key commands is one step, and is sent
 //! without a plan (see [`Split`]), unless it has [`enqueues`] that must wait.
 //!
+//! In [strict order](Order::Strict), a run of writes shares a commit and a run of reads a snapshot.
+//! If such a step does not reach one of its groups, its commands run again group by group, so that
+//! an unavailable group fails only its own commands. A write with an unknown outcome, or a key that
+//! stays locked, ends the batch: a later command could overtake it.
+//!
 //! Every error but [`ReplyError::Undecided`] and [`Coordinator::UNKNOWN`] means that the command
 //! was not executed.
 
@@ -16,12 +21,12 @@ mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::{Batch, Command, Compare, Reply, ReplyError, Transaction};
+use kv_core::{Batch, Command, Compare, Reply, ReplyError, Transaction, hash_slot};
 use stdx::GroupId;
 
 use self::enqueues::Deferral;
 pub use self::plan::safe_to_retry;
-use self::plan::{Route, Step, place, plan};
+use self::plan::{Joining, Route, Step, place, plan};
 pub use self::shared::{is_shareable, ordered_groups, route_shared, shareable_groups};
 use self::split::Split;
 use crate::cross_shard::{Coordinator, is_moving, run_across};
@@ -29,6 +34,10 @@ use crate::join::join_all;
 use crate::staging::run_staged;
 
 const NOT_RUN: Reply = Reply::Error(ReplyError::NotReached);
+
+/// A batch in strict order ends once more steps than this have not reached their groups. Each of
+/// them may have waited for a timeout.
+const UNREACHED_STEPS_MAX: usize = 2;
 
 /// Which commands of a batch take effect in the order in which they were sent.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -95,7 +104,37 @@ pub async fn route<R: Router>(
         None => None,
     };
     // Boxed, or every batch would carry the state of two-phase commit, which takes kilobytes.
-    Box::pin(route_in_steps(router, batch, order, answers, backoff)).await
+    Box::pin(route_in_steps(router, batch, order, Joining::Allowed, answers, backoff)).await
+}
+
+/// Completes a batch that was tried in a [shared transaction](route_shared). If it is a pipeline in
+/// strict order that did not reach some group, the commands of the other groups run now. Internal.
+///
+/// # Errors
+///
+/// As [`route`].
+#[doc(hidden)]
+pub async fn route_after_sharing<R: Router>(
+    router: &R,
+    batch: &Batch,
+    order: Order,
+    outcome: Result<Vec<Reply>, R::Error>,
+) -> Result<Vec<Reply>, R::Error> {
+    if order == Order::PerKey || batch.len() == 1 || !are_unreached::<R>(&outcome) {
+        return outcome;
+    }
+    let backoff = router.patience();
+    Box::pin(route_in_steps(router, batch, order, Joining::Forbidden, None, backoff)).await
+}
+
+/// Whether an error means that a request did not run because a group is unavailable.
+fn is_unreached<R: Router>(error: &R::Error) -> bool {
+    *error != R::UNKNOWN && R::refusal(error) == ReplyError::NotReached
+}
+
+/// Whether that holds for all of some commands.
+fn are_unreached<R: Router>(outcome: &Result<Vec<Reply>, R::Error>) -> bool {
+    outcome.as_ref().map_or_else(is_unreached::<R>, |all| all.iter().all(|it| *it == NOT_RUN))
 }
 
 /// Continues [`route`] after the `answers` to a [`Split`], or from the start.
@@ -103,6 +142,7 @@ async fn route_in_steps<R: Router>(
     router: &R,
     batch: &Batch,
     order: Order,
+    joining: Joining,
     answers: Option<Vec<Answer<R::Error>>>,
     backoff: R::Patience,
 ) -> Result<Vec<Reply>, R::Error> {
@@ -110,9 +150,11 @@ async fn route_in_steps<R: Router>(
     let mut routing = Routing {
         router,
         order,
+        joining,
         items: &items,
         outcomes: vec![None; items.len()],
         failed: BTreeSet::new(),
+        unreached_steps: 0,
         is_degraded: false,
     };
     routing.run(answers, backoff).await;
@@ -158,6 +200,14 @@ pub fn anchor(command: &mut Command<'_>) {
     }
 }
 
+/// The reply to each of the `count` commands of a transaction.
+fn replies_of(reply: Reply, count: usize) -> Vec<Reply> {
+    match reply {
+        Reply::Transaction(done) => done.replies,
+        refusal => vec![refusal; count],
+    }
+}
+
 /// A command of the batch.
 struct Item<'a> {
     command: Command<'a>,
@@ -194,17 +244,19 @@ struct Answer<E> {
 struct Routing<'r, 'a, R: Router> {
     router: &'r R,
     order: Order,
+    joining: Joining,
     items: &'r [Item<'a>],
     /// `None` until a command was sent.
     outcomes: Vec<Option<Result<Reply, R::Error>>>,
     /// Groups that did not answer. They get no more commands of this batch: an earlier one may
     /// still be in flight.
     failed: BTreeSet<GroupId>,
+    unreached_steps: usize,
     /// A request has timed out, so the rest of the batch does not wait again.
     is_degraded: bool,
 }
 
-impl<R: Router> Routing<'_, '_, R> {
+impl<'a, R: Router> Routing<'_, 'a, R> {
     async fn run(&mut self, mut answers: Option<Vec<Answer<R::Error>>>, mut backoff: R::Patience) {
         let all: Vec<_> = (0..self.items.len()).collect();
         let mut next = 0;
@@ -247,35 +299,41 @@ impl<R: Router> Routing<'_, '_, R> {
         let (router, items, configuration) = (self.router, self.items, known.at(attempt));
         let place = |command: &Command<'_>| place(command, configuration, router);
         let commands = queue.iter().map(|nth| &items[*nth].command);
-        let count = match plan(commands, self.order, place) {
+        let count = match plan(commands, self.order, self.joining, place) {
             Step::Wave(groups) => return (groups.len(), self.wave(queue, groups, attempt).await),
             Step::Alone => {
                 let command = &items[queue[0]].command;
                 self.outcomes[queue[0]] = Some(self.one(command, place(command), attempt).await);
                 1
             }
+            Step::Snapshot(count) => {
+                let reads = self.transaction_of(&queue[..count]);
+                let outcome = self.one(&reads, place(&reads), attempt).await;
+                let outcome = outcome.map(|reply| replies_of(reply, count));
+                // A read may fail only because of the others, for their size or for a locked key.
+                let is_shared_error = |it: &Reply| {
+                    is_moving(it)
+                        || *it == NOT_RUN
+                        || *it == Reply::Error(ReplyError::AnswerTooLarge)
+                };
+                let has_failed = !outcome.as_ref().is_ok_and(|it| !it.iter().any(is_shared_error));
+                self.conclude(&queue[..count], outcome, has_failed)
+            }
             Step::Bundle(count) => {
-                let commands = queue[..count].iter().map(|nth| items[*nth].command.clone());
-                let bundle = Command::Transaction(Box::new(Transaction {
-                    then: commands.collect(),
-                    ..Transaction::default()
-                }));
+                let bundle = self.transaction_of(&queue[..count]);
                 let route = place(&bundle);
                 // The caller has already tried to share the whole batch.
                 let may_share = self.order == Order::Strict && attempt == 0 && count < items.len();
-                if may_share && route == Route::Across && self.share(&queue[..count]).await {
-                    return (count, Vec::new());
-                }
-                let outcome = self.one(&bundle, route, attempt).await;
-                for (at, nth) in queue[..count].iter().enumerate() {
-                    self.outcomes[*nth] = Some(match &outcome {
-                        Ok(Reply::Transaction(done)) => {
-                            done.replies.get(at).cloned().ok_or(R::UNKNOWN)
-                        }
-                        other => other.clone(),
-                    });
-                }
-                count
+                let shared = match may_share && route == Route::Across {
+                    true => self.share(&queue[..count]).await,
+                    false => None,
+                };
+                let outcome = match shared {
+                    Some(outcome) => outcome,
+                    None => self.one(&bundle, route, attempt).await.map(|it| replies_of(it, count)),
+                };
+                let lacks_a_group = route == Route::Across && are_unreached::<R>(&outcome);
+                self.conclude(&queue[..count], outcome, lacks_a_group)
             }
         };
         let is_refused = matches!(&self.outcomes[queue[0]], Some(Ok(reply)) if is_moving(reply));
@@ -283,28 +341,67 @@ impl<R: Router> Routing<'_, '_, R> {
         (count, refused.to_vec())
     }
 
-    /// Runs a bundle in a shared transaction; false if it did not run. With a transaction each, many
-    /// clients would wait for a hot key until their deadline.
-    async fn share(&mut self, members: &[usize]) -> bool {
-        let mut writes = Batch::new();
-        members.iter().for_each(|nth| writes.push(&self.items[*nth].command));
-        let Some(outcome) = self.router.share(&writes).await else {
-            return false;
-        };
-        self.conclude(members, outcome);
-        true
+    fn transaction_of(&self, members: &[usize]) -> Command<'a> {
+        let then = members.iter().map(|nth| self.items[*nth].command.clone()).collect();
+        Command::Transaction(Box::new(Transaction { then, ..Transaction::default() }))
     }
 
-    /// Stores the outcome of commands that ran or failed together.
-    fn conclude(&mut self, members: &[usize], outcome: Result<Vec<Reply>, R::Error>) {
+    /// Runs a bundle in a shared transaction; `None` if it did not run. With a transaction each,
+    /// many clients would wait for a hot key until their deadline.
+    async fn share(&mut self, members: &[usize]) -> Option<Result<Vec<Reply>, R::Error>> {
+        let mut writes = Batch::new();
+        members.iter().for_each(|nth| writes.push(&self.items[*nth].command));
+        let outcome = self.router.share(&writes).await?;
+        let is_unreached = are_unreached::<R>(&outcome);
+        if is_unreached || outcome.is_err() {
+            self.note_failure(is_unreached);
+        }
+        Some(outcome)
+    }
+
+    /// Stores the outcome of commands that ran or failed together, and returns their number. If
+    /// they `may_run_apart` after a failure that left no effect, it returns 0, and they are planned
+    /// again.
+    fn conclude(
+        &mut self,
+        members: &[usize],
+        outcome: Result<Vec<Reply>, R::Error>,
+        may_run_apart: bool,
+    ) -> usize {
+        if may_run_apart && !self.is_degraded && self.joining == Joining::Allowed {
+            self.joining = Joining::Forbidden;
+            return 0;
+        }
         let mut replies = outcome.map(Vec::into_iter);
         for nth in members {
-            let outcome = match &mut replies {
+            self.outcomes[*nth] = Some(match &mut replies {
                 Ok(replies) => replies.next().ok_or(R::UNKNOWN),
                 Err(error) => Err(error.clone()),
-            };
-            self.is_degraded |= matches!(outcome, Err(_) | Ok(NOT_RUN));
-            self.outcomes[*nth] = Some(outcome);
+            });
+        }
+        members.len()
+    }
+
+    /// Notes a step that failed. In strict order, later steps still run if it merely did not reach
+    /// a group.
+    fn note_failure(&mut self, is_unreached: bool) {
+        self.unreached_steps += 1;
+        let may_continue = self.order == Order::Strict && is_unreached;
+        self.is_degraded |= !may_continue || self.unreached_steps > UNREACHED_STEPS_MAX;
+    }
+
+    /// Whether a command needs a group that has failed.
+    fn needs_failed_group(&self, command: &Command<'_>, place: Route, attempt: usize) -> bool {
+        match place {
+            _ if self.failed.is_empty() => false,
+            Route::Group(group) | Route::Barrier(group) => self.failed.contains(&group),
+            Route::Across | Route::Scatter => {
+                let mut is_needed = command.is_keyspace_wide();
+                command.for_each_key(&mut |key| {
+                    is_needed |= self.failed.contains(&self.router.holder(hash_slot(key), attempt));
+                });
+                is_needed
+            }
         }
     }
 
@@ -315,7 +412,7 @@ impl<R: Router> Routing<'_, '_, R> {
         place: Route,
         attempt: usize,
     ) -> Result<Reply, R::Error> {
-        if self.is_degraded {
+        if self.is_degraded || self.needs_failed_group(command, place, attempt) {
             return Ok(NOT_RUN);
         }
         let outcome = match place {
@@ -328,7 +425,12 @@ impl<R: Router> Routing<'_, '_, R> {
             Route::Across => run_across(self.router, command, attempt).await,
             Route::Scatter => self.router.scatter(command).await,
         };
-        self.is_degraded |= matches!(outcome, Err(_) | Ok(NOT_RUN));
+        if matches!(outcome, Err(_) | Ok(NOT_RUN)) {
+            self.note_failure(outcome.as_ref().err().is_none_or(is_unreached::<R>));
+            if let Route::Group(group) | Route::Barrier(group) = place {
+                self.failed.insert(group);
+            }
+        }
         outcome
     }
 
@@ -390,7 +492,7 @@ impl<R: Router> Routing<'_, '_, R> {
                         self.outcomes[nth] = Some(Err(error.clone()));
                     }
                     self.failed.insert(answer.group);
-                    self.is_degraded = true;
+                    self.note_failure(is_unreached::<R>(&error));
                 }
             }
         }

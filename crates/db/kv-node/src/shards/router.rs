@@ -10,7 +10,7 @@ use engine::{EngineError, slot_of_cursor};
 use group_core::Outcome;
 use kv_core::{Batch, Command, Reply, ReplyError};
 use listen::Boxed;
-use shard_core::{Order, Router as _, merge, route, safe_to_retry};
+use shard_core::{Order, Router as _, merge, route, route_after_sharing, safe_to_retry};
 use stdx::GroupId;
 
 use crate::error::{ExecuteError, ReadError};
@@ -62,7 +62,7 @@ impl Router {
         Box::pin(async move {
             self.wait_for_configuration().await?;
             if let Some(outcome) = self.execute_shared(&batch, order).await {
-                return outcome;
+                return route_after_sharing(self, &batch, order, outcome).await;
             }
             route(self, &batch, order).await
         })

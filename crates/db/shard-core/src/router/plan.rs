@@ -19,6 +19,16 @@ const PAIR_BYTES: usize = 2;
 /// With more changes of group than this, one two-phase commit is faster than a commit per group.
 pub(super) const BUNDLE_GROUP_CHANGES_MAX: usize = 6;
 
+/// The same for a snapshot of several groups, which takes two round trips.
+const SNAPSHOT_GROUP_CHANGES_MAX: usize = 2;
+
+/// Whether a step in strict order may join commands of several groups, which then fail together.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Joining {
+    Allowed,
+    Forbidden,
+}
+
 /// Where a command runs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Route {
@@ -39,6 +49,8 @@ pub(super) enum Step {
     Wave(Vec<GroupId>),
     /// This many writes as one transaction, so that all or none of them are refused.
     Bundle(usize),
+    /// This many reads from one snapshot, which cannot show them out of order.
+    Snapshot(usize),
     /// The first command, by itself.
     Alone,
 }
@@ -118,6 +130,7 @@ fn changes_locks(command: &Command<'_>) -> bool {
 pub(super) fn plan<'c, 'a: 'c>(
     commands: impl Iterator<Item = &'c Command<'a>> + Clone,
     order: Order,
+    joining: Joining,
     place: impl Fn(&Command<'_>) -> Route,
 ) -> Step {
     match order {
@@ -127,7 +140,13 @@ pub(super) fn plan<'c, 'a: 'c>(
         },
         Order::Strict => {
             let groups = same_key(commands.clone(), &place);
-            match bundle(commands, place) {
+            if joining == Joining::Allowed
+                && let Some(count) = snapshot(commands.clone(), &place)
+                && count > groups.len()
+            {
+                return Step::Snapshot(count);
+            }
+            match bundle(commands, joining, place) {
                 Step::Bundle(count) if count >= groups.len() => Step::Bundle(count),
                 _ if groups.len() > 1 => Step::Wave(groups),
                 step => step,
@@ -215,9 +234,34 @@ fn wave<'c, 'a: 'c>(
     if groups.is_empty() { Step::Alone } else { Step::Wave(groups) }
 }
 
+/// The number of reads at the front that one snapshot answers sooner than a request for each.
+fn snapshot<'c, 'a: 'c>(
+    commands: impl Iterator<Item = &'c Command<'a>>,
+    place: impl Fn(&Command<'_>) -> Route,
+) -> Option<usize> {
+    let (mut places, mut bytes) = (Vec::new(), 0);
+    for command in commands.take(BUNDLE_COMMANDS_MAX) {
+        if !command.is_read() || command.reads_unnamed_keys() {
+            break;
+        }
+        command.for_each_key(&mut |key| bytes += key.len() + PAIR_BYTES);
+        match place(command) {
+            route @ Route::Group(_) if bytes <= BUNDLE_BYTES_MAX => places.push(route),
+            _ => break,
+        }
+    }
+    let mut runs = places.chunk_by(|a, b| a == b);
+    let first = runs.next()?.len();
+    match runs.count() {
+        changes if changes > SNAPSHOT_GROUP_CHANGES_MAX => Some(places.len()),
+        _ => (first > 1).then_some(first),
+    }
+}
+
 /// The writes at the front that can be one transaction without changing their replies.
 fn bundle<'c, 'a: 'c>(
     commands: impl Iterator<Item = &'c Command<'a>>,
+    joining: Joining,
     place: impl Fn(&Command<'_>) -> Route,
 ) -> Step {
     let (mut places, mut bytes) = (Vec::new(), 0);
@@ -248,7 +292,9 @@ fn bundle<'c, 'a: 'c>(
     let mut runs = places.chunk_by(|a, b| a == b);
     let first = runs.next().map_or(0, <[Route]>::len);
     match runs.count() {
-        changes if changes > BUNDLE_GROUP_CHANGES_MAX => Step::Bundle(places.len()),
+        changes if changes > BUNDLE_GROUP_CHANGES_MAX && joining == Joining::Allowed => {
+            Step::Bundle(places.len())
+        }
         _ if first > 1 => Step::Bundle(first),
         _ => Step::Alone,
     }

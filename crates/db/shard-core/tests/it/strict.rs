@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use kv_core::{Batch, Command, Reply, ReplyError};
+use kv_core::{Batch, Command, Reply, ReplyError, TransactionReply};
 use shard_core::{Coordinator, Known, Order, Router, route};
 use stdx::GroupId;
 
@@ -21,6 +21,8 @@ enum Fault {
     Locked,
     /// A shared transaction has an unknown outcome.
     Unknown,
+    /// Group 2 has no leader.
+    Unavailable,
 }
 
 /// Answers each command with its key.
@@ -35,6 +37,10 @@ impl Cluster {
     fn answer(&self, command: &Command<'_>) -> Reply {
         match (command, self.fault) {
             (_, Some(Fault::Locked)) if command.first_key() == Some(KEYS[1]) => HELD,
+            (Command::Transaction(it), _) => Reply::Transaction(Box::new(TransactionReply {
+                succeeded: true,
+                replies: it.then.iter().map(|it| self.answer(it)).collect(),
+            })),
             _ => echo(command),
         }
     }
@@ -52,6 +58,9 @@ impl Coordinator for Cluster {
 
     async fn ask(&self, group: GroupId, batch: Batch) -> Result<Vec<Reply>, Failure> {
         self.asked.lock().unwrap().push((group.get(), batch.len()));
+        if self.fault == Some(Fault::Unavailable) && [SHARED, 2].contains(&group.get()) {
+            return Err(Failure::NoLeader);
+        }
         Ok(batch.each().map(|(command, _)| self.answer(&command)).collect())
     }
 
@@ -142,4 +151,26 @@ fn writes_before_a_read_share_a_transaction_whose_failure_ends_the_pipeline() {
     let mut expected = vec![Reply::Error(ReplyError::Undecided); 9];
     expected.push(Reply::Error(ReplyError::NotReached));
     assert_eq!(run(&commands, Some(Fault::Unknown)), (expected, vec![(SHARED, 9)]));
+}
+
+#[test]
+fn an_unavailable_group_fails_only_its_own_commands_and_is_asked_once() {
+    let commands: Vec<_> = (0..9).map(write).chain([read(0)]).collect();
+    let (replies, asked) = run(&commands, Some(Fault::Unavailable));
+    for (command, reply) in commands.iter().zip(replies) {
+        let is_lost = command.first_key() == Some(KEYS[1]);
+        assert_eq!(
+            reply,
+            if is_lost { Reply::Error(ReplyError::NotReached) } else { echo(command) }
+        );
+    }
+    let groups: Vec<_> = asked.iter().map(|it| it.0).collect();
+    assert_eq!(groups, [SHARED, 1, 2, 3, 1, 3, 1, 3, 1]);
+}
+
+#[test]
+fn consecutive_reads_of_one_group_share_a_snapshot() {
+    let neighbour = Command::Get { key: b"{b}other" };
+    let commands = [read(0), neighbour.clone(), read(0), neighbour, write(1)];
+    assert_eq!(requests(&commands, None), [(1, 1), (2, 1)]);
 }
