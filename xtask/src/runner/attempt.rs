@@ -18,9 +18,12 @@ use crate::runner::policy;
 const MEMORY: &str = "/dev/shm";
 /// Containers have 64 MiB there by default, which is less than a node keeps in reserve.
 const MEMORY_FREE_MIN: u64 = 4 << 30;
-/// The variables by which tests find what `.ci/install-peers` has put under `target`.
-const PEERS: [(&str, &str); 2] =
-    [("KONTIKI_PYTHON", "target/python/bin/python"), ("NODE_PATH", "target/node/node_modules")];
+/// The variables by which tests find what the scripts in `.ci` have put under `target`.
+const PEERS: [(&str, &str); 3] = [
+    ("KONTIKI_PYTHON", "target/python/bin/python"),
+    ("NODE_PATH", "target/node/node_modules"),
+    ("KONTIKI_VALKEY", "target/valkey/bin/valkey-server"),
+];
 
 /// The directories that hold the temporary files of all tests.
 #[derive(Debug)]

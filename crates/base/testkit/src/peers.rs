@@ -31,6 +31,17 @@ pub fn any_program(names: &[&str]) -> Option<PathBuf> {
     found
 }
 
+/// Finds Valkey 9.1 or later, which `KONTIKI_VALKEY` names. Not every system has a package of it,
+/// so CI does not require it.
+#[must_use]
+pub fn valkey() -> Option<PathBuf> {
+    let found = env::var_os("KONTIKI_VALKEY").map(PathBuf::from);
+    if found.is_none() {
+        skip("KONTIKI_VALKEY names no valkey-server");
+    }
+    found
+}
+
 /// Finds a Python interpreter that has all of these top-level modules: the one that
 /// `KONTIKI_PYTHON` names, or else `python3`.
 #[must_use]

@@ -1,6 +1,7 @@
 //! A real Redis server, the reference of the differential tests.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
@@ -25,7 +26,13 @@ impl Redis {
     /// Like [`Redis::start`], with more command-line options.
     #[must_use]
     pub fn start_with(options: &[&str]) -> Option<Self> {
-        Self::start_at((Ipv4Addr::LOCALHOST, free_ports(1)).into(), options)
+        Some(Self::start_program(&peers::program("redis-server")?, options))
+    }
+
+    /// Like [`Redis::start_with`], with the program of another version, or with Valkey's.
+    #[must_use]
+    pub fn start_program(program: &Path, options: &[&str]) -> Self {
+        Self::start_at(program, (Ipv4Addr::LOCALHOST, free_ports(1)).into(), options)
     }
 
     /// Kills the server, and starts one without data or options at its address.
@@ -33,11 +40,10 @@ impl Redis {
     pub fn restart_empty(self) -> Option<Self> {
         let address = self.address;
         drop(self);
-        Self::start_at(address, &[])
+        Some(Self::start_at(&peers::program("redis-server")?, address, &[]))
     }
 
-    fn start_at(address: SocketAddr, options: &[&str]) -> Option<Self> {
-        let program = peers::program("redis-server")?;
+    fn start_at(program: &Path, address: SocketAddr, options: &[&str]) -> Self {
         let dir = TempDir::new().expect("a temporary directory");
         let child = Command::new(program)
             .args(["--bind", "127.0.0.1", "--port", &address.port().to_string()])
@@ -51,7 +57,7 @@ impl Redis {
             assert!(!process.has_ended(), "redis-server exited at startup");
             TcpStream::connect(address).is_ok()
         });
-        Some(Self { address, _process: process, _dir: dir })
+        Self { address, _process: process, _dir: dir }
     }
 
     /// The address that it listens on.

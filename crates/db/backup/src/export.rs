@@ -14,11 +14,21 @@ use kv_core::layout::{split_value, take_record};
 use kv_core::opcode::{Found, Records};
 use kv_core::system::LIBRARY;
 use kv_core::{ClusterTime, Kind, Meta, hash_slot};
+pub use rdb::ListpackLayout;
 use rdb::{Element, FileWriter, Shape};
 use tempfile::{SpooledTempFile, spooled_tempfile_in};
 
 /// A slot's pages beyond this size go to a temporary file.
 const SPOOL_MEMORY_BYTES_MAX: usize = 16 << 20;
+
+/// What is known of the server that will load a dump.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Destination {
+    /// It is Valkey 9 or later.
+    pub is_valkey: bool,
+    /// Its layout of listpacks. If that is unknown, a stream that depends on it fails the export.
+    pub layout: Option<ListpackLayout>,
+}
 
 /// What a dump has.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,20 +43,22 @@ pub struct Exported {
 ///
 /// # Errors
 ///
-/// When the snapshot is damaged or incomplete, or a file fails.
+/// When the snapshot is damaged or incomplete, a file fails, or a stream could crash the
+/// destination.
 pub fn export(
     snapshot: &mut dyn Read,
     target: &mut dyn Write,
     scratch: &Path,
-    is_for_valkey: bool,
+    destination: Destination,
 ) -> io::Result<Exported> {
     let mut snapshot = SnapshotReader::open(snapshot).map_err(io::Error::other)?;
     if snapshot.machine().is_restoring() {
         return Err(io::Error::other("a backup is being restored"));
     }
     let time = snapshot.machine().time();
-    let mut dump =
-        Dump { writer: FileWriter::new(target, is_for_valkey), exported: Exported::default() };
+    let Destination { is_valkey, layout } = destination;
+    let writer = FileWriter::new(target, is_valkey, layout.unwrap_or_default());
+    let mut dump = Dump { writer, knows_layout: layout.is_some(), exported: Exported::default() };
     snapshot.machine().system().list(LIBRARY).for_each(|(_, it)| dump.writer.library(&it.value));
     let (mut spool, mut slot) = (Spool::new(time, scratch), 0);
     while snapshot.advance().map_err(io::Error::other)? {
@@ -77,6 +89,7 @@ pub fn export(
 
 struct Dump<'w> {
     writer: FileWriter<'w>,
+    knows_layout: bool,
     exported: Exported,
 }
 
@@ -97,6 +110,14 @@ impl Dump<'_> {
             shape.push(element);
             Ok(())
         })?;
+        if let Some(length) = shape.disputed_length().filter(|_| !self.knows_layout) {
+            return Err(io::Error::other(format!(
+                "the stream {} has a name or value of {length} bytes, for which servers have two \
+                 layouts and crash on the other one; run `kontiki export --listpack new` for Redis \
+                 8.8, Valkey 9.1 and later, or `kontiki export --listpack old` for earlier versions",
+                name.escape_ascii()
+            )));
+        }
         let expires_ms = (meta.expires_ms != 0).then(|| records.time().expiry_date_ms(meta));
         self.exported.expiring_hashes += u64::from(shape.has_expiring_fields());
         self.exported.keys += u64::from(self.writer.key(database, name, expires_ms, shape));

@@ -23,6 +23,7 @@ pub(crate) const REDIS_5: u16 = 9;
 pub(crate) const REDIS_7_0: u16 = 10;
 pub(crate) const REDIS_7_2: u16 = 11;
 pub(crate) const REDIS_7_4: u16 = 12;
+pub(crate) const REDIS_8_8: u16 = 14;
 
 pub(crate) const STRING: u8 = 0;
 pub(crate) const LIST: u8 = 1;

@@ -33,4 +33,6 @@ pub use file::read_file;
 pub use payload::{read_functions, read_payload, write_functions};
 pub use writer::Writer;
 #[doc(hidden)]
+pub use writer::encoding::ListpackLayout;
+#[doc(hidden)]
 pub use writer::file::{FileWriter, Shape};

@@ -20,6 +20,7 @@ use crate::event::Element;
 /// | streams | Redis 7.0 and later, Valkey |
 /// | streams with a consumer whose last attempt was not a success | Redis 7.2 and later, Valkey |
 /// | hashes with field expiry | Redis 7.4 and later |
+/// | streams with a name or value of 16,378, 2,097,146 or 268,435,450 bytes | Redis 8.8 and later |
 #[derive(Debug, Default)]
 pub struct Writer {
     /// The type of the elements since the last payload, and their number.

@@ -4,8 +4,8 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use redis::cmd;
-use testkit::{DEADLINE, Redis, eventually};
+use redis::{Connection, cmd};
+use testkit::{DEADLINE, Redis, eventually, peers};
 
 use crate::cluster::{Cluster, connect};
 
@@ -60,4 +60,54 @@ fn both_formats_keep_field_deadlines_and_a_failure_keeps_the_old_file() {
     cluster.nodes[0] = None;
     cluster.run("export dump.rdb --force --timeout 100ms").unwrap_err();
     assert_eq!(fs::read(&path).unwrap(), before);
+}
+
+/// The lengths around each change of a listpack's encoding, but for those above 2 MiB.
+fn boundary_lengths() -> impl Iterator<Item = usize> {
+    [1..3, 60..68, 122..130, 4_092..4_100, 16_374..16_388, 2_097_145..2_097_148]
+        .into_iter()
+        .flatten()
+}
+
+/// The entries of the stream, forwards and backwards.
+fn entries(server: &mut Connection) -> [redis::Value; 2] {
+    [["XRANGE", "stream", "-", "+"], ["XREVRANGE", "stream", "+", "-"]]
+        .map(|words| redis::Cmd::new().arg(&words[..]).query(server).unwrap())
+}
+
+#[test]
+fn servers_of_both_layouts_read_a_stream_with_values_of_every_boundary_length() {
+    let cluster = Cluster::start(1, "", Vec::new());
+    let mut ours = connect(cluster.port, DEADLINE).unwrap();
+    for length in boundary_lengths() {
+        let text = "x".repeat(length);
+        let name = if length < 1 << 20 { &*text } else { "name" };
+        cmd("XADD").arg(&["stream", "*", name, "value", "name", &text]).exec(&mut ours).unwrap();
+    }
+    let expected = entries(&mut ours);
+    let payload: Vec<u8> = cmd("DUMP").arg("stream").query(&mut ours).unwrap();
+    cmd("RESTORE").arg("stream").arg(0).arg(&payload).arg("REPLACE").exec(&mut ours).unwrap();
+    assert!(entries(&mut ours) == expected);
+    cluster.refuses("export dump.rdb", "16378 bytes");
+    assert!(!cluster.dir.path().join("dump.rdb").exists());
+
+    for program in peers::program("redis-server").into_iter().chain(peers::valkey()) {
+        let name = program.display();
+        // A server shows its layout in its own dump of such a value.
+        let probe = Redis::start_program(&program, &["--rdbcompression", "no"]);
+        let mut theirs = connect(probe.address().port(), DEADLINE).unwrap();
+        cmd("XADD").arg(&["probe", "*", "f", &"x".repeat(16_378)]).exec(&mut theirs).unwrap();
+        let own: Vec<u8> = cmd("DUMP").arg("probe").query(&mut theirs).unwrap();
+        let layout = if own.windows(3).any(|it| it == b"x\x7f\xff") { "new" } else { "old" };
+        // It must refuse our payload or read it, and never abort.
+        if cmd("RESTORE").arg("stream").arg(0).arg(&payload).exec(&mut theirs).is_ok() {
+            assert!(entries(&mut theirs) == expected, "{name}");
+        }
+        cluster.run(&format!("export dump.rdb --force --listpack {layout}")).unwrap();
+        let server =
+            Redis::start_program(&program, &["--dir", cluster.dir.path().to_str().unwrap()]);
+        let mut theirs = connect(server.address().port(), DEADLINE).unwrap();
+        eventually("the dump is loaded", || cmd("DBSIZE").exec(&mut theirs).is_ok());
+        assert!(entries(&mut theirs) == expected, "{name}, {layout}");
+    }
 }

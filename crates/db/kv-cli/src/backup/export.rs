@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use std::{env, thread};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use backup::export::{Exported, export};
+use backup::export::{Destination, Exported, ListpackLayout, export};
 use bytes::{Buf as _, Bytes};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use cli_base::note;
 use io_formats::progress::Cancel;
 use stdx::error::describe;
@@ -36,6 +36,9 @@ pub(crate) struct ExportArgs {
     /// Use the format of Valkey 9, which it needs if hash fields have a time to live
     #[arg(long)]
     valkey: bool,
+    /// The server's layout of streams. The export asks for it if a stream depends on it
+    #[arg(long, value_name = "LAYOUT")]
+    listpack: Option<Layout>,
     /// Replace an existing file once the new one is complete
     #[arg(long)]
     force: bool,
@@ -46,8 +49,21 @@ pub(crate) struct ExportArgs {
     client: ClientArgs,
 }
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Layout {
+    /// Redis 8.8, Valkey 9.1 and later
+    New,
+    /// Earlier versions
+    Old,
+}
+
 pub(crate) async fn run(args: ExportArgs) -> Result<ExitCode> {
-    let ExportArgs { to, valkey, force, stale, client } = args;
+    let ExportArgs { to, valkey, listpack, force, stale, client } = args;
+    let layout = listpack.map(|it| match it {
+        Layout::New => ListpackLayout::New,
+        Layout::Old => ListpackLayout::Old,
+    });
+    let destination = Destination { is_valkey: valkey, layout };
     let place = Place::new(&to)?;
     let place = spawn_blocking(move || place.check(force).map(|()| place)).await??;
     let mut source = client.connect()?.backup(stale).await.map_err(|it| not_begun(&it))?;
@@ -57,7 +73,7 @@ pub(crate) async fn run(args: ExportArgs) -> Result<ExitCode> {
     let write = move || -> Result<Exported> {
         let mut target = place.create(force, bytes)?;
         let exported =
-            export(&mut Chunks(received, Bytes::new()), &mut target, &env::temp_dir(), valkey);
+            export(&mut Chunks(received, Bytes::new()), &mut target, &env::temp_dir(), destination);
         // As text, because other commands count a closed pipe as success.
         let exported = exported.map_err(|it| anyhow!("the export failed: {}", describe(&it)))?;
         target.prepare()?;

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::thread;
 
-use backup::export::export;
+use backup::export::{Destination, export};
 use bytes::BytesMut;
 use stdx::error::describe;
 use tokio::sync::mpsc;
@@ -54,7 +54,8 @@ pub(super) async fn begin(
     let convert = move || {
         let (_permit, mut sink) = (permit, Sink(sender));
         let snapshot = source.snapshot().map_err(io::Error::other);
-        let done = snapshot.and_then(|mut it| export(&mut it, &mut sink, &scratch, false));
+        let unknown = Destination::default();
+        let done = snapshot.and_then(|mut it| export(&mut it, &mut sink, &scratch, unknown));
         // The client may be gone.
         drop(sink.0.blocking_send(done.map(|_| None)));
     };

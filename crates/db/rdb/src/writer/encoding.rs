@@ -25,14 +25,45 @@ pub(crate) fn seal(mut body: Vec<u8>, version: u16) -> Vec<u8> {
     body
 }
 
+/// The sizes of an item at which the two [`ListpackLayout`]s differ.
+const DISPUTED_SIZES: [usize; 3] = [(1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1];
+
+/// The bytes that precede a long string in an item.
+const LONG_HEAD_BYTES: usize = 5;
+
+/// The layout of a listpack item whose size is one of three numbers.
+///
+/// Each item ends with its size. A server derives the width of that field from the size, and aborts
+/// when it reads an item with another width. Redis 8.8 and Valkey 9.1 changed the width at three
+/// sizes. A string of those lengths has no other encoding, and a stream consists of listpacks, so
+/// no form of such a stream suits all servers.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum ListpackLayout {
+    /// The layout before Redis 8.8 and Valkey 9.1.
+    Old,
+    /// The layout of Redis 8.8, Valkey 9.1 and later.
+    #[default]
+    New,
+}
+
+/// Whether the two [`ListpackLayout`]s differ for a string of this length.
+pub(super) fn is_disputed(length: usize) -> bool {
+    DISPUTED_SIZES.contains(&(length + LONG_HEAD_BYTES))
+}
+
 /// The items of a listpack, which must stay below 4 GiB.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Listpack {
     pub(super) items: Vec<u8>,
     count: usize,
+    layout: ListpackLayout,
 }
 
 impl Listpack {
+    pub(super) const fn new(layout: ListpackLayout) -> Self {
+        Self { items: Vec::new(), count: 0, layout }
+    }
+
     pub(super) fn integer(&mut self, number: i64) {
         let bytes = number.to_le_bytes();
         match number {
@@ -71,10 +102,10 @@ impl Listpack {
         self.items.extend_from_slice(head);
         self.items.extend_from_slice(content);
         self.count += 1;
-        // Redis derives the width from the size by these bounds, which are not all powers of two.
         let size = head.len() + content.len();
-        let bounds = [128, 16_383, 2_097_151, 268_435_455];
-        let more = bounds.into_iter().filter(|bound| size >= *bound).count();
+        let is_padded = self.layout == ListpackLayout::Old && DISPUTED_SIZES.contains(&size);
+        // Each byte has seven bits of the size.
+        let more = size.ilog2() / 7 + u32::from(is_padded);
         for at in (0..=more).rev() {
             let bits = (size >> (7 * at)).to_le_bytes()[0] & 0x7f;
             self.items.push(if at == more { bits } else { bits | 0x80 });

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 
 use crc::{Digest, Table};
 
-use super::encoding::{put_number, put_string};
+use super::encoding::{ListpackLayout, put_number, put_string};
 use super::stream::StreamWriter;
 use crate::codes;
 use crate::event::Element;
@@ -37,6 +37,7 @@ pub struct Shape {
 pub struct FileWriter<'w> {
     target: &'w mut dyn Write,
     is_for_valkey: bool,
+    layout: ListpackLayout,
     out: Vec<u8>,
     digest: Digest<'static, u64, Table<16>>,
     database: Option<u8>,
@@ -71,14 +72,20 @@ impl Shape {
     pub const fn has_expiring_fields(&self) -> bool {
         self.earliest_ms.is_some()
     }
+
+    /// The length of a stream's name or value for which the [`ListpackLayout`] matters.
+    #[must_use]
+    pub const fn disputed_length(&self) -> Option<usize> {
+        self.stream.disputed_length()
+    }
 }
 
 impl<'w> FileWriter<'w> {
     /// Begins a dump. Only Valkey 9 and later load one that `is_for_valkey`.
-    pub fn new(target: &'w mut dyn Write, is_for_valkey: bool) -> Self {
+    pub fn new(target: &'w mut dyn Write, is_for_valkey: bool, layout: ListpackLayout) -> Self {
         let out = if is_for_valkey { b"VALKEY080" } else { b"REDIS0010" }.to_vec();
         let (digest, shape) = (CRC.digest(), Shape::default());
-        Self { target, is_for_valkey, out, digest, database: None, shape }
+        Self { target, is_for_valkey, layout, out, digest, database: None, shape }
     }
 
     /// Adds a function library, before the first key.
@@ -119,7 +126,7 @@ impl<'w> FileWriter<'w> {
             out.extend(earliest_ms.to_le_bytes());
         }
         put_number(out, count);
-        self.shape = Shape { code, earliest_ms, ..Shape::default() };
+        self.shape = Shape { code, count: 0, earliest_ms, stream: StreamWriter::new(self.layout) };
         true
     }
 

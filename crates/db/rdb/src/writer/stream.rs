@@ -1,7 +1,7 @@
 //! Writes a stream. The module `stream` of the crate describes the layout.
 
-use super::encoding::{Listpack, put_number, put_string};
-use crate::codes::{REDIS_7_0, REDIS_7_2, SAME_FIELDS, STREAM_2, STREAM_3};
+use super::encoding::{Listpack, ListpackLayout, is_disputed, put_number, put_string};
+use crate::codes::{REDIS_7_0, REDIS_7_2, REDIS_8_8, SAME_FIELDS, STREAM_2, STREAM_3};
 use crate::event::{Element, Id, Pending, StreamState};
 
 /// A node ends at this many entries or bytes, which are Redis's defaults.
@@ -10,6 +10,7 @@ const NODE_BYTES_AIM: usize = 4_096;
 
 #[derive(Debug, Default)]
 pub(super) struct StreamWriter {
+    layout: ListpackLayout,
     entries: Entries,
     /// `None` until all entries have been added.
     state: Option<StreamState>,
@@ -25,6 +26,8 @@ struct Entries {
     count: u64,
     first_id: Option<Id>,
     last_id: Id,
+    /// The length of a name or value for which the layouts differ.
+    disputed_length: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -52,6 +55,15 @@ struct Consumer {
 }
 
 impl StreamWriter {
+    pub(super) fn new(layout: ListpackLayout) -> Self {
+        Self { layout, ..Self::default() }
+    }
+
+    /// The length of a name or value that only servers with this writer's layout can read.
+    pub(super) const fn disputed_length(&self) -> Option<usize> {
+        self.entries.disputed_length
+    }
+
     pub(super) fn push(&mut self, element: Element<'_>) {
         match (element, self.groups.last_mut()) {
             (Element::Entry(id, fields), _) => self.add_entry(id, fields),
@@ -77,15 +89,17 @@ impl StreamWriter {
         let entries = &mut self.entries;
         entries.first_id.get_or_insert(id);
         (entries.count, entries.last_id) = (entries.count + 1, id);
+        let disputed = fields.iter().map(|it| it.len()).find(|it| is_disputed(*it));
+        entries.disputed_length = entries.disputed_length.or(disputed);
         let node = entries.open.get_or_insert_with(|| Node {
             base: id,
             names: fields.iter().step_by(2).map(|it| it.to_vec()).collect(),
-            entries: Listpack::default(),
+            entries: Listpack::new(self.layout),
             count: 0,
         });
         node.add(id, fields);
         if node.count == NODE_ENTRIES_MAX || node.entries.items.len() >= NODE_BYTES_AIM {
-            entries.close_node();
+            entries.close_node(self.layout);
         }
     }
 
@@ -95,8 +109,14 @@ impl StreamWriter {
         let (code, nodes) = self.head();
         out.push(code);
         put_number(out, nodes);
+        let version = match self.disputed_length() {
+            // Servers with the old layout refuse this version, and so do not abort later.
+            Some(_) => REDIS_8_8,
+            None if code == STREAM_3 => REDIS_7_2,
+            None => REDIS_7_0,
+        };
         self.finish(out);
-        if code == STREAM_3 { REDIS_7_2 } else { REDIS_7_0 }
+        version
     }
 
     /// The type and the number of nodes, which precede the nodes.
@@ -116,7 +136,7 @@ impl StreamWriter {
     pub(super) fn finish(&mut self, out: &mut Vec<u8>) {
         let has_active_times = self.head().0 == STREAM_3;
         let mut entries = core::mem::take(&mut self.entries);
-        entries.close_node();
+        entries.close_node(self.layout);
         let state = self.state.unwrap_or_else(|| StreamState {
             last_id: entries.last_id,
             deleted_id_max: Id::default(),
@@ -142,11 +162,11 @@ impl StreamWriter {
 }
 
 impl Entries {
-    fn close_node(&mut self) {
+    fn close_node(&mut self, layout: ListpackLayout) {
         let Some(node) = self.open.take() else {
             return;
         };
-        let mut head = Listpack::default();
+        let mut head = Listpack::new(layout);
         for count in [node.count, 0, node.names.len()] {
             head.count(count);
         }

@@ -7,7 +7,7 @@ fn field_deadlines_are_read_back_in_both_dialects() {
     let fields = [Some(9_000), None, Some(5_000)].map(|it| Element::Field(b"f", b"v", it));
     for is_for_valkey in [false, true] {
         let (mut file, mut shape) = (Vec::new(), Shape::default());
-        let mut writer = FileWriter::new(&mut file, is_for_valkey);
+        let mut writer = FileWriter::new(&mut file, is_for_valkey, rdb::ListpackLayout::Old);
         assert!(!writer.key(0, b"empty", None, Shape::default()));
         fields.into_iter().for_each(|it| shape.push(it));
         assert!(writer.key(3, b"hash", Some(7), shape));
