@@ -4,13 +4,15 @@
 //! an [`AccessTable`] of its own clients' accesses, and the evicting node merges their [`Usage`].
 
 mod access;
+mod size;
 
 use core::time::Duration;
 
 use bytes::Bytes;
 
 pub use self::access::{AccessTable, Usage, hash_key};
-use crate::machine::StateMachine;
+pub use self::size::SizeEstimator;
+use crate::command::Command;
 use crate::system::{MAXMEMORY, SystemRecords};
 
 /// The bytes that a key counts for besides its name and value.
@@ -24,6 +26,11 @@ const SLACK_PART: u64 = 10;
 
 /// Waiting writes are refused once no key could be evicted for this long.
 const STALL_MAX: Duration = Duration::from_secs(5);
+
+/// The prefixes of the keys in which Kontiki's own services keep their state: the shop, the
+/// MapReduce coordinator, the mining pool, and the accounts of the shop and the game.
+const SERVICE_PREFIXES: [&[u8]; 5] =
+    [b"market/", b"mr/", b"miner/", b"accounts/market/", b"accounts/mud/"];
 
 /// The order in which keys are evicted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -159,7 +166,7 @@ impl Limit {
         if self.bytes == 0 { 0 } else { used_bytes.saturating_sub(self.bytes) }
     }
 
-    /// Whether the data has outrun eviction.
+    /// Whether the data exceeds the limit by more than the slack.
     #[must_use]
     pub const fn is_overrun(self, used_bytes: u64) -> bool {
         self.excess(used_bytes) > self.bytes / SLACK_PART
@@ -167,14 +174,40 @@ impl Limit {
 
     /// Decides on writes. `stalled` is the time for which attempts to evict have failed.
     #[must_use]
-    pub fn pressure(self, used_bytes: u64, eligible_keys: u64, stalled: Duration) -> Pressure {
+    pub fn pressure(
+        self,
+        used_bytes: u64,
+        backlog: Backlog,
+        eligible_keys: u64,
+        stalled: Duration,
+    ) -> Pressure {
         match self.excess(used_bytes) {
             0 => Pressure::Admit,
             _ if eligible_keys == 0 => Pressure::Refuse,
             _ if !self.is_overrun(used_bytes) => Pressure::Admit,
-            _ if stalled < STALL_MAX => Pressure::Wait,
-            _ => Pressure::Refuse,
+            _ if stalled >= STALL_MAX => Pressure::Refuse,
+            _ if self.is_overrun(used_bytes.saturating_sub(backlog.0)) => Pressure::Wait,
+            _ => Pressure::Admit,
         }
+    }
+}
+
+/// The excess that an evictor found when it began, as after `maxmemory` was lowered. Writes do not
+/// wait until it is gone, which can take minutes. They may use half of what eviction frees.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Backlog(u64);
+
+impl Backlog {
+    /// The backlog of an evictor that first measures this size.
+    #[must_use]
+    pub const fn new(limit: Limit, used_bytes: u64) -> Self {
+        Self(limit.excess(used_bytes))
+    }
+
+    /// Notes a later measurement, and the bytes that were evicted before it.
+    pub const fn update(&mut self, limit: Limit, used_bytes: u64, freed_bytes: u64) {
+        let is_gone = limit.excess(used_bytes) == 0;
+        self.0 = if is_gone { 0 } else { self.0.saturating_sub(freed_bytes / 2) };
     }
 }
 
@@ -191,14 +224,18 @@ impl Pressure {
     }
 }
 
-/// The size of a group that counts towards the limit, from its stored bytes and served keys.
+/// Whether a key is the state of one of Kontiki's own services, which no policy evicts.
 #[must_use]
-pub fn counted_bytes(machine: &StateMachine, stored_bytes: u64, keys: u64) -> u64 {
-    // A large flush or staged change holds records that are about to go, and must evict nothing.
-    // So does a migration: two groups store its records, and bytes are not counted by slot.
-    let is_in_flux =
-        machine.remap().is_some() || machine.is_staging() || !machine.shifts().is_empty();
-    keys * RECORD_BYTES + if is_in_flux { 0 } else { stored_bytes }
+pub fn is_service_key(key: &[u8]) -> bool {
+    SERVICE_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+}
+
+/// Whether [`Pressure`] applies to a command. A service must keep working beside a full cache.
+#[must_use]
+pub fn is_limited(command: &Command<'_>) -> bool {
+    let mut has_other_key = false;
+    command.for_each_key(&mut |key| has_other_key |= !is_service_key(key));
+    has_other_key && !command.adds_nothing()
 }
 
 #[cfg(test)]
@@ -215,9 +252,37 @@ mod tests {
             (1_101, 1, Duration::ZERO, Pressure::Wait),
             (1_101, 1, STALL_MAX, Pressure::Refuse),
         ] {
-            assert_eq!(limit.pressure(used, eligible, stalled), expected, "{used} {eligible}");
-            assert_eq!(Limit::default().pressure(used, eligible, stalled), Pressure::Admit);
+            let pressure =
+                |limit: Limit| limit.pressure(used, Backlog::default(), eligible, stalled);
+            assert_eq!(pressure(limit), expected, "{used} {eligible}");
+            assert_eq!(pressure(Limit::default()), Pressure::Admit);
             assert_eq!(Pressure::from_number(expected as u64), expected);
         }
+    }
+
+    #[test]
+    fn after_the_limit_is_lowered_writes_go_on_and_the_data_still_shrinks() {
+        const FREED: u64 = 100;
+        let (limit, mut used) = (Limit { bytes: 1_000, ..Limit::default() }, 10_000);
+        let (mut backlog, mut waits, mut rounds) = (Backlog::new(limit, used), 0, 0);
+        assert_eq!(limit.pressure(used, backlog, 1, STALL_MAX), Pressure::Refuse);
+        while limit.is_overrun(used) {
+            // The clients write as fast as eviction frees.
+            match limit.pressure(used, backlog, 1, Duration::ZERO) {
+                Pressure::Admit => (used, waits) = (used + FREED, 0),
+                _ => waits += 1,
+            }
+            (used, rounds) = (used - FREED, rounds + 1);
+            backlog.update(limit, used, FREED);
+            assert!(waits <= 1 && rounds <= 200, "{waits} waits in round {rounds}");
+        }
+    }
+
+    #[test]
+    fn only_commands_that_add_data_outside_the_services_are_limited() {
+        let put = |key: &'static str| Command::Put(crate::Put::new(key.as_bytes(), b"v"));
+        assert!(is_limited(&put("page/1")) && is_limited(&put("accounts/7")));
+        assert!(!is_limited(&put("market/{order.01}/7")) && !is_limited(&put("mr/job/1")));
+        assert!(!is_limited(&Command::Delete { keys: vec![b"page/1"] }));
     }
 }

@@ -9,6 +9,7 @@ use engine::{EngineError, ReadView};
 use kv_core::limits::{BATCH_BYTES_MAX, BATCH_REPLY_BYTES_MAX};
 use kv_core::{Batch, Reply, ReplyError};
 use kv_node::api::accounts::scope_tokens;
+use kv_node::api::push::{Cluster, Eviction};
 use kv_node::api::{Freshness, Handle, Scope};
 use kv_proto::kv::v1 as pb;
 use kv_proto::reason::SLOTS_KEY;
@@ -206,6 +207,10 @@ impl KvService {
         is_wanted.then(|| database.slots_around(key))?
     }
 
+    fn eviction(&self) -> &Eviction {
+        Cluster(self.handle.database()).eviction()
+    }
+
     /// Counts operations of a pipeline, which is one call however long it lasts.
     pub(super) fn count_pipelined(&self, operations: usize) {
         self.stats.add_operations(operations as u64);
@@ -222,6 +227,7 @@ impl KvService {
 
     async fn execute(&self, batch: Batch) -> Result<Vec<Reply>, Status> {
         guard::allow_batch(&self.handle, &batch)?;
+        self.eviction().admit(&batch).await.map_err(status::of_limit)?;
         let user = guard::caller(&self.handle)?;
         let batch = scope_tokens(&self.handle, user.as_deref(), batch);
         let replies = if self.handle.database().is_sharded() {
@@ -244,6 +250,9 @@ impl KvService {
     ) -> Result<Option<T>, Status> {
         let view = self.handle.database().reads(freshness).view(|| scope.into()).await;
         let view = view.map_err(|error| status::of_read(error, &self.handle))?;
+        if let (Some(_), Scope::Keys(keys)) = (&view, scope) {
+            self.eviction().touch(keys.iter().copied());
+        }
         view.map(|view| read(&view)).transpose().map_err(|error| status::of_engine(&error))
     }
 
@@ -296,15 +305,17 @@ impl KvService {
         check_get(get).is_ok() && guard::allow_read(&self.handle, Scope::Keys(&[&get.key])).is_ok()
     }
 
-    /// Adds an operation to a batch if the caller may run it, so that a denial fails no other one.
+    /// Adds an operation to a batch if it may run, so that a refusal fails no other one.
     fn encode_allowed(&self, operation: &Operation, batch: &mut Batch) -> Result<(), Status> {
         check_read(operation)?;
-        if guard::caller(&self.handle)?.is_none_or(|it| it.is_unrestricted()) {
+        let is_unrestricted = guard::caller(&self.handle)?.is_none_or(|it| it.is_unrestricted());
+        if is_unrestricted && !self.eviction().is_refusing() {
             return encode(operation, batch);
         }
         let mut one = Batch::new();
         encode(operation, &mut one)?;
         guard::allow_batch(&self.handle, &one)?;
+        self.eviction().check(&one).map_err(status::of_limit)?;
         batch.append(&one);
         Ok(())
     }

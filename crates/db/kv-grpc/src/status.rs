@@ -2,6 +2,7 @@
 
 use engine::EngineError;
 use kv_core::ReplyError;
+use kv_node::api::push::OverLimit;
 use kv_node::api::{AdminError, ExecuteError, Handle, LockError, ReadError};
 use kv_proto::reason::{
     FENCED, LEADER_KEY, OUTCOME_KEY, OUTCOME_REJECTED, OUTCOME_UNKNOWN, failed,
@@ -48,6 +49,10 @@ pub(super) fn of_execute(error: ExecuteError, handle: &Handle) -> Status {
     };
     let status = with_leader(failed(code, error.to_string(), reason), handle);
     if error == ExecuteError::Unknown { status } else { rejected(status) }
+}
+
+pub(super) fn of_limit(error: OverLimit) -> Status {
+    rejected(failed(Code::ResourceExhausted, error.to_string(), "MAXMEMORY"))
 }
 
 pub(super) fn of_read(error: ReadError, handle: &Handle) -> Status {

@@ -7,6 +7,7 @@ use engine::EngineError;
 use kv_core::limits::VALUE_BYTES_MAX;
 use kv_core::{Batch, Command, Condition, Expiry, Put, Reply, ReplyError};
 use kv_node::api::accounts::{Busy, Forbidden};
+use kv_node::api::push::{Cluster, OverLimit};
 use kv_node::api::{ExecuteError, Freshness, Handle, QueryError, ReadError};
 use thiserror::Error;
 
@@ -36,6 +37,8 @@ pub(super) enum Failure {
     Forbidden(#[from] Forbidden),
     #[error(transparent)]
     Busy(#[from] Busy),
+    #[error(transparent)]
+    OverLimit(#[from] OverLimit),
     #[error("the key's values would exceed {VALUE_BYTES_MAX} bytes in all")]
     Full,
     #[error("too many concurrent changes of the key: try later")]
@@ -113,6 +116,7 @@ pub(super) async fn update(
             condition: Condition::IfVersion(version),
             ..Put::new(key, &value)
         }));
+        Cluster(handle.database()).eviction().admit(&batch).await?;
         let reply = handle.database().execute(batch).await?.pop();
         if !matches!(reply, Some(Reply::Error(ReplyError::VersionMismatch { .. }))) {
             return written(reply);

@@ -16,6 +16,7 @@ use accounts::commands::Access;
 use bytes::{Bytes, BytesMut};
 use kv_core::{AppendReturning, Batch, Command, Reply};
 use kv_node::api::accounts::{Bounds, Caller, Place, UNAUTHENTICATED_REQUEST_BYTES_MAX};
+use kv_node::api::push::Cluster;
 use kv_node::api::shards::Order;
 use kv_node::api::{ExecuteError, Freshness, Handle, ReadError};
 use listen::{Held, QuotaExceeded, ReadHalf, Stream};
@@ -266,12 +267,21 @@ impl Connection {
             // Reads that follow no write need not go through the log.
             self.execute().await;
         }
+        let eviction = Cluster(self.handle.database()).eviction();
+        if eviction.is_active() {
+            let mut write = Batch::new();
+            write.push(command);
+            if let Err(why) = self.outlet.meanwhile(eviction.admit(&write)).await {
+                return self.wait(What::Refused(why.into()));
+            }
+        }
         self.batch.push(command);
         self.wait(What::Write);
     }
 
     /// Adds a read to the batch if it has writes.
     async fn read(&mut self, key: Bytes) {
+        Cluster(self.handle.database()).eviction().touch([&*key].into_iter());
         if !self.batch.is_empty() && !self.push_read(&key) {
             self.execute().await;
         }

@@ -151,7 +151,7 @@ pub mod process {
 
 #[doc(hidden)]
 pub mod push {
-    pub use crate::eviction::state::Eviction;
+    pub use crate::eviction::state::{Eviction, OverLimit};
     pub use crate::node::push::{PushLimits, PushQueue};
     pub use crate::push::{Awaited, Cluster, Kind, Mailbox, Message, Notice, Outages, Waiting};
 }

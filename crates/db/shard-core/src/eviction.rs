@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kv_core::collections::{Call, Op};
 use kv_core::eviction::{
-    ExpiringKeys, ExpiryCursor, Limit, Pressure, SAMPLES_PER_VICTIM, Usage, hash_key,
+    Backlog, ExpiringKeys, ExpiryCursor, Limit, Pressure, SAMPLES_PER_VICTIM, Usage, hash_key,
+    is_service_key,
 };
 use kv_core::{Batch, Command, Compare, Meta, Operand, Relation, Reply, Transaction};
 use stdx::{GroupId, Instant, Prng};
@@ -52,7 +53,7 @@ pub struct GroupSize {
     pub group: GroupId,
     /// The index of the last applied entry.
     pub applied: u64,
-    /// See [`kv_core::eviction::counted_bytes`].
+    /// See [`kv_core::eviction::SizeEstimator`].
     pub bytes: u64,
     /// The keys that it serves.
     pub keys: u64,
@@ -125,6 +126,16 @@ struct Candidate {
     usage: Usage,
 }
 
+/// The deletions of one round.
+#[derive(Default)]
+struct Plan {
+    deletions: Batch,
+    /// The bytes that each of them frees.
+    sizes: Vec<u64>,
+    /// Those of them that leave pages.
+    paged: Batch,
+}
+
 /// One node's eviction under one version of the settings.
 #[derive(Debug)]
 pub struct Evictor<H> {
@@ -132,6 +143,10 @@ pub struct Evictor<H> {
     limit: Limit,
     prng: Prng,
     used_bytes: u64,
+    /// `None` until this node has measured as the leader.
+    backlog: Option<Backlog>,
+    /// The size of the keys that the last round evicted.
+    freed_bytes: u64,
     /// When a key was last evicted, or none had to be.
     progressed: Instant,
     /// Random keys of the expiry indexes that no sample has used yet.
@@ -147,6 +162,8 @@ impl<H: EvictionHost> Evictor<H> {
             limit,
             prng: Prng::from_seed(seed),
             used_bytes: 0,
+            backlog: None,
+            freed_bytes: 0,
             pool: Vec::new(),
         }
     }
@@ -158,13 +175,15 @@ impl<H: EvictionHost> Evictor<H> {
     /// When a request fails. The next round starts over.
     pub async fn round(&mut self) -> Result<Option<Duration>, H::Error> {
         if !self.host.is_leading() {
-            self.progressed = self.host.now();
+            (self.progressed, self.backlog) = (self.host.now(), None);
             return Ok(Some(IDLE_PERIOD));
         }
         let (before, groups) = (self.used_bytes, self.measure(0).await);
         let eligible = groups.iter().map(|it| self.eligible(it)).sum();
         let stalled = self.host.now().since(self.progressed);
-        let pressure = self.limit.pressure(self.used_bytes, eligible, stalled);
+        let backlog = self.backlog.get_or_insert(Backlog::new(self.limit, self.used_bytes));
+        backlog.update(self.limit, self.used_bytes, core::mem::take(&mut self.freed_bytes));
+        let pressure = self.limit.pressure(self.used_bytes, *backlog, eligible, stalled);
         self.host.announce(self.limit, pressure, self.used_bytes);
         let excess = self.limit.excess(self.used_bytes);
         if excess == 0 || eligible == 0 {
@@ -177,6 +196,10 @@ impl<H: EvictionHost> Evictor<H> {
         if count > 0 {
             self.host.evicted(count);
             self.progressed = self.host.now();
+        }
+        // Perhaps only the keys of services are left.
+        if count == 0 && stalled >= IDLE_PERIOD {
+            return Ok(Some(IDLE_PERIOD));
         }
         // A small excess may grow for a moment, so that more victims share a sample.
         Ok((count == 0 || wanted < SAMPLE_KEYS_MIN).then_some(BUSY_PERIOD))
@@ -222,7 +245,7 @@ impl<H: EvictionHost> Evictor<H> {
         self.prng.shuffle(&mut victims);
         victims.sort_by_key(|it| Reverse(self.limit.policy.rank(it.usage, it.expiry_date_ms)));
         victims.truncate(victims.len().div_ceil(SAMPLES_PER_VICTIM));
-        let (deletions, paged) = self.plan(&victims).await?;
+        let Plan { deletions, sizes, paged } = self.plan(&victims).await?;
         // The policy may have changed, at another leader too.
         let is_current = self.host.limit().await? == self.limit;
         if deletions.is_empty() || !is_current || !self.host.is_leading() {
@@ -232,8 +255,11 @@ impl<H: EvictionHost> Evictor<H> {
         if !paged.is_empty() {
             self.until_freed(&paged).await?;
         }
-        let done = replies.iter().filter(|it| matches!(it, Reply::Transaction(it) if it.succeeded));
-        Ok(done.count() as u64)
+        let is_done = |reply: &Reply| matches!(reply, Reply::Transaction(it) if it.succeeded);
+        let done = replies.iter().zip(sizes).filter(|(reply, _)| is_done(reply));
+        let freed: Vec<_> = done.map(|(_, bytes)| bytes).collect();
+        self.freed_bytes = freed.iter().sum();
+        Ok(freed.len() as u64)
     }
 
     /// Collects about `wanted` eligible keys, by scans of `step` keys at random places.
@@ -339,8 +365,9 @@ impl<H: EvictionHost> Evictor<H> {
     async fn candidates(
         &self,
         group: GroupId,
-        keys: Vec<Bytes>,
+        mut keys: Vec<Bytes>,
     ) -> Result<Vec<Candidate>, H::Error> {
+        keys.retain(|key| !is_service_key(key));
         let mut reads = Batch::new();
         for key in &keys {
             if reads.bytes().len() < SAMPLE_BYTES_AIM && (reads.len() as u64) < SAMPLE_KEYS_MAX {
@@ -361,9 +388,9 @@ impl<H: EvictionHost> Evictor<H> {
         Ok(candidates.collect())
     }
 
-    /// The deletions of as many victims as free the excess, and those of them that leave pages.
-    async fn plan(&self, victims: &[Candidate]) -> Result<(Batch, Batch), H::Error> {
-        let (mut reads, mut deletions, mut paged) = (Batch::new(), Batch::new(), Batch::new());
+    /// The deletions of as many victims as free the excess.
+    async fn plan(&self, victims: &[Candidate]) -> Result<Plan, H::Error> {
+        let (mut reads, mut plan) = (Batch::new(), Plan::default());
         for victim in victims {
             let arguments = [&b"usage"[..], &victim.key[..]];
             reads.push(&Command::Call(Call::new(
@@ -384,12 +411,13 @@ impl<H: EvictionHost> Evictor<H> {
                 then: vec![Command::Call(Call::new(const { Op::named("key.evict") }, [key], 0))],
                 otherwise: Vec::new(),
             }));
-            deletions.push(&deletion);
+            plan.deletions.push(&deletion);
+            plan.sizes.push(bytes.unsigned_abs());
             if victim.meta.kind.is_collection() && bytes.unsigned_abs() >= PAGED_BYTES_MIN {
-                paged.push(&deletion);
+                plan.paged.push(&deletion);
             }
         }
-        Ok((deletions, paged))
+        Ok(plan)
     }
 
     /// Waits while the excess shrinks by itself. Later entries free the pages of a deleted

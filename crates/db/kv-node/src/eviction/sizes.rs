@@ -6,18 +6,18 @@
 
 use engine::{Engine, EngineError, ReadView, cursor_of_slot};
 use kv_core::SLOT_COUNT;
-use kv_core::eviction::counted_bytes;
 use kv_core::slot::CURSOR_ORDER_BITS;
 use shard_core::eviction::{CURSORS, GroupSize};
 use stdx::{GroupId, Prng};
 
+use super::state::Eviction;
 use crate::node::shared::Shared;
 
 /// Reports the groups that a node leads. The cursors are for scans of `step` keys; 0 asks for none.
 pub(crate) fn report(node: &Shared, step: u64) -> Vec<u64> {
     let mut numbers = Vec::new();
     for replica in node.led_groups().into_iter().filter_map(|it| node.replicas.get(it)) {
-        match measure(replica.group, &*replica.engine, step) {
+        match measure(&node.push.eviction, replica.group, &*replica.engine, step) {
             Ok(GroupSize { group, applied, bytes, keys, expiring, cursors }) => {
                 numbers.extend([group.get(), applied, bytes, keys, expiring]);
                 numbers.extend(cursors);
@@ -32,7 +32,9 @@ pub(crate) fn report(node: &Shared, step: u64) -> Vec<u64> {
 pub(crate) fn local_bytes(node: &Shared) -> u64 {
     let replicas = node.replicas.all();
     let readable = replicas.iter().filter(|it| !it.is_applying_long());
-    readable.filter_map(|it| measure(it.group, &*it.engine, 0).ok()).map(|it| it.bytes).sum()
+    let sizes =
+        readable.filter_map(|it| measure(&node.push.eviction, it.group, &*it.engine, 0).ok());
+    sizes.map(|it| it.bytes).sum()
 }
 
 /// Reads a report.
@@ -43,13 +45,18 @@ pub(super) fn parse(numbers: &[u64]) -> impl Iterator<Item = GroupSize> {
     })
 }
 
-fn measure(group: GroupId, engine: &dyn Engine, step: u64) -> Result<GroupSize, EngineError> {
+fn measure(
+    eviction: &Eviction,
+    group: GroupId,
+    engine: &dyn Engine,
+    step: u64,
+) -> Result<GroupSize, EngineError> {
     let view = engine.view();
     let [keys, expiring] = view.database_sizes()?.map(|counts| counts.iter().sum::<u64>());
     Ok(GroupSize {
         group,
         applied: view.applied().get(),
-        bytes: counted_bytes(view.machine(), view.user_bytes(), keys),
+        bytes: eviction.counted_bytes(group, &view, keys),
         keys,
         expiring,
         cursors: if step == 0 { [0; CURSORS] } else { random_cursors(&view, step)? },
@@ -88,13 +95,13 @@ mod tests {
 
     #[test]
     fn a_large_migrating_key_does_not_count_as_part_of_the_others() {
-        let engine = MemoryEngine::new();
+        let (engine, eviction) = (MemoryEngine::new(), Eviction::default());
         let bytes_after = |command: &Command<'_>| {
             let mut entry = BytesMut::new();
             begin_payload(&mut entry, 1);
             command.encode(&mut entry);
             engine.apply(engine.applied().next(), engine.applied_term(), &entry, None).unwrap();
-            measure(GroupId::new(1), &engine, 0).unwrap().bytes
+            measure(&eviction, GroupId::new(1), &engine, 0).unwrap().bytes
         };
         let small = bytes_after(&Command::Put(Put::new(b"a", b"small")));
         assert!(bytes_after(&Command::Put(Put::new(b"b", &[0; 1_000]))) > small + 1_000);

@@ -2,9 +2,14 @@
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use core::time::Duration;
+use std::collections::BTreeMap;
 
-use kv_core::eviction::{AccessTable, Limit, Pressure, Usage, hash_key};
-use parking_lot::RwLock;
+use engine::ReadView;
+use kv_core::Batch;
+use kv_core::eviction::{AccessTable, Limit, Pressure, SizeEstimator, Usage, hash_key, is_limited};
+use parking_lot::{Mutex, RwLock};
+use stdx::GroupId;
+use thiserror::Error;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
@@ -15,6 +20,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// The data that the access table covers without a limit: a million keys, in 8 MiB.
 const UNLIMITED_DATA_BYTES: u64 = 64 << 20;
+
+/// A write was refused, and did not run.
+#[derive(Clone, Copy, Debug, Error)]
+#[error("the data exceeds maxmemory, and no key can be evicted: delete keys, or raise the limit")]
+pub struct OverLimit;
 
 /// A node's part in eviction.
 #[derive(Debug, Default)]
@@ -31,6 +41,7 @@ pub struct Eviction {
     decided: Notify,
     used_bytes: AtomicU64,
     pub(super) evicted_keys: AtomicU64,
+    estimators: Mutex<BTreeMap<GroupId, SizeEstimator>>,
 }
 
 impl Eviction {
@@ -63,18 +74,73 @@ impl Eviction {
         }
     }
 
+    /// Admits a client's commands: waits while eviction catches up with those that add data, and
+    /// records the accesses of all. The Redis frontend does both by its table of commands instead.
+    ///
+    /// # Errors
+    ///
+    /// When a command adds data, and nothing can be evicted.
+    pub async fn admit(&self, batch: &Batch) -> Result<(), OverLimit> {
+        while self.pressure_on(batch) == Pressure::Wait {
+            self.wait().await;
+        }
+        self.check(batch)?;
+        if self.is_recording() {
+            let mut keys = Vec::new();
+            batch.each().for_each(|(command, _)| command.for_each_key(&mut |key| keys.push(key)));
+            self.touch(keys.into_iter());
+        }
+        Ok(())
+    }
+
+    /// Checks, without waiting, that commands are not refused.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::admit`].
+    pub fn check(&self, batch: &Batch) -> Result<(), OverLimit> {
+        if self.pressure_on(batch) == Pressure::Refuse { Err(OverLimit) } else { Ok(()) }
+    }
+
+    /// Whether [`Self::admit`] has any effect at present.
+    #[inline]
+    pub fn is_active(&self) -> bool {
+        self.is_recording() || self.pressure() != Pressure::Admit
+    }
+
+    /// Whether some commands are refused at present.
+    #[inline]
+    pub fn is_refusing(&self) -> bool {
+        self.pressure() == Pressure::Refuse
+    }
+
+    fn pressure_on(&self, batch: &Batch) -> Pressure {
+        let pressure = self.pressure();
+        let applies = pressure != Pressure::Admit && batch.each().any(|it| is_limited(&it.0));
+        if applies { pressure } else { Pressure::Admit }
+    }
+
+    /// The size of a group that serves this many keys.
+    pub(super) fn counted_bytes(&self, group: GroupId, view: &ReadView<'_>, keys: u64) -> u64 {
+        let mut estimators = self.estimators.lock();
+        let estimator = estimators.entry(group).or_default();
+        estimator.measure(view.machine(), view.user_bytes(), keys, clock::now())
+    }
+
     /// Waits while `used_bytes` has outrun eviction, unless nothing can be evicted. Returns true if
-    /// it had. The caller must limit the time.
+    /// it had. During a backlog it waits for one round only. The caller must limit the time.
     pub(crate) async fn catch_up(&self, used_bytes: impl Fn() -> u64) -> bool {
-        let mut was_overrun = false;
+        let (mut was_overrun, mut had_backlog) = (false, false);
         loop {
             let (decided, limit) = (self.decided.notified(), self.limit());
             if limit.bytes == 0 || !limit.is_overrun(used_bytes()) {
                 return was_overrun;
             }
-            if self.pressure() == Pressure::Refuse {
+            if self.is_refusing() || had_backlog {
                 return true;
             }
+            had_backlog = self.pressure() == Pressure::Admit
+                && limit.is_overrun(self.used_bytes.load(Ordering::Relaxed));
             was_overrun = true;
             decided.await;
         }
@@ -88,6 +154,9 @@ impl Eviction {
 
     /// Records an access to each key.
     pub fn touch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        if !self.is_recording() {
+            return;
+        }
         let (accesses, now_ms) = (self.accesses.read(), now_ms());
         if let Some(table) = accesses.as_ref() {
             keys.for_each(|key| table.touch(hash_key(key), now_ms));

@@ -1,11 +1,18 @@
 //! `maxmemory` and its policies.
 
+use kv::store::{Location, Store};
 use kv_core::eviction::Policy;
+use kv_proto::kv::v1::PutRequest;
+use kv_proto::kv::v1::kv_client::KvClient;
 use testkit::DEADLINE;
 use testkit::clock::eventually;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tonic::Code;
 
 use super::{Client, Site, compare_with_redis};
-use crate::cluster::n;
+use crate::cluster::{n, within};
+use crate::frontends::Frontends;
 
 fn keys(prefix: &str, count: usize) -> Vec<String> {
     (0..count).map(|number| format!("{prefix}{number}")).collect()
@@ -175,4 +182,57 @@ async fn a_few_expiring_keys_among_many_are_evicted_by_their_rank() {
     client.retry("CONFIG SET maxmemory 230k maxmemory-policy volatile-ttl").await;
     until_at_most(&mut client, 2_110).await;
     assert_eq!(existing(&mut client, &[durable, late].concat()).await, 2_030);
+}
+
+/// Sends requests of the line protocol, and returns the first reply.
+async fn ask_line(frontends: &Frontends, requests: &str) -> String {
+    let mut stream = TcpStream::connect(frontends.line.local_addr()).await.unwrap();
+    stream.write_all(requests.as_bytes()).await.unwrap();
+    let mut replies = BufReader::new(stream).lines();
+    within("a reply", replies.next_line()).await.unwrap().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn services_keep_their_state_and_accesses_through_every_frontend_count() {
+    let frontends = Frontends::open().await;
+    let mut client = Client::connect(frontends.resp.local_addr()).await;
+    let store = Store::open(&Location::Cluster(vec![frontends.grpc.to_string()])).await.unwrap();
+    let services = ["market/{order.01}/", "accounts/market/person/", "mr/job/", "miner/job/"];
+    let state = services.map(|prefix| keys(prefix, 5)).concat();
+    let [by_grpc, by_line, cold] = [keys("grpc", 10), keys("line", 10), keys("cold", 260)];
+    client.retry("CONFIG SET maxmemory 1mb maxmemory-policy allkeys-lru").await;
+    for keys in [&state, &by_grpc, &by_line, &cold] {
+        fill(&mut client, keys, "").await;
+    }
+    // The first accesses make the last one later than the writes.
+    for _ in 0..5 {
+        for (grpc, line) in by_grpc.iter().zip(&by_line) {
+            store.get(grpc.as_bytes()).await.unwrap().unwrap();
+            assert!(ask_line(&frontends, &format!("Get:{line}\n")).await.starts_with(line));
+        }
+    }
+    client.retry("CONFIG SET maxmemory 200k").await;
+    until_at_most(&mut client, 190).await;
+    for keys in [&state, &by_grpc, &by_line] {
+        assert_eq!(existing(&mut client, keys).await, keys.len(), "{}", keys[0]);
+    }
+    client.retry("CONFIG SET maxmemory 1k").await;
+    until_at_most(&mut client, state.len()).await;
+    assert_eq!(existing(&mut client, &state).await, state.len());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_frontend_refuses_data_beyond_the_limit_except_that_of_services() {
+    let frontends = Frontends::open().await;
+    let mut client = Client::connect(frontends.resp.local_addr()).await;
+    let mut grpc = KvClient::connect(format!("http://{}", frontends.grpc)).await.unwrap();
+    let put = |key: &'static str| PutRequest { key: key.into(), ..PutRequest::default() };
+    fill(&mut client, &keys("key", 20), "").await;
+    client.retry("CONFIG SET maxmemory 5k").await;
+    client.until("SET small v", "-OOM").await;
+    assert_eq!(grpc.put(put("page")).await.unwrap_err().code(), Code::ResourceExhausted);
+    assert!(ask_line(&frontends, "Put:page:v\n").await.contains("exceeds maxmemory"));
+    grpc.put(put("market/format")).await.unwrap();
+    assert!(ask_line(&frontends, "Delete:key0\nGet:key1\n").await.starts_with("key1:"));
+    assert_eq!(client.retry("EXISTS page key0 market/format").await, "1");
 }
