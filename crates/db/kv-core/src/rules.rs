@@ -23,6 +23,9 @@ pub enum Rules {
     /// come and go. Saved replies have no limit of their own, and a coordinator can free those of
     /// its parts. A write or transaction returns up to 1 GiB.
     RecentRemovals = 7,
+    /// The rules of feature level 12. `FLUSHDB` keeps the saved replies, and a restore takes the
+    /// backup's settings.
+    Level12 = 8,
 }
 
 impl Rules {
@@ -30,7 +33,7 @@ impl Rules {
     pub const LATEST: Self = Self::Versions;
 
     /// The rules of the highest feature level.
-    pub const NEWEST: Self = Self::RecentRemovals;
+    pub const NEWEST: Self = Self::Level12;
 
     /// The rules of commands that run outside the log, as those of scripts do, below feature level 11.
     /// Their records are replicated, so every release with collections must be able to read them.
@@ -47,6 +50,7 @@ impl Rules {
             5 => Some(Self::BoundedCleanup),
             6 => Some(Self::LazyIndex),
             7 => Some(Self::RecentRemovals),
+            8 => Some(Self::Level12),
             _ => None,
         }
     }

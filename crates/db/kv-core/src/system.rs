@@ -13,6 +13,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::limits::{SYSTEM_BYTES_MAX, SYSTEM_NAME_BYTES_MAX, SYSTEM_VALUE_BYTES_MAX};
 use crate::reply::{Reply, ReplyError};
+use crate::rules::Rules;
 use crate::wire::{DecodeError, put_number, put_string, take_number, take_string};
 
 /// The name prefix of cluster-specific records, such as slot configurations, which a restored
@@ -20,9 +21,9 @@ use crate::wire::{DecodeError, put_number, put_string, take_number, take_string}
 pub const SHARDS: &[u8] = b"shards";
 /// The cluster-specific prefix of the nodes' listener addresses.
 pub const DOORS: &[u8] = b"doors/";
-/// The cluster-specific record with the value of `notify-keyspace-events`.
+/// The record with the value of `notify-keyspace-events`.
 pub const KEYSPACE_EVENTS: &[u8] = b"doors/notify-keyspace-events";
-/// The cluster-specific records with the values of `maxmemory` and `maxmemory-policy`.
+/// The records with the values of `maxmemory` and `maxmemory-policy`.
 #[doc(hidden)]
 pub const MAXMEMORY: [&[u8]; 2] = [b"doors/maxmemory", b"doors/maxmemory-policy"];
 /// The cluster-specific prefix of the roster of nodes that hold read leases.
@@ -88,14 +89,14 @@ impl SystemRecords {
         from.take_while(move |(name, _)| name.starts_with(prefix))
     }
 
-    /// The records that a cluster restored from a backup inherits.
+    /// The records that a backup keeps.
     pub(crate) fn portable(&self) -> Self {
-        let is_portable = |name: &[u8]| {
-            let local = [SHARDS, DOORS, LEASES, RESTORES];
-            !local.iter().any(|prefix| name.starts_with(prefix))
-        };
+        self.filtered(|name| is_setting(name) || !is_cluster_specific(name))
+    }
+
+    fn filtered(&self, is_kept: impl Fn(&[u8]) -> bool) -> Self {
         let records = self.0.by_name.iter();
-        let records = records.filter(|(name, _)| is_portable(name));
+        let records = records.filter(|(name, _)| is_kept(name));
         let by_name: BTreeMap<_, _> =
             records.map(|(name, it)| (name.clone(), it.clone())).collect();
         if by_name.is_empty() {
@@ -108,22 +109,22 @@ impl SystemRecords {
 
     /// Takes over the scripts of a backup, and its other records unless there are such records
     /// here. Without sharding, any record but scripts and the cluster's settings rules those out.
-    pub(crate) fn adopt(&mut self, backup: &Self, is_sharded: bool) {
-        let is_script = |name: &Bytes| name.starts_with(SCRIPTS);
+    /// From level 12 on, it also takes each setting that was never made here.
+    pub(crate) fn adopt(&mut self, backup: &Self, is_sharded: bool, rules: Rules) {
+        let is_script = |name: &[u8]| name.starts_with(SCRIPTS);
+        let mut own = self.0.by_name.keys();
         let takes_all = if is_sharded {
-            self.portable().0.by_name.keys().all(is_script)
+            own.all(|it| is_script(it) || is_cluster_specific(it))
         } else {
-            let is_neutral = |name: &Bytes| {
-                is_script(name)
-                    || name.starts_with(LEASES)
-                    || name == KEYSPACE_EVENTS
-                    || MAXMEMORY.contains(&&name[..])
-            };
-            !self.0.by_name.is_empty() && self.0.by_name.keys().all(is_neutral)
+            let is_neutral =
+                |name: &[u8]| is_script(name) || name.starts_with(LEASES) || is_setting(name);
+            !self.0.by_name.is_empty() && own.all(|it| is_neutral(it))
         };
-        let backup = backup.portable();
-        let taken = backup.0.by_name.iter();
-        let taken: Vec<_> = taken.filter(|it| takes_all || is_script(it.0)).collect();
+        let backup = backup.filtered(|name| match is_setting(name) {
+            true => rules >= Rules::Level12 && self.get(name).is_none(),
+            false => is_script(name) || takes_all && !is_cluster_specific(name),
+        });
+        let taken = &backup.0.by_name;
         if taken.is_empty() {
             return;
         }
@@ -205,6 +206,15 @@ impl SystemRecords {
         }
         Ok(Self(Arc::new(records)))
     }
+}
+
+/// Whether a record is a setting of `CONFIG SET`. Their names are among the cluster-specific ones.
+fn is_setting(name: &[u8]) -> bool {
+    name == KEYSPACE_EVENTS || MAXMEMORY.contains(&name)
+}
+
+fn is_cluster_specific(name: &[u8]) -> bool {
+    [SHARDS, DOORS, LEASES, RESTORES].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Encodes a change: the counted names and versions of the expected records, then the counted
@@ -331,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_neither_keep_out_the_users_of_a_backup_nor_come_from_one() {
+    fn settings_do_not_keep_out_the_users_of_a_backup_and_its_leases_stay_behind() {
         let of = |writes: &[_]| {
             let mut records = SystemRecords::default();
             records.change(&change(&[], writes));
@@ -341,9 +351,23 @@ mod tests {
         for is_sharded in [false, true] {
             let events = str::from_utf8(KEYSPACE_EVENTS).unwrap();
             let mut records = of(&[("leases/2", Some("on")), (events, Some("Ex"))]);
-            records.adopt(&backup, is_sharded);
+            records.adopt(&backup, is_sharded, Rules::NEWEST);
             let names: Vec<_> = records.list(b"").map(|(name, _)| name).collect();
             assert_eq!(names, [events, "leases/2", "users/a"]);
+        }
+    }
+
+    #[test]
+    fn from_level_12_on_a_restore_takes_the_settings_that_the_cluster_lacks() {
+        let [bytes, policy] = MAXMEMORY.map(|it| str::from_utf8(it).unwrap());
+        let mut backup = SystemRecords::default();
+        backup.change(&change(&[], &[(bytes, Some("9")), (policy, Some("allkeys-lru"))]));
+        for (rules, count) in [(Rules::RecentRemovals, 1), (Rules::Level12, 2)] {
+            let mut records = SystemRecords::default();
+            records.change(&change(&[], &[(bytes, Some("7"))]));
+            records.adopt(&backup.portable(), true, rules);
+            assert_eq!(records.list(b"").count(), count);
+            assert_eq!(records.get(MAXMEMORY[0]).unwrap().value, "7");
         }
     }
 }

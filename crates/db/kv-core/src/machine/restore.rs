@@ -288,7 +288,8 @@ impl<T: Table> Restorer<'_, T> {
         if self.machine.system.is_untouched() {
             self.machine.system = system;
         } else {
-            self.machine.system.adopt(&system, self.machine.shards.is_some());
+            let (is_sharded, rules) = (self.machine.shards.is_some(), self.machine.allowance.rules);
+            self.machine.system.adopt(&system, is_sharded, rules);
         }
         let before = self.machine.versions.take().unwrap_or_default();
         self.machine.versions = Some(before.restored(versions, above, peak));

@@ -20,6 +20,7 @@ use crate::remap::{LAYERS_MAX, take_database};
 use crate::reply::Reply;
 use crate::slot_set::SlotSet;
 use crate::table::Table;
+use crate::value::Kind;
 use crate::versions::Versions;
 use crate::wire::{DecodeError, Field};
 
@@ -27,6 +28,10 @@ use crate::wire::{DecodeError, Field};
 /// its records at once. Beyond that it begins a [remap](crate::remap).
 const EAGER_KEYS_MAX: u64 = 1_024;
 const EAGER_BYTES_MAX: usize = 16 << 20;
+
+/// A flush of the only database clears the table, and writes the saved replies back, if they are at
+/// most this many and [`EAGER_BYTES_MAX`] in all.
+const KEPT_REPLIES_MAX: u64 = 4_096;
 
 opcodes! {
     on execution {
@@ -111,7 +116,7 @@ fn is_quick<T: Table>(
     let counts = counts(execution)?;
     let (total, mut bytes) = (counts.iter().sum::<u64>(), 0);
     let second = match second {
-        None => return Ok(total <= EAGER_KEYS_MAX || counts[usize::from(first)] == total),
+        None => return Ok(total <= EAGER_KEYS_MAX || execution.may_clear(&counts, first)),
         Some(_) if total > EAGER_KEYS_MAX => return Ok(false),
         Some(second) => second,
     };
@@ -127,13 +132,39 @@ fn is_quick<T: Table>(
 impl<T: Table> Execution<'_, T> {
     fn flush(&mut self, database: u8) -> Result<Reply, T::Error> {
         let counts = self.table.count_databases(&SlotSet::default())?;
-        if counts[usize::from(database)] == counts.iter().sum() {
-            return self.clear();
+        if self.may_clear(&counts, database) {
+            return self.clear_keys();
         }
         for key in self.keys_of(&counts, database)? {
             self.remove(self.table.key(&key))?;
         }
         Ok(Reply::Ok)
+    }
+
+    /// Whether a database is flushed fastest by clearing the whole table.
+    fn may_clear(&self, counts: &Counts, database: u8) -> bool {
+        let (replies, bytes) = self.table.answers();
+        let has_few_replies = replies <= KEPT_REPLIES_MAX && bytes <= EAGER_BYTES_MAX as u64;
+        let is_the_only_one = counts[usize::from(database)] == counts.iter().sum();
+        is_the_only_one && (has_few_replies || self.allowance.rules < Rules::Level12)
+    }
+
+    /// Clears the table. Saved replies belong to no database, so from level 12 on they stay: a
+    /// retried request would run twice without its reply.
+    fn clear_keys(&mut self) -> Result<Reply, T::Error> {
+        let mut replies = Vec::new();
+        if self.allowance.rules >= Rules::Level12 {
+            for key in self.table.answer_keys()? {
+                let record = self.table.get(self.table.key(&key))?;
+                let reply = record.filter(|it| it.meta.kind == Kind::Answer);
+                replies.extend(reply.map(|it| (key.clone(), it.meta, it.value.to_vec())));
+            }
+        }
+        let reply = self.clear()?;
+        for (key, meta, value) in replies {
+            self.table.put(self.table.key(&key), meta, &value)?;
+        }
+        Ok(reply)
     }
 
     fn swap(&mut self, first: u8, second: u8) -> Result<Reply, T::Error> {

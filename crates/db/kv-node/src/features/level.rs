@@ -33,6 +33,9 @@ pub enum Feature {
     /// Every format of the release after level 10. Internal.
     #[doc(hidden)]
     Level11,
+    /// Every format of the release after level 11. Internal.
+    #[doc(hidden)]
+    Level12,
 }
 
 impl Feature {
@@ -40,7 +43,7 @@ impl Feature {
     pub const LEVEL_MIN: u32 = 1;
 
     /// The newest level that this release supports.
-    pub const LEVEL_MAX: u32 = Self::Level11.level();
+    pub const LEVEL_MAX: u32 = Self::Level12.level();
 
     /// The feature level that introduces it.
     #[must_use]
@@ -56,6 +59,7 @@ impl Feature {
             Self::BoundedCleanup => 9,
             Self::LazyIndex => 10,
             Self::Level11 => 11,
+            Self::Level12 => 12,
         }
     }
 }
@@ -72,6 +76,7 @@ pub struct FeatureLevels {
 /// The rules of the log entries that are written at a feature level.
 pub(crate) fn rules_at(level: u32) -> Rules {
     let newest_first = [
+        (Feature::Level12, Rules::Level12),
         (Feature::Level11, Rules::RecentRemovals),
         (Feature::LazyIndex, Rules::LazyIndex),
         (Feature::BoundedCleanup, Rules::BoundedCleanup),

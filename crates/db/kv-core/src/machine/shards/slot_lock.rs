@@ -189,6 +189,12 @@ impl<T: Table> Table for Scoped<'_, T> {
         self.table.count_databases(&excluded)
     }
 
+    fn answer_keys(&mut self) -> Result<Vec<Box<[u8]>>, Self::Error> {
+        let mut keys = self.table.answer_keys()?;
+        keys.retain(|key| !self.foreign.contains(T::slot(self.table.key(key))));
+        Ok(keys)
+    }
+
     /// Keeps the records of two-phase commit: without its decision, a participant that has not
     /// finished yet would abort a transaction that others have committed.
     fn clear(&mut self) -> Result<(), Self::Error> {
