@@ -1,8 +1,9 @@
 //! `kontiki recover`: builds a new cluster from the surviving directories after a permanent loss of
 //! quorum.
 
+use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -21,6 +22,9 @@ use crate::up::SHAPE_FILE;
 
 /// Build a new cluster from the surviving nodes after a permanent loss of quorum.
 ///
+/// Name the directories of all nodes that have survived, also of those on other machines: one that
+/// is left out may hold acknowledged writes that the others lack.
+///
 /// The directory with the longest log is copied, and the copy becomes a single-node cluster. Writes
 /// that only the lost nodes had are gone: this command reports what may be missing. The old
 /// directories are kept. All nodes must be stopped.
@@ -31,11 +35,11 @@ use crate::up::SHAPE_FILE;
 /// As long as a majority may come back, wait for it: then nothing is lost.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
-  kontiki recover /var/lib/kontiki --in-place
+  kontiki recover /var/lib/kontiki /mnt/node-4 --in-place --lost 1,2,5
   kontiki recover /data/node-3 --into /data/new
 
-Then start all nodes with their usual settings, the others with empty directories. They join the
-recovered node by themselves.")]
+Then move the directories of the other survivors aside, and start all nodes with their usual
+settings. They join the recovered node by themselves.")]
 pub(crate) struct RecoverArgs {
     /// Data directories of the surviving nodes, or the directory of a `kontiki up`
     #[arg(required = true, value_name = "DIR")]
@@ -50,6 +54,13 @@ pub(crate) struct RecoverArgs {
     /// of the directory that is copied]
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     node_id: Option<u64>,
+    /// The members whose data is lost for good. Every other member's directory must then be named.
+    /// Without this flag the command warns of the members that are not named, and on a terminal asks
+    #[arg(long, value_name = "ID,..", value_parser = parse_ids)]
+    lost: Option<BTreeSet<u64>>,
+    /// Afterwards, rename each further DIR to DIR.before-recovery, so that its node starts empty
+    #[arg(long, requires = "in_place", conflicts_with = "into")]
+    move_aside: bool,
     /// Continue even if the given nodes form a majority, which needs no recovery, or some slots are
     /// missing
     #[arg(long)]
@@ -64,6 +75,10 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
     check(&survivors, args.force)?;
     let first = (survivors[0].node(), survivors[0].dir().to_path_buf());
     let into = args.into.clone().map_or_else(|| beside(&first.1), Ok)?;
+    let further = survivors.iter().skip(1).filter(|_| args.move_aside);
+    let moves = further.map(|it| Ok((it.dir().to_path_buf(), beside(it.dir())?)));
+    let moves = moves.collect::<Result<Vec<_>>>()?;
+    account_for_members(&survivors, args.lost.as_ref())?;
     if survivors.len() > 1 {
         read_damaged_logs(&mut survivors, &into);
     }
@@ -97,6 +112,11 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
         swap(&new, &first.1)?;
         (old, new) = (new, first.1);
     }
+    for (dir, aside) in &moves {
+        let moved = fs::rename(dir, aside).and_then(|()| files::sync_names_around(aside));
+        moved.with_context(|| format!("the recovery is complete, but {} stays", dir.display()))?;
+        note!("moved {} to {}", dir.display(), aside.display());
+    }
     note!(
         "\n{} holds cluster {:016x}: {} as of revision {}, written on {}\n",
         new.display(),
@@ -117,13 +137,51 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
     writeln!(
         io::stdout(),
         "\nstart it with its usual settings and\n  kontiki serve --node-id {} --data-dir {}\n\
-         start the other nodes with empty directories, and they join it\n\
+         move the other nodes' directories aside, and start them: they join it\n\
          never restart a node of the old cluster, such as {}",
         node.get(),
         new.display(),
         old.display()
     )?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn parse_ids(text: &str) -> Result<BTreeSet<u64>, String> {
+    let ids = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+    ids.map(|id| id.parse().map_err(|_| format!("`{id}` is not a node's id"))).collect()
+}
+
+/// Makes sure that no survivor is left out by mistake, before anything is changed.
+fn account_for_members(survivors: &[Survivor], lost: Option<&BTreeSet<u64>>) -> Result<()> {
+    let newest = survivors.iter().max_by_key(|it| it.rank());
+    let members = newest.into_iter().flat_map(Survivor::members);
+    let unnamed = members.filter(|id| survivors.iter().all(|it| it.node() != **id));
+    let unknown =
+        unnamed.map(|id| id.get()).filter(|id| lost.is_none_or(|lost| !lost.contains(id)));
+    let ids = Vec::from_iter(unknown.map(|id| id.to_string())).join(",");
+    if ids.is_empty() {
+        return Ok(());
+    }
+    let refusal = || {
+        Hint::new(
+            format!("no directory is named for these members: {ids}; nothing was changed"),
+            format!(
+                "name the directory of every survivor, or pass --lost with those that are lost for good (--lost {ids})"
+            ),
+        )
+    };
+    ensure!(lost.is_none(), refusal());
+    note!(
+        "warning: no directory is named for these members: {ids}. If one of them has survived, it \
+         may hold acknowledged writes that this recovery would drop: name its directory too."
+    );
+    if io::stdin().is_terminal() && io::stderr().is_terminal() {
+        note!("Is the data of all of them lost for good? [y/N]");
+        let mut answer = String::new();
+        io::stdin().read_line(&mut answer)?;
+        ensure!(["y", "yes"].contains(&&*answer.trim().to_lowercase()), refusal());
+    }
+    Ok(())
 }
 
 /// The directory in which a recovery in place builds the new cluster, and then keeps the old one.

@@ -108,6 +108,10 @@ async fn a_survivor_becomes_a_cluster_of_its_own() {
     assert!(disk.join("engine").exists());
     assert!(errors.contains("WARNING: WRITES MAY BE MISSING"), "{errors}");
     assert!(errors.contains("the other nodes (2, 3)"), "{errors}");
+    assert!(
+        errors.starts_with("warning: no directory is named for these members: 2,3"),
+        "{errors}"
+    );
     assert!(out.contains(&format!("--node-id 1 --data-dir {}", text(&into))), "{out}");
     assert_eq!(fs::read_dir(&new).unwrap().count(), 1, "nothing else is left");
 
@@ -116,6 +120,34 @@ async fn a_survivor_becomes_a_cluster_of_its_own() {
     assert!(all(&client).await == expected, "not what the survivor had");
     fill(&client, 50..60).await;
     cluster.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_survivor_is_read_or_declared_lost_and_no_directory_is_emptied() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut old = Cluster::start(directory.path(), 5);
+    let client = client_of((1..5).map(|at| old.grpc(at)));
+    fill(&client, 0..5).await;
+    old.settle().await;
+    old.kill_node(0);
+    fill(&client, 5..10).await;
+    let mut statuses = client.status_of_all().await.into_iter();
+    let leader = statuses.find_map(|it| it.1.ok().filter(|it| it.leader == it.node_id)).unwrap();
+    (1..5).for_each(|at| old.kill_node(at));
+    let (lagging, ahead) =
+        (old.data_dir(0), old.data_dir(usize::try_from(leader.node_id).unwrap() - 1));
+    let lost = (2..=5).filter(|it| *it != leader.node_id).map(|it| it.to_string());
+    let flags = ["--in-place", "--move-aside", "--lost", &Vec::from_iter(lost).join(",")];
+
+    let (_, errors) = kontiki(&[&["recover", text(&lagging)], &flags[..]].concat(), 2);
+    assert!(errors.contains(&format!("members: {}; nothing was", leader.node_id)), "{errors}");
+    let (_, errors) =
+        kontiki(&[&["recover", text(&lagging), text(&ahead)], &flags[..]].concat(), 0);
+    assert!(errors.contains(": 10 keys as of"), "{errors}");
+    for dir in [&lagging, &ahead] {
+        assert!(dir.with_extension("before-recovery").join("IDENTITY").is_file());
+    }
+    assert!(!ahead.exists());
 }
 
 /// Each group is recovered from a node that has it, and all are merged into one group.
