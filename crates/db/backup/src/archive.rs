@@ -6,7 +6,8 @@
 //! after one point. Replaying the files after that point makes the snapshots consistent.
 //!
 //! Files are immutable and have unique names, and they hold only committed entries. So archivers
-//! need no lock: a deposed one merely adds a branch, whose points are valid too.
+//! need no lock: a deposed one merely adds a branch, whose points are valid too. A clone of the
+//! cluster adds a long branch with other data, which the catalog reports as [`Rivals`].
 
 mod catalog;
 mod file;
@@ -14,7 +15,7 @@ mod name;
 mod replay;
 mod time;
 
-pub use catalog::{Catalog, Plan};
+pub use catalog::{Catalog, Plan, Rivals};
 pub use file::{FileReader, FileWriter, Position, Positions};
 pub use name::{Coverage, Point, PointId};
 pub use replay::{Replay, ReplayError};

@@ -33,6 +33,7 @@ use crate::counted::counted;
 use crate::date::Date;
 use crate::error::Hint;
 use crate::serve::Signals;
+use crate::status;
 use folder::Folder;
 pub use place::Place;
 pub use restore::{Checked, check, chunks};
@@ -96,6 +97,10 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
     let (checked, force) = (place_at(Timestamp(Date::now().0))?, args.force);
     spawn_blocking(move || checked.check(force)).await??;
     let client = args.client.connect()?;
+    if let Some(folder) = folder.clone() {
+        let earlier = spawn_blocking(move || folder.latest_cluster()).await??;
+        refuse_empty_successor(earlier, &args.client).await?;
+    }
     let mut signals = Signals::new()?;
     let began = Instant::now();
     let mut attempt = 1;
@@ -131,6 +136,20 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
         spawn_blocking(move || folder.rotate(time, count.get())).await??;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// After a total loss, the backup of the new cluster must not become the latest of a folder, and
+/// in time delete those that the restore needs.
+async fn refuse_empty_successor(earlier: Option<String>, args: &ClientArgs) -> Result<()> {
+    let Some(earlier) = earlier else { return Ok(()) };
+    match status::id_if_empty(args).await {
+        Some(id) if id != earlier => Err(anyhow!(Hint::new(
+            format!("cluster {id} has no keys, and the folder has backups of cluster {earlier}"),
+            "restore the latest of them first (`kontiki restore FOLDER --to latest`), or choose \
+             another folder"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// The error when no node began a backup.

@@ -5,6 +5,7 @@ mod health;
 mod survey;
 mod table;
 pub(crate) mod top;
+mod wait;
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -21,6 +22,7 @@ use tonic::Code;
 
 use self::survey::{Answers, Survey};
 use crate::client::{ClientArgs, committed};
+use crate::span::Span;
 use crate::{cluster, shard};
 
 /// Beyond this many, groups are counted instead of listed.
@@ -35,6 +37,13 @@ pub(crate) struct StatusArgs {
     /// Print JSON, for programs
     #[arg(long)]
     json: bool,
+    /// Also exit with 1 on a warning, such as a node that is catching up or an archive that fails
+    #[arg(long)]
+    strict: bool,
+    /// Wait for up to this time, such as 10m, until it is safe to stop a node: there is no warning,
+    /// and every replica of every group has caught up. Exit with 1 otherwise
+    #[arg(long, value_name = "DURATION")]
+    wait: Option<Span>,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -81,6 +90,9 @@ struct Cluster {
     /// The members in each zone, also those that do not answer.
     #[serde(skip)]
     zones: BTreeMap<String, Vec<u64>>,
+    /// How far the replicas have come.
+    #[serde(skip)]
+    progress: wait::Progress,
     #[serde(flatten)]
     health: health::Health,
 }
@@ -101,7 +113,7 @@ struct Node {
     last_index: u64,
     committed: u64,
     applied: u64,
-    /// Its replication lag in entries, as reported by the leader.
+    /// The entries that it lacks in all groups, as reported by their leaders.
     lag: u64,
     has_lease: bool,
     keys: u64,
@@ -144,7 +156,14 @@ struct Disk {
 }
 
 pub(crate) async fn run(args: StatusArgs) -> Result<ExitCode> {
-    let cluster = LocalSet::new().run_until(collect(&args.client)).await?;
+    let tasks = LocalSet::new();
+    let (cluster, is_good) = if let Some(Span(timeout)) = args.wait {
+        tasks.run_until(wait::until_safe(&args.client, timeout)).await?
+    } else {
+        let cluster = tasks.run_until(collect(&args.client)).await?;
+        let is_good = if args.strict { cluster.is_flawless() } else { cluster.is_healthy() };
+        (cluster, is_good)
+    };
     let mut out = cli_base::output::Report;
     if args.json {
         serde_json::to_writer_pretty(&mut out, &cluster)?;
@@ -152,7 +171,14 @@ pub(crate) async fn run(args: StatusArgs) -> Result<ExitCode> {
     } else {
         out.write_all(cluster.table().as_bytes())?;
     }
-    Ok(ExitCode::from(u8::from(!cluster.is_healthy())))
+    Ok(ExitCode::from(u8::from(!is_good)))
+}
+
+/// The id of a cluster whose answering nodes have no keys; otherwise `None`.
+pub(crate) async fn id_if_empty(args: &ClientArgs) -> Option<String> {
+    let cluster = LocalSet::new().run_until(collect(args)).await.ok()?;
+    let is_empty = cluster.nodes.iter().all(|it| it.keys == 0);
+    is_empty.then_some(cluster.cluster_id)
 }
 
 /// The nodes' answers, and the groups if there is a leader to ask.
@@ -210,11 +236,14 @@ fn summarise(
         commit_zones: source.map_or(0, |status| status.commit_zones),
         trouble: leader.map(|status| status.trouble.clone()).unwrap_or_default(),
         health: source.map(health::Health::of).unwrap_or_default(),
+        progress: wait::Progress::of(statuses.values().map(|(_, status)| status)),
         ..Cluster::default()
     };
     for (id, (address, status)) in statuses {
         let member = members.iter().find(|member| member.node_id == *id);
-        cluster.nodes.push(Node::new(address, status, &member.cloned().unwrap_or_default()));
+        let node = Node::new(address, status, &member.cloned().unwrap_or_default());
+        // An older release reports only the lag in group 1.
+        cluster.nodes.push(Node { lag: node.lag.max(cluster.progress.lag_of(*id)), ..node });
         if member.is_none() && !members.is_empty() {
             cluster.not_members.push(*id);
         }
@@ -340,6 +369,11 @@ impl Cluster {
 
     fn is_healthy(&self) -> bool {
         self.leader != 0 && self.unreachable.is_empty() && !self.health.is_failure()
+    }
+
+    /// Whether there is not even a warning.
+    fn is_flawless(&self) -> bool {
+        self.is_healthy() && self.problems().is_empty()
     }
 }
 

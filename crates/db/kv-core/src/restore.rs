@@ -38,10 +38,25 @@ pub const RESTORED: &[u8] = b"1";
 ///
 /// The restore moves every deadline by that age. Alarms are moved back first, so that they run when
 /// the fields expire: otherwise a hash would outlive its last field.
-pub fn copy_records(mut records: &[u8], age_ms: u64, out: &mut Vec<u8>) {
+pub fn copy_records(records: &[u8], age_ms: u64, out: &mut Vec<u8>) {
+    copy_moving_back(records, age_ms, is_alarm, out);
+}
+
+/// As [`copy_records`], but every deadline is moved back, and so keeps its date. Internal.
+#[doc(hidden)]
+pub fn copy_records_keeping_deadlines(records: &[u8], age_ms: u64, out: &mut Vec<u8>) {
+    copy_moving_back(records, age_ms, |_| true, out);
+}
+
+fn copy_moving_back(
+    mut records: &[u8],
+    age_ms: u64,
+    is_moved: fn(&[u8]) -> bool,
+    out: &mut Vec<u8>,
+) {
     let mut before = records;
     while let Some((key, stored)) = take_record(&mut records) {
-        match is_alarm(key).then(|| split_value(stored)).flatten() {
+        match split_value(stored).filter(|(meta, _)| meta.expires_ms != 0 && is_moved(key)) {
             Some((mut meta, value)) => {
                 meta.expires_ms = meta.expires_ms.saturating_sub(age_ms).max(1);
                 put_record(out, key, meta, value);

@@ -27,7 +27,16 @@ type Answer<T> = Result<Response<T>, Status>;
 impl pb::admin_server::Admin for AdminService {
     async fn status(&self, _request: Request<pb::StatusRequest>) -> Answer<pb::StatusResponse> {
         allow(&self.handle, "info")?;
-        Ok(Response::new(describe(&self.handle)))
+        // A node that knows no leader cannot catch up, and its status shows that already.
+        let monitor = self.handle.monitor();
+        let caught_up =
+            if monitor.leader().is_some() { monitor.check_caught_up().await } else { Ok(()) };
+        let mut status = describe(&self.handle);
+        if let (Err(activity), true) = (caught_up, status.trouble.is_empty()) {
+            status.trouble =
+                format!("node {} is {activity}: stop no other node yet", status.node_id);
+        }
+        Ok(Response::new(status))
     }
 
     async fn add_member(

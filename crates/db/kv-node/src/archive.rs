@@ -134,6 +134,13 @@ impl ArchiveSource {
         self.client.home.node().archive.discard_cuts(until_ms);
     }
 
+    /// Sets or clears the problem of one part of the archiver, for the node's status.
+    pub fn report(&self, part: &'static str, problem: Option<String>) {
+        let mut problems = self.client.home.node().archive.problems.lock();
+        problems.remove(part);
+        problems.extend(problem.map(|problem| (part, problem)));
+    }
+
     /// The cluster's date.
     #[must_use]
     pub fn date_ms(&self) -> u64 {

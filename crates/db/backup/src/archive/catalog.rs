@@ -6,6 +6,10 @@ use std::ops::RangeInclusive;
 
 use crate::archive::name::{Coverage, Point, PointId};
 
+/// Two lines of points are rival histories if each has this many within the period of the other. A
+/// deposed archiver adds fewer.
+const RIVAL_POINTS_MIN: usize = 3;
+
 /// The files of one cluster's archive.
 #[derive(Debug, Default)]
 pub struct Catalog {
@@ -13,8 +17,18 @@ pub struct Catalog {
     fulls: BTreeSet<PointId>,
     /// The time of the latest lag marker.
     lag_ms: u64,
-    /// The points whose full backup exists, and every file since.
-    restorable: BTreeSet<PointId>,
+    /// For each point that can be restored, the latest full backup from which files lead to it.
+    restorable: BTreeMap<PointId, PointId>,
+}
+
+/// The histories of clusters that have written to one archive at the same time, as a node and its
+/// clone from a disk snapshot do.
+#[derive(Debug)]
+pub struct Rivals {
+    /// From this time on, the archive does not tell which state is meant.
+    pub since_ms: u64,
+    /// The files of each history, by the first point that only it has.
+    pub histories: BTreeMap<PointId, Catalog>,
 }
 
 /// The files that restore one time.
@@ -40,16 +54,71 @@ impl Catalog {
                 catalog.lag_ms = catalog.lag_ms.max(id.time_ms);
             }
         }
+        catalog.linked()
+    }
+
+    /// Finds the restorable points.
+    fn linked(mut self) -> Self {
         // For each point, the earliest ancestor after which no file is missing.
         let mut roots = BTreeMap::new();
-        for point in catalog.points.values() {
+        for point in self.points.values() {
             let root = point.parent.map_or(point.id, |it| roots.get(&it).copied().unwrap_or(it));
             roots.insert(point.id, root);
-            if point.base.is_some_and(|base| root <= base && catalog.fulls.contains(&base)) {
-                catalog.restorable.insert(point.id);
-            }
+            let own = point.base.filter(|base| root <= *base && self.fulls.contains(base));
+            let base = own.or_else(|| self.restorable.get(&point.parent?).copied());
+            self.restorable.extend(base.map(|base| (point.id, base)));
         }
-        catalog
+        self
+    }
+
+    /// The catalog without a full backup that is damaged.
+    #[must_use]
+    pub fn without_full(&self, name: &str) -> Self {
+        let fulls = self.fulls.iter().copied().filter(|id| id.full_name() != name).collect();
+        Self { points: self.points.clone(), fulls, lag_ms: self.lag_ms, ..Self::default() }.linked()
+    }
+
+    /// The rival histories, if there are any.
+    #[must_use]
+    pub fn rivals(&self) -> Option<Rivals> {
+        let mut lines = self.lines();
+        lines.retain(|line| line.len() >= RIVAL_POINTS_MIN);
+        let is_within = |line: &[PointId], other: &[PointId]| {
+            let start = line.partition_point(|it| Some(it) < other.first());
+            line.get(start + RIVAL_POINTS_MIN - 1).is_some_and(|it| Some(it) <= other.last())
+        };
+        let pairs = lines
+            .iter()
+            .enumerate()
+            .flat_map(|(nth, line)| lines[..nth].iter().map(move |other| (line, other)));
+        let rivals = pairs.filter(|(line, other)| is_within(line, other) && is_within(other, line));
+        // The times after a fork are in doubt, and not only those after the next point.
+        let fork = |line: &[PointId]| self.points[&line[0]].parent.unwrap_or(line[0]).time_ms;
+        let since_ms = rivals.map(|(line, other)| fork(line).max(fork(other))).min()?;
+        let histories = lines.iter().filter_map(|line| {
+            let last = line.last().filter(|it| it.time_ms >= since_ms)?;
+            let points = self.ancestry(*last).map(|it| (it.id, *it)).collect();
+            Some((line[0], Self { points, fulls: self.fulls.clone(), ..Self::default() }.linked()))
+        });
+        Some(Rivals { since_ms, histories: histories.collect() })
+    }
+
+    /// Splits the points into unbranched lines, each in order. At a fork, the line that ends last
+    /// has the common ancestors.
+    fn lines(&self) -> Vec<Vec<PointId>> {
+        let (mut lines, mut seen) = (Vec::new(), BTreeSet::new());
+        for last in self.points.keys().rev() {
+            let ids = self.ancestry(*last).map(|it| it.id);
+            let mut line: Vec<_> = ids.take_while(|id| seen.insert(*id)).collect();
+            line.reverse();
+            lines.extend((!line.is_empty()).then_some(line));
+        }
+        lines
+    }
+
+    /// A point and its ancestors, up to the first that is missing.
+    fn ancestry(&self, id: PointId) -> impl Iterator<Item = &Point> {
+        successors(self.points.get(&id), |point| self.points.get(&point.parent?))
     }
 
     /// The latest point, restorable or not.
@@ -71,10 +140,17 @@ impl Catalog {
         fulls.chain(self.points.values().map(Point::to_string)).collect()
     }
 
-    /// Whether all files of a point exist.
+    /// Whether a point can be restored, from its own full backup or from an earlier one.
     #[must_use]
     pub fn is_restorable(&self, id: PointId) -> bool {
-        self.restorable.contains(&id)
+        self.restorable.contains_key(&id)
+    }
+
+    /// Whether a point can be restored from its own full backup.
+    #[must_use]
+    pub fn is_intact(&self, id: PointId) -> bool {
+        let base = self.points.get(&id).and_then(|it| it.base);
+        base.is_some() && self.restorable.get(&id) == base.as_ref()
     }
 
     /// The periods that can be restored, in order. There is a gap between any two.
@@ -103,8 +179,7 @@ impl Catalog {
             Some(point) => self.points.get(&point.parent?)?,
             None => self.restorable_points().rfind(|point| point.id.time_ms <= time_ms)?,
         };
-        let base = last.base?;
-        let chain = successors(Some(last), |point| self.points.get(&point.parent?));
+        let (base, chain) = (*self.restorable.get(&last.id)?, self.ancestry(last.id));
         let mut files = Vec::from_iter(chain.take_while(|it| it.id > base).map(Point::to_string));
         files.push(base.full_name());
         files.reverse();
@@ -113,13 +188,25 @@ impl Catalog {
     }
 
     /// Files with an earlier id are not needed for `horizon_ms` or any later time. The latest
-    /// restorable point is always kept.
+    /// restorable point is always kept, and so is what each rival history needs for those times.
     #[must_use]
     pub fn first_needed(&self, horizon_ms: u64) -> Option<PointId> {
+        let histories = self.rivals().map(|it| it.histories).unwrap_or_default();
+        let is_current = |it: &&Self| it.last().is_some_and(|it| it.id.time_ms > horizon_ms);
+        let of_history = |it: &Self| {
+            let first_base = it.restorable.values().min().copied();
+            it.first_needed_by_one_history(horizon_ms).or(first_base)
+        };
+        let needed = histories.values().filter(is_current).filter_map(of_history);
+        Some(needed.fold(self.first_needed_by_one_history(horizon_ms)?, Ord::min))
+    }
+
+    fn first_needed_by_one_history(&self, horizon_ms: u64) -> Option<PointId> {
         let at_horizon = self.restorable_points().rfind(|point| point.id.time_ms <= horizon_ms)?;
         let later = || self.restorable_points().filter(|point| point.id.time_ms > horizon_ms);
         let parents = later().filter_map(|point| self.points.get(&self.covered_since(point)?));
-        later().chain(parents).chain([at_horizon]).filter_map(|point| point.base).min()
+        let points = later().chain(parents).chain([at_horizon]);
+        points.filter_map(|point| self.restorable.get(&point.id).copied()).min()
     }
 
     fn restorable_points(&self) -> impl DoubleEndedIterator<Item = &Point> {

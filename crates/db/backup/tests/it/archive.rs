@@ -28,16 +28,51 @@ fn draw(prng: &mut Prng) -> (Vec<Point>, Vec<String>) {
     (points, names)
 }
 
-/// The files of a point, if all exist.
+/// The files of a point, from the latest full backup of itself or an ancestor for which all exist.
 fn files_of(id: PointId, points: &[Point], names: &[String]) -> Option<Vec<String>> {
     let find = |id| points.iter().find(|it| it.id == id);
-    let (base, mut next) = (find(id)?.base?, id);
-    let mut files = vec![base.full_name()];
-    while next != base {
-        files.insert(1, find(next)?.to_string());
-        next = find(next)?.parent?;
+    let ancestors = std::iter::successors(find(id), |it| find(it.parent?));
+    ancestors.filter_map(|it| it.base).find_map(|base| {
+        let (mut files, mut next) = (vec![base.full_name()], id);
+        while next != base {
+            files.insert(1, find(next)?.to_string());
+            next = find(next)?.parent?;
+        }
+        files.iter().all(|it| names.contains(it)).then_some(files)
+    })
+}
+
+/// Adds a line of points at these times after `parent`, or after a new full backup.
+fn extend(names: &mut Vec<String>, parent: Option<Point>, times_ms: &[u64]) -> Point {
+    let mut last = parent;
+    for time_ms in times_ms {
+        let id = PointId { time_ms: *time_ms, nonce: names.len() as u64 };
+        let (parent, base) = (last.map(|it| it.id), last.map(|it| it.base.unwrap_or(it.id)));
+        let point = Point { id, parent, base, coverage: Coverage::Exact };
+        names.extend([point.to_string()].into_iter().chain(last.is_none().then(|| id.full_name())));
+        last = Some(point);
     }
-    files.iter().all(|it| names.contains(it)).then_some(files)
+    last.unwrap()
+}
+
+#[test]
+fn a_clone_is_a_rival_and_a_deposed_archiver_or_a_later_chain_is_not() {
+    let mut names = Vec::new();
+    let fork = extend(&mut names, None, &[10, 20, 30]);
+    extend(&mut names, Some(fork), &[40, 50, 60, 70, 80, 90]);
+    extend(&mut names, Some(fork), &[41, 51]);
+    extend(&mut names, None, &[200, 210, 220, 230]);
+    assert!(Catalog::new(&names).rivals().is_none());
+    for (parent, since_ms) in [(Some(fork), 30), (None, 45)] {
+        let mut names = names.clone();
+        let clone = extend(&mut names, parent, &[45, 55, 65, 75, 95]);
+        let catalog = Catalog::new(&names);
+        let rivals = catalog.rivals().unwrap();
+        assert_eq!((rivals.since_ms, rivals.histories.len()), (since_ms, 3));
+        let ends = rivals.histories.values().map(|it| it.last().unwrap().id.time_ms);
+        assert_eq!(ends.sum::<u64>(), 90 + 95 + 230);
+        assert!(catalog.first_needed(85) <= fork.base.min(clone.base));
+    }
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! One node's archive and dated backups: mistakes, retention, damage, and a failing store.
 
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, mpsc};
 
 use backup::archive::Timestamp;
 use stdx::Prng;
@@ -80,10 +81,7 @@ fn damaged_and_missing_files_are_named_and_never_restored() {
     }
     cluster.nodes[0] = None;
     cluster.run("backup list archive --verify").unwrap();
-    let list = |dir| Vec::from_iter(fs::read_dir(dir).unwrap().map(|it| it.unwrap().path()));
-    let mut files = list(list(cluster.dir.path().join("archive")).remove(0));
-    files.retain(|it| it.extension().unwrap() == "exact");
-    files.sort();
+    let files = files_of(&cluster, "exact");
     let file = &files[files.len() - 2];
     let mut bytes = fs::read(file).unwrap();
     *bytes.iter_mut().nth_back(30).unwrap() ^= 1;
@@ -244,4 +242,168 @@ fn a_backup_after_a_flush_leaves_the_earlier_dated_backups() {
     cluster.rewind(".", Timestamp(kept[1].0.0 - 1));
     assert_eq!(cluster.ask::<i32>("GET key"), 2);
     cluster.run("backup check other.backup").unwrap();
+}
+
+/// The files of the only archive that have this extension, in order.
+fn files_of(cluster: &Cluster, extension: &str) -> Vec<PathBuf> {
+    let list = |dir| Vec::from_iter(fs::read_dir(dir).unwrap().map(|it| it.unwrap().path()));
+    let mut files = list(list(cluster.dir.path().join("archive")).remove(0));
+    files.retain(|it| it.extension().unwrap() == extension);
+    files.sort();
+    files
+}
+
+#[test]
+fn a_damaged_or_missing_full_backup_is_replaced_by_an_earlier_one() {
+    let mut cluster = archiving("--archive-full-interval 300ms");
+    cluster.ask::<()>("SET kept 1");
+    let earlier = files_of(&cluster, "full").len();
+    eventually("more full backups", || files_of(&cluster, "full").len() > earlier + 1);
+    cluster.until_archived("archive", cluster.now());
+    cluster.nodes[0] = None;
+    let (end, later) = (cluster.periods("archive", "restorable"), &files_of(&cluster, "full")[1..]);
+    for file in later {
+        let mut bytes = fs::read(file).unwrap();
+        *bytes.iter_mut().nth_back(30).unwrap() ^= 1;
+        fs::write(file, bytes).unwrap();
+    }
+    let said = cluster.run("restore archive --to latest --output damaged").unwrap();
+    assert!(said.contains("from an earlier full backup") && !said.contains("a gap"), "{said}");
+    later.iter().for_each(|file| fs::remove_file(file).unwrap());
+    assert_eq!(cluster.periods("archive", "restorable"), end);
+    cluster.run("restore archive --to latest --output missing").unwrap();
+    for copy in ["damaged", "missing"] {
+        assert!(cluster.run(&format!("backup dump {copy}")).unwrap().contains("\"kept\""));
+    }
+}
+
+#[test]
+fn a_clone_is_reported_and_its_history_is_restored_only_by_name() {
+    let shared = tempfile::tempdir().unwrap();
+    let location = shared.path().to_str().unwrap();
+    let flags = format!("--archive {location} --archive-interval 100ms");
+    let (mut original, mut clone) =
+        (Cluster::start(1, &flags, Vec::new()), Cluster::start(1, "", Vec::new()));
+    original.ask::<()>("SET owner both");
+    let before = original.now();
+    original.until_archived(location, before);
+    (original.nodes[0], clone.nodes[0]) = (None, None);
+    let script = format!("rm -r data-1 && cp -a {}/data-1 .", original.dir.path().display());
+    assert!(
+        Command::new("sh")
+            .args(["-c", &script])
+            .current_dir(&clone.dir)
+            .status()
+            .unwrap()
+            .success()
+    );
+    clone.flags = flags;
+    for (cluster, name) in [(&mut original, "original"), (&mut clone, "clone")] {
+        cluster.restart(0);
+        cluster.ask::<()>(&format!("SET owner {name}"));
+    }
+    let written = clone.now();
+    eventually("a warning", || {
+        original.run("status --strict").is_err_and(|it| it.contains("another cluster with this id"))
+    });
+    original.run("status").unwrap();
+    eventually("two histories", || {
+        let listed = original.run(&format!("backup list {location}")).unwrap();
+        let recent = listed.lines().filter_map(|line| {
+            let words = Vec::from_iter(line.strip_prefix("restorable")?.split_whitespace());
+            (Timestamp::parse(words[1])? > written).then_some((*words.get(4)?).to_owned())
+        });
+        recent.count() == 2
+    });
+    (original.nodes[0], clone.nodes[0]) = (None, None);
+    let restore = |flags: &str| format!("restore {location} --output copy --to {flags}");
+    original.refuses(&restore("latest"), "choose one with --history");
+    let owner = |flags: &str| {
+        original.run(&restore(flags)).unwrap();
+        let dump = original.run("backup dump copy").unwrap();
+        fs::remove_file(original.dir.path().join("copy")).unwrap();
+        ["both", "original", "clone"].into_iter().find(|it| dump.contains(&format!("\"{it}\"")))
+    };
+    let listed = original.run(&format!("backup list {location}")).unwrap();
+    let names = listed
+        .lines()
+        .filter_map(|it| Some(it.strip_prefix("restorable")?.split_once("--history ")?.1));
+    let mut owners = Vec::from_iter(names.map(|name| owner(&format!("latest --history {name}"))));
+    owners.sort_unstable();
+    owners.dedup();
+    assert!(owners.contains(&Some("clone")) && owners.contains(&Some("original")), "{owners:?}");
+    assert_eq!(owner(&before.to_string()), Some("both"));
+}
+
+#[test]
+fn after_a_total_loss_the_latest_state_returns_with_its_settings_and_deadlines() {
+    let mut cluster = archiving("");
+    cluster.ask::<()>(
+        "CONFIG SET maxmemory 1gb maxmemory-policy volatile-lru notify-keyspace-events Ex",
+    );
+    cluster.ask::<()>("SET session 1 EX 1000");
+    let deadline: i64 = cluster.ask("PEXPIRETIME session");
+    cluster.until_archived("archive", cluster.now());
+    cluster.nodes[0] = None;
+    fs::remove_dir_all(cluster.dir.path().join("data-1")).unwrap();
+    cluster.restart(0);
+    cluster.ask::<()>("CONFIG SET maxmemory 2gb");
+    let began = cluster.now();
+    cluster.until_archived("archive", began);
+    eventually("an old backup", || cluster.now().0 > began.0 + 3_000);
+    let shift = || cluster.ask::<i64>("PEXPIRETIME session") - deadline;
+    let said = cluster.run("restore archive --to latest").unwrap();
+    assert!(said.contains("the expiry of 1 key is postponed") && shift() >= 3_000, "{said}");
+    let postponed = shift();
+    for (name, value) in [
+        ("maxmemory", "2147483648"),
+        ("maxmemory-policy", "volatile-lru"),
+        ("notify-keyspace-events", "xE"),
+    ] {
+        eventually(name, || cluster.ask::<[String; 2]>(&format!("CONFIG GET {name}"))[1] == value);
+    }
+    cluster.ask::<()>("FLUSHALL");
+    cluster.run("restore archive --to latest --keep-deadlines").unwrap();
+    assert!(shift().abs() < postponed, "{} {postponed}", shift());
+}
+
+#[test]
+fn an_archive_that_has_never_worked_is_a_warning_of_status() {
+    let (store, is_down) = unreliable_store();
+    is_down.store(true, Ordering::SeqCst);
+    let cluster = Cluster::start(
+        1,
+        &format!("--archive {URL} --archive-interval 200ms"),
+        store.environment(),
+    );
+    eventually("a warning", || {
+        cluster.run("status").is_ok_and(|it| it.contains("cannot archive to"))
+    });
+    cluster.refuses("status --strict", "cannot archive to");
+    cluster.refuses("status --wait 1ms", "not safe");
+    is_down.store(false, Ordering::SeqCst);
+    cluster.run("status --wait 60s").unwrap();
+    cluster.until_archived(URL, cluster.now());
+}
+
+#[test]
+fn a_request_that_hangs_is_repeated() {
+    let (_release, released) = mpsc::channel::<()>();
+    let (is_armed, released) = (Arc::new(AtomicBool::new(false)), Mutex::new(released));
+    let seen = Arc::clone(&is_armed);
+    let store = Store::start(move |request| {
+        let hangs = request.method == "PUT"
+            && request.path.ends_with(".exact")
+            && seen.swap(false, Ordering::SeqCst);
+        !hangs || released.lock().unwrap().recv().is_ok()
+    });
+    let cluster = Cluster::start(
+        1,
+        &format!("--archive {URL} --archive-interval 200ms"),
+        store.environment(),
+    );
+    cluster.until_archived(URL, cluster.now());
+    is_armed.store(true, Ordering::SeqCst);
+    eventually("a request hangs", || !is_armed.load(Ordering::SeqCst));
+    cluster.until_archived(URL, cluster.now());
 }

@@ -15,7 +15,7 @@ pub(crate) struct Cluster {
     pub(crate) dir: TempDir,
     /// Node `i` listens for RESP at this port plus `3 * i`, and then for gRPC and HTTP.
     pub(crate) port: u16,
-    flags: String,
+    pub(crate) flags: String,
     environment: Environment,
 }
 

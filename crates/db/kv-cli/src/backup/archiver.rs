@@ -4,6 +4,7 @@
 
 mod chain;
 mod files;
+mod owner;
 pub(crate) mod settings;
 
 use std::thread::{self, Thread};
@@ -54,10 +55,11 @@ struct Archiver {
 /// A thread's failures since its last success.
 #[derive(Default)]
 struct Failures {
+    /// The failure that has lasted long enough for a warning.
+    problem: Option<String>,
     count: u32,
     discontinuities: u32,
     warning_due: Option<Instant>,
-    was_logged: bool,
 }
 
 impl Archiver {
@@ -102,7 +104,9 @@ impl Archiver {
                     due = Instant::now() + rest.max(failures.backoff(interval));
                 }
             }
+            self.source.report("cuts", failures.problem.clone());
         }
+        self.source.report("cuts", None);
     }
 
     fn store_points(&self) {
@@ -117,6 +121,10 @@ impl Archiver {
                     due = Instant::now() + failures.backoff(self.settings.archive_interval);
                 }
             }
+            self.source.report("points", failures.problem.clone());
+        }
+        for part in ["points", chain::FULL_BACKUPS, owner::OWNER] {
+            self.source.report(part, None);
         }
     }
 
@@ -127,7 +135,7 @@ impl Archiver {
         }
         let id = self.source.cluster_id().context("it needs feature level 11 on every node")?;
         let (cluster, release) = (format!("{id:016x}"), crate::VERSION.to_owned());
-        let folder = Folder::new(&self.root.path(&cluster))?;
+        let folder = Folder::new(&self.root.path(&cluster))?.with_timeout();
         let about = About { cluster, node: self.node, made_ms: 0, release };
         let files = Files { source: self.source.clone(), folder, about };
         let tip = if starts_over { None } else { files.find_tip()? };
@@ -139,7 +147,7 @@ impl Archiver {
 
 impl Failures {
     fn clear(&mut self) {
-        if std::mem::take(self).was_logged {
+        if std::mem::take(self).problem.is_some() {
             tracing::info!(target: LOG_TARGET, "archiving works again");
         }
     }
@@ -155,8 +163,9 @@ impl Failures {
         if self.discontinuities >= DISCONTINUITIES_MAX {
             tracing::warn!(target: LOG_TARGET, "the archive has a gap until the next full backup: {error:#}");
         } else if Instant::now() >= *due {
-            (*due, self.was_logged) = (Instant::now() + WARNING_PERIOD, true);
-            tracing::warn!(target: LOG_TARGET, "cannot archive to {location}: {error:#}");
+            let problem = format!("cannot archive to {location}: {error:#}");
+            tracing::warn!(target: LOG_TARGET, "{problem}");
+            (*due, self.problem) = (Instant::now() + WARNING_PERIOD, Some(problem));
         } else {
             tracing::debug!(target: LOG_TARGET, "no restore point was stored: {error:#}");
         }

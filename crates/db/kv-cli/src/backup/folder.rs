@@ -1,11 +1,14 @@
 //! A directory or a prefix in an object store, with archives or dated backups.
 
 use std::io::{self, Read, Write};
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use std::thread;
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
+use backup::Contents;
 use backup::archive::{Catalog, Timestamp};
-use io_formats::storage::{self, Storage};
+use io_formats::storage::{self, Storage, StorageError};
 
 use super::place::{Place, Target, explain};
 use crate::error::Hint;
@@ -13,10 +16,18 @@ use crate::error::Hint;
 /// A file up to this size is written with one request, on a connection that is kept.
 const SMALL_BYTES_MAX: usize = 4 << 20;
 
+/// An archiver gives up a small request after this time, plus that of its bytes at the lowest rate.
+/// The store's client would wait five minutes, as a large upload needs.
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
+const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
+
 const DATED_SUFFIX: &str = ".backup";
 
 #[derive(Clone, Debug)]
-pub(super) struct Folder(Arc<dyn Storage>);
+pub(super) struct Folder {
+    storage: Arc<dyn Storage>,
+    has_timeout: bool,
+}
 
 /// What a folder can restore.
 #[derive(Debug)]
@@ -38,15 +49,50 @@ impl Folder {
                 "name a directory, or a prefix such as s3://bucket/folder, gs:// or az://"
             )
         );
-        storage::open(location).map(Self).map_err(explain)
+        Ok(Self { storage: storage::open(location).map_err(explain)?, has_timeout: false })
+    }
+
+    /// The folder for a caller that repeats a request which hangs.
+    pub(super) fn with_timeout(self) -> Self {
+        Self { has_timeout: self.is_remote(), ..self }
+    }
+
+    /// Runs a request that sends this many bytes. After a timeout it may still take effect.
+    fn request<T: Send + 'static>(
+        &self,
+        bytes: usize,
+        request: impl FnOnce(&dyn Storage) -> Result<T, StorageError> + Send + 'static,
+    ) -> Result<T> {
+        if !self.has_timeout {
+            return request(&*self.storage).map_err(explain);
+        }
+        let (storage, (sender, answer)) = (Arc::clone(&self.storage), mpsc::sync_channel(1));
+        // The caller may have given up. The thread ends with the client's own timeout.
+        let run = move || drop(sender.send(request(&*storage)));
+        thread::Builder::new().name("archive-request".to_owned()).spawn(run)?;
+        let limit = REQUEST_TIME_MAX + Duration::from_secs(bytes as u64 / BYTES_PER_SECOND_MIN);
+        let late = |_| anyhow!("the store did not answer within {} s", limit.as_secs());
+        answer.recv_timeout(limit).map_err(late)?.map_err(explain)
+    }
+
+    /// The content of a small file, if it exists.
+    pub(super) fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>> {
+        let name = name.to_owned();
+        let read = self.request(0, move |storage| {
+            Ok(storage.open(&name)?.map(|file| {
+                let mut content = Vec::new();
+                file.take(bytes_max).read_to_end(&mut content).map(|_| content)
+            }))
+        });
+        Ok(read?.transpose()?)
     }
 
     pub(super) fn location(&self) -> &str {
-        self.0.location()
+        self.storage.location()
     }
 
     pub(super) fn is_remote(&self) -> bool {
-        self.0.directory().is_none()
+        self.storage.directory().is_none()
     }
 
     pub(super) fn path(&self, name: &str) -> String {
@@ -54,11 +100,11 @@ impl Folder {
     }
 
     pub(super) fn names(&self) -> Result<Vec<String>> {
-        self.0.entries("", |_| false).map_err(explain)
+        self.storage.entries("", |_| false).map_err(explain)
     }
 
     pub(super) fn open(&self, name: &str) -> Result<Option<Box<dyn Read>>> {
-        self.0.open(name).map_err(explain)
+        self.storage.open(name).map_err(explain)
     }
 
     /// Lists a folder that has the archives of clusters, is one of them, or has dated backups.
@@ -96,7 +142,8 @@ impl Folder {
         let mut sink = Sink { place, bytes, buffer: Vec::new(), target: None };
         content(&mut sink)?;
         let Some(mut target) = sink.target else {
-            return self.0.replace(name, &sink.buffer).map_err(explain);
+            let (name, content) = (name.to_owned(), sink.buffer);
+            return self.request(content.len(), move |it| it.replace(&name, &content));
         };
         target.write_all(&sink.buffer)?;
         target.finish()
@@ -104,12 +151,20 @@ impl Folder {
 
     pub(super) fn remove(&self, names: &[String], is_old: impl Fn(&str) -> bool) -> Result<()> {
         let old = Vec::from_iter(names.iter().map(String::as_str).filter(|it| is_old(it)));
-        self.0.remove(&old).map_err(explain)
+        self.storage.remove(&old).map_err(explain)
     }
 
     /// The location of a dated backup. Some file systems allow no colon in a name.
     pub(super) fn dated_path(&self, time: Timestamp) -> String {
         self.path(&format!("{time}{DATED_SUFFIX}").replace(':', "_"))
+    }
+
+    /// The cluster of the latest dated backup, if that can be read.
+    pub(super) fn latest_cluster(&self) -> Result<Option<String>> {
+        let Some(latest) = dates(&self.names()?).pop() else { return Ok(None) };
+        let (file, _) = Place::new(&self.dated_path(latest))?.open()?;
+        // A damaged backup is no reason to refuse a new one.
+        Ok(Contents::open(file).ok().map(|it| it.about().cluster.clone()))
     }
 
     /// Keeps the dated backup `newest` and `count - 1` earlier ones, and no unfinished one.

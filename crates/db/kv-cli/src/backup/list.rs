@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::folder::Folder;
 use super::place::Place;
 use super::restore::check;
-use super::rewind::read_files;
+use super::rewind::{history_name, read_files};
 
 /// One line of the output.
 #[derive(Debug, Serialize)]
@@ -19,19 +19,22 @@ struct Line {
     from: String,
     to: String,
     location: String,
+    /// The value of `kontiki restore --history`, if the archive has rival histories.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history: Option<String>,
 }
 
 impl Line {
     fn new(kind: &'static str, from_ms: u64, to_ms: u64, location: &str) -> Self {
         let (from, to) = (Timestamp(from_ms).to_string(), Timestamp(to_ms).to_string());
-        Self { kind, from, to, location: location.to_owned() }
+        Self { kind, from, to, location: location.to_owned(), history: None }
     }
 }
 
 pub(super) fn run(from: &str, json: bool, verify: bool) -> Result<()> {
     let root = Folder::new(from)?;
     let listing = root.list()?;
-    let archives = listing.archives.iter().flat_map(|(folder, catalog)| periods(folder, catalog));
+    let archives = listing.archives.iter().flat_map(|(folder, catalog)| lines(folder, catalog));
     let dated =
         listing.dated.iter().map(|it| Line::new("backup", it.0, it.0, &root.dated_path(*it)));
     let mut out = io::stdout().lock();
@@ -42,7 +45,9 @@ pub(super) fn run(from: &str, json: bool, verify: bool) -> Result<()> {
         if json {
             writeln!(out, "{}", serde_json::to_string(&line)?)?;
         } else {
-            writeln!(out, "{:10}  {}  {}  {}", line.kind, line.from, line.to, line.location)?;
+            let Line { kind, from, to, location, history } = line;
+            let history = history.map(|it| format!(" --history {it}")).unwrap_or_default();
+            writeln!(out, "{kind:10}  {from}  {to}  {location}{history}")?;
         }
     }
     if verify {
@@ -55,6 +60,21 @@ pub(super) fn run(from: &str, json: bool, verify: bool) -> Result<()> {
         cli_base::note!("all files are intact");
     }
     Ok(())
+}
+
+/// The periods of an archive, or of each of its rival histories.
+fn lines(folder: &Folder, catalog: &Catalog) -> Vec<Line> {
+    let Some(rivals) = catalog.rivals() else { return periods(folder, catalog) };
+    let (location, since) = (folder.location(), Timestamp(rivals.since_ms));
+    cli_base::note!("warning: since {since}, several clusters have written to {location}");
+    let earlier = catalog.ranges().into_iter().filter(|it| *it.start() < rivals.since_ms);
+    let earlier = earlier
+        .map(|it| Line::new("restorable", *it.start(), rivals.since_ms.min(*it.end()), location));
+    let histories = rivals.histories.iter().flat_map(|(first, catalog)| {
+        let lines = periods(folder, catalog).into_iter();
+        lines.map(|line| Line { history: Some(history_name(*first)), ..line })
+    });
+    earlier.chain(histories).collect()
 }
 
 /// The restorable periods and the gaps after them.

@@ -8,7 +8,7 @@ use std::{env, iter, thread};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use backup::About;
-use backup::archive::{FileReader, Plan, Replay, Timestamp};
+use backup::archive::{Catalog, FileReader, Plan, PointId, Replay, Timestamp};
 use bytes::Bytes;
 use clap::Args;
 use cli_base::note;
@@ -43,6 +43,10 @@ pub(super) struct RewindArgs {
     /// [default: the system's temporary directory]
     #[arg(long, requires = "to", value_name = "DIR")]
     scratch_dir: Option<PathBuf>,
+    /// With --to: the history to restore, if a cluster and its clone have written to one archive.
+    /// `kontiki backup list` shows their names
+    #[arg(long, requires = "to", value_name = "NAME")]
+    history: Option<String>,
 }
 
 /// A time to restore. `None` is the latest.
@@ -67,10 +71,16 @@ impl FromStr for Time {
 /// The backup of the wanted time, and the directory that must outlive its use.
 type Rewound = (Place, Option<TempDir>);
 
-pub(super) async fn run(from: &str, args: &RewindArgs, signals: &mut Signals) -> Result<Rewound> {
+/// `empty_target` is the id of the cluster that the backup is for, if that has no keys.
+pub(super) async fn run(
+    from: &str,
+    args: &RewindArgs,
+    empty_target: Option<String>,
+    signals: &mut Signals,
+) -> Result<Rewound> {
     let (folder, args, cancel) = (Folder::new(from)?, args.clone(), Cancel::new());
     let seen = cancel.clone();
-    let mut task = spawn_blocking(move || rewind(&folder, &args, &seen));
+    let mut task = spawn_blocking(move || rewind(&folder, &args, empty_target.as_deref(), &seen));
     tokio::select! {
         rewound = &mut task => return rewound?,
         () = signals.asked() => cancel.cancel(),
@@ -80,7 +90,12 @@ pub(super) async fn run(from: &str, args: &RewindArgs, signals: &mut Signals) ->
     bail!("interrupted: the cluster is unchanged")
 }
 
-fn rewind(root: &Folder, args: &RewindArgs, cancel: &Cancel) -> Result<Rewound> {
+fn rewind(
+    root: &Folder,
+    args: &RewindArgs,
+    empty_target: Option<&str>,
+    cancel: &Cancel,
+) -> Result<Rewound> {
     let time = args.to.and_then(|it| it.0);
     let output = args.output.as_deref().map(Place::new).transpose()?;
     if let Some(output) = &output {
@@ -88,7 +103,7 @@ fn rewind(root: &Folder, args: &RewindArgs, cancel: &Cancel) -> Result<Rewound> 
             .check(false)
             .map_err(|it| Hint::new(format!("{it:#}"), "choose another --output"))?;
     }
-    let listing = root.list()?;
+    let mut listing = root.list()?;
     if listing.archives.is_empty() {
         let dated = listing.dated.iter().rfind(|it| time.is_none_or(|time| **it <= time));
         let path = root.dated_path(*dated.ok_or_else(|| unavailable(root, &listing, time))?);
@@ -96,7 +111,15 @@ fn rewind(root: &Folder, args: &RewindArgs, cancel: &Cancel) -> Result<Rewound> 
         note!("restoring {path}");
         return Ok((Place::new(&path)?, None));
     }
-    let (folder, plan, end_ms) = choose(root, &listing, time)?;
+    if let Some(id) = empty_target.filter(|_| time.is_none() && listing.archives.len() > 1) {
+        // After a total loss the new cluster archives too, but its latest state is the empty one.
+        listing.archives.retain(|(folder, _)| folder.location() != root.path(id));
+    }
+    if let Some(name) = &args.history {
+        keep_history(root, &mut listing, name)?;
+    }
+    let (folder, catalog, plan) = choose(root, &listing, time)?;
+    let end_ms = catalog.span().map_or(0, |it| *it.end());
     if time.is_none() && end_ms > plan.time_ms {
         note!(
             "warning: the archive ends in a gap: the cluster ran until {} or later, but its writes \
@@ -113,20 +136,62 @@ fn rewind(root: &Folder, args: &RewindArgs, cancel: &Cancel) -> Result<Rewound> 
     let private = scratch.path().join("data");
     files::make_private_dir(&private)?;
     let place = output.unwrap_or_else(|| Place::File(private.join("backup")));
-    replay(folder, &plan, TempDir::new_in(&private)?.path(), &place, cancel)?;
+    let attempt =
+        |plan: &Plan| replay(folder, plan, TempDir::new_in(&private)?.path(), &place, cancel);
+    replay_from_intact_backup(folder, catalog, plan, cancel, &attempt)?;
     Ok((place, Some(scratch)))
 }
 
-/// The one archive that has the time, and its end. A new cluster may already archive beside the one
+/// Attempts a plan. If its full backup is damaged, it begins with an earlier one instead.
+fn replay_from_intact_backup(
+    folder: &Folder,
+    catalog: &Catalog,
+    mut plan: Plan,
+    cancel: &Cancel,
+    attempt: &dyn Fn(&Plan) -> Result<()>,
+) -> Result<()> {
+    let mut reduced = None;
+    loop {
+        let Err(error) = attempt(&plan) else { return Ok(()) };
+        let rest = reduced.as_ref().unwrap_or(catalog).without_full(&plan.files[0]);
+        let next = rest.plan(plan.time_ms).filter(|it| it.files.last() == plan.files.last());
+        let Some(next) = next.filter(|it| it.partial == plan.partial) else { return Err(error) };
+        match read_files(folder, &plan.files[..1], cancel, &mut |file| Ok(file.verify()?)) {
+            Err(damage) if !cancel.is_cancelled() => {
+                note!("warning: {damage:#}; replaying from an earlier full backup");
+            }
+            _ => return Err(error),
+        }
+        (plan, reduced) = (next, Some(rest));
+    }
+}
+
+/// The name of the history that begins with a point.
+pub(super) fn history_name(first: PointId) -> String {
+    format!("{:08x}", first.nonce >> 32)
+}
+
+/// Reduces a listing to one of the rival histories.
+fn keep_history(root: &Folder, listing: &mut Listing, name: &str) -> Result<()> {
+    let found = listing.archives.iter().find_map(|(folder, catalog)| {
+        let mut histories = catalog.rivals()?.histories.into_iter();
+        Some((folder.clone(), histories.find(|it| history_name(it.0) == name)?.1))
+    });
+    let hint = format!("`kontiki backup list {}` shows the histories", root.location());
+    listing.archives = vec![found.context(Hint::new(format!("no history is named {name}"), hint))?];
+    Ok(())
+}
+
+/// The one archive that has the time. A new cluster may already archive beside the one
 /// that it replaces, so the most recent archive is not a safe guess.
 fn choose<'a>(
     root: &Folder,
     listing: &'a Listing,
     time: Option<Timestamp>,
-) -> Result<(&'a Folder, Plan, u64)> {
+) -> Result<(&'a Folder, &'a Catalog, Plan)> {
     let plans = listing.archives.iter().filter_map(|(folder, catalog)| {
         let latest = *catalog.ranges().last()?.end();
-        Some((folder, catalog.plan(time.map_or(latest, |it| it.0))?, *catalog.span()?.end()))
+        Some((folder, catalog, catalog.plan(time.map_or(latest, |it| it.0))?))
     });
     let mut plans: Vec<_> = plans.collect();
     let folders = Vec::from_iter(plans.iter().map(|(folder, ..)| folder.location())).join(", ");
@@ -137,7 +202,16 @@ fn choose<'a>(
             format!("name one of these; `kontiki backup list {}` shows them", root.location())
         )
     );
-    plans.pop().ok_or_else(|| unavailable(root, listing, time))
+    let (folder, catalog, plan) = plans.pop().ok_or_else(|| unavailable(root, listing, time))?;
+    if let Some(rivals) = catalog.rivals().filter(|it| time.is_none_or(|time| time.0 > it.since_ms))
+    {
+        let (since, location) = (Timestamp(rivals.since_ms), folder.location());
+        bail!(Hint::new(
+            format!("since {since}, several clusters have written to {location}"),
+            format!("choose one with --history; `kontiki backup list {location}` shows them")
+        ));
+    }
+    Ok((folder, catalog, plan))
 }
 
 fn unavailable(root: &Folder, listing: &Listing, time: Option<Timestamp>) -> anyhow::Error {

@@ -5,11 +5,11 @@ use kv_core::batch::{PayloadHeader, Rules};
 use kv_core::limits::{ANSWER_KEPT_BYTES_MAX, ANSWERS_BYTES_MAX};
 use kv_core::once::answer_key;
 use kv_core::{
-    Batch, Command, Condition, Deadline, ExpireCondition, Once, Put, Reply, ReplyError,
-    RequestName, Returning, Stamp, StateMachine, Table as _, Transaction, hash_slot,
+    Batch, Command, Condition, DatabaseCommand, Deadline, ExpireCondition, Once, Put, Reply,
+    ReplyError, RequestName, Returning, Stamp, StateMachine, Table as _, Transaction, hash_slot,
 };
 
-use crate::calls::call;
+use crate::calls::{Replica, call};
 use crate::table::{MapTable, full_of_answers};
 
 #[derive(Default)]
@@ -269,16 +269,13 @@ fn entries_of_the_first_release_are_applied_as_they_were() {
 
 #[test]
 fn from_level_12_on_a_flush_of_the_only_database_keeps_the_saved_replies() {
-    use kv_core::batch::Rules;
-    use kv_core::types::databases::DatabaseCommand;
-
     // Few replies are written back after a clear. With many, the keys are removed one by one.
     for (rules, requests, is_kept) in [
         (Rules::RecentRemovals, 1, false),
         (Rules::Level12, 1, true),
         (Rules::Level12, 5_000, true),
     ] {
-        let mut replica = crate::calls::Replica::default();
+        let mut replica = Replica::default();
         let mut apply = |command: &Command<'_>| replica.apply_by(rules, 0, command, true);
         let tokens: Vec<_> = (0..requests).map(|it: u32| it.to_le_bytes()).collect();
         let request = |bytes| {

@@ -192,7 +192,8 @@ impl Monitor {
                 .or_else(|| shared.node.enrolment.trouble())
                 .or_else(|| self.missing_zones(&snapshot))
                 .or_else(|| self.link_trouble())
-                .or_else(|| divergence(&self.home)),
+                .or_else(|| divergence(&self.home))
+                .or_else(|| shared.node.archive.trouble().filter(|_| self.is_leading())),
             line: *shared.node.line.lock(),
             doors: shared.node.connections.doors(),
         }

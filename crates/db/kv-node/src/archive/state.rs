@@ -2,7 +2,7 @@
 
 use core::cmp::Ordering;
 use core::time::Duration;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
@@ -26,6 +26,8 @@ pub(crate) struct ArchiveState {
     known: Mutex<Option<Known>>,
     /// The cuts that are not stored yet, oldest first, with the bytes that this node had applied.
     cuts: Mutex<VecDeque<(Cut, u64)>>,
+    /// What each part of this node's archiver has reported.
+    pub(super) problems: Mutex<BTreeMap<&'static str, String>>,
 }
 
 #[derive(Debug)]
@@ -97,6 +99,11 @@ impl ArchiveState {
     pub(super) fn lag(&self) -> Option<Duration> {
         let (announced, age) = self.known.lock().as_ref()?.restorable;
         Some(announced.elapsed().saturating_add(age))
+    }
+
+    /// One of the archiver's problems.
+    pub(crate) fn trouble(&self) -> Option<Box<str>> {
+        self.problems.lock().values().next().map(|it| it.as_str().into())
     }
 
     pub(super) fn last_point(&self) -> Option<Bytes> {

@@ -10,9 +10,13 @@ use kv::api::Cut;
 use stdx::{GroupId, LogIndex};
 
 use super::files::{Discontinuity, Files, Full, ROLLED_BACK, Tip};
+use super::owner::Owner;
 use super::settings::ArchiveSettings;
 
 pub(super) const LOG_TARGET: &str = "kontiki::archive";
+
+/// The name under which failed full backups and deletions are reported.
+pub(super) const FULL_BACKUPS: &str = "full backups";
 
 /// Without changes, a point is stored after this many intervals.
 const IDLE_INTERVALS: u32 = 3;
@@ -37,6 +41,7 @@ enum Done {
 pub(super) struct Chain {
     files: Files,
     settings: ArchiveSettings,
+    owner: Owner,
     tip: Option<Tip>,
     /// The tip is known to belong to this cluster's history.
     is_checked: bool,
@@ -58,6 +63,7 @@ impl Chain {
         Self {
             files,
             settings,
+            owner: Owner::new(),
             base: tip.as_ref().and_then(|it| it.point.base),
             tip,
             is_checked: false,
@@ -77,6 +83,10 @@ impl Chain {
             self.base.is_none() && self.job.as_ref().is_some_and(JoinHandle::is_finished);
         self.collect_job();
         self.mark_lag()?;
+        // The points matter more, and report a store that fails.
+        if let Err(error) = self.owner.check(&self.files, self.settings.archive_interval) {
+            tracing::debug!(target: LOG_TARGET, "cannot check for a second archiver: {error:#}");
+        }
         let source = &self.files.source;
         // An archiver that is behind skips cuts, as far as that leaves no gap.
         let step_ms = u64::try_from(self.gap_min().as_millis() / 2)?;
@@ -89,7 +99,7 @@ impl Chain {
         if let Some(tip) =
             self.tip.as_ref().filter(|_| has_failed || !self.files.folder.is_remote())
         {
-            let exists = self.files.folder.open(&tip.point.to_string())?.is_some();
+            let exists = self.files.folder.read(&tip.point.to_string(), 0)?.is_some();
             ensure!(exists, Discontinuity("the last restore point is missing"));
         }
         let groups = source.groups().map_err(Error::msg)?;
@@ -197,6 +207,7 @@ impl Chain {
 
     fn collect_job(&mut self) {
         let Some(job) = self.job.take_if(|job| job.is_finished()) else { return };
+        self.files.source.report(FULL_BACKUPS, None);
         match job.join().unwrap_or_else(|_| Err(anyhow!("its thread panicked"))) {
             Ok(Done::Full(full)) => {
                 let path = self.files.folder.path(&full.id.full_name());
@@ -209,7 +220,10 @@ impl Chain {
                 self.base = None;
             }
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, "a full backup or a deletion failed: {error:#}");
+                let problem =
+                    format!("a full backup or a deletion in the archive failed: {error:#}");
+                tracing::warn!(target: LOG_TARGET, "{problem}");
+                self.files.source.report(FULL_BACKUPS, Some(problem));
                 self.job_due = Instant::now() + self.settings.archive_interval * RETRY_INTERVALS;
             }
         }

@@ -58,7 +58,11 @@ impl Files {
         let announced = self.source.last_point();
         match self.read_tip(announced.and_then(|it| Point::parse(str::from_utf8(&it).ok()?)))? {
             Some(tip) => Ok(Some(tip)),
-            None => self.read_tip(Catalog::new(&self.folder.names()?).last()),
+            None => {
+                // Beside a rival history, the last point may be the other cluster's.
+                let catalog = Catalog::new(&self.folder.names()?);
+                self.read_tip(catalog.last().filter(|_| catalog.rivals().is_none()))
+            }
         }
     }
 
@@ -131,12 +135,12 @@ impl Files {
         Ok(Full { id, indexes })
     }
 
-    /// Deletes what no time since `horizon_ms` needs. If `point` cannot be restored, it deletes
+    /// Deletes what no time since `horizon_ms` needs. If a file of `point` is missing, it deletes
     /// nothing and returns false.
     pub(super) fn prune(&self, point: PointId, horizon_ms: u64) -> Result<bool> {
         let names = self.folder.names()?;
         let catalog = Catalog::new(&names);
-        let is_intact = catalog.is_restorable(point);
+        let is_intact = catalog.is_intact(point);
         if is_intact && let Some(first) = catalog.first_needed(horizon_ms) {
             self.folder
                 .remove(&names, |name| PointId::of_file(name).is_some_and(|id| id < first))?;

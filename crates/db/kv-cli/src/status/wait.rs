@@ -1,0 +1,102 @@
+//! `kontiki status --wait`: waits until it is safe to stop a node.
+//!
+//! Under load a follower always lacks a few entries, so no lag is small enough to prove anything.
+//! A follower has caught up once it has what its leader had applied in an earlier round.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use cli_base::note;
+use kv::client::StatusResponse;
+use kv_proto::admin::v1::LedGroup;
+use tokio::time::sleep;
+
+use super::{Cluster, collect};
+use crate::client::ClientArgs;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Each group, as its leader sees it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Progress(BTreeMap<u64, LedGroup>);
+
+impl Progress {
+    pub(super) fn of<'a>(statuses: impl Iterator<Item = &'a StatusResponse>) -> Self {
+        let mut groups: Vec<_> = statuses.flat_map(|it| &it.led_groups).collect();
+        // A deposed leader may not know it yet.
+        groups.sort_by_key(|it| it.term);
+        Self(groups.into_iter().map(|it| (it.group, it.clone())).collect())
+    }
+
+    /// The entries that a node lacks in all groups.
+    pub(super) fn lag_of(&self, node: u64) -> u64 {
+        let lags = self.0.values().flat_map(|it| &it.lags);
+        lags.filter(|it| it.node_id == node).map(|it| it.entries).sum()
+    }
+
+    /// Whether every follower has the entries that its leader had applied at an earlier time.
+    fn has_reached(&self, earlier: &Self) -> bool {
+        self.0.values().all(|group| {
+            let lag = group.lags.iter().map(|it| it.entries).max().unwrap_or(0);
+            let goal = earlier.0.get(&group.group).unwrap_or(group).applied;
+            group.applied.saturating_sub(lag) >= goal
+        })
+    }
+}
+
+/// Returns the last status, and whether it is safe.
+pub(super) async fn until_safe(args: &ClientArgs, timeout: Duration) -> Result<(Cluster, bool)> {
+    let (began, mut goal) = (Instant::now(), None);
+    loop {
+        // The nodes may still be starting.
+        let collected = collect(args).await;
+        let is_safe = collected.as_ref().is_ok_and(|cluster| {
+            let Progress(led) = &cluster.progress;
+            // Releases before feature level 11 report no groups.
+            let are_all_led =
+                led.is_empty() || cluster.groups.iter().all(|it| led.contains_key(&it.id));
+            let is_settled = cluster.is_flawless() && are_all_led;
+            goal.take_if(|_| !is_settled);
+            is_settled
+                && cluster
+                    .progress
+                    .has_reached(goal.get_or_insert_with(|| cluster.progress.clone()))
+        });
+        if is_safe {
+            return Ok((collected?, true));
+        }
+        if began.elapsed() >= timeout {
+            let cluster = collected?;
+            note!("it is not safe to stop a node yet");
+            return Ok((cluster, false));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_proto::admin::v1::FollowerLag;
+
+    use super::*;
+
+    /// The term, the applied index and node 3's lag in each report of a group.
+    fn progress(reports: &[(u64, [u64; 3])]) -> Progress {
+        let led_groups = reports.iter().map(|&(group, [term, applied, entries])| {
+            let lags = vec![FollowerLag { node_id: 3, entries }];
+            LedGroup { group, term, applied, lags, ..LedGroup::default() }
+        });
+        let status = StatusResponse { led_groups: led_groups.collect(), ..Default::default() };
+        Progress::of([&status].into_iter())
+    }
+
+    #[test]
+    fn a_follower_has_caught_up_once_it_has_what_every_group_had_applied_earlier() {
+        let first = progress(&[(1, [1, 10, 0]), (2, [5, 900, 700]), (2, [4, 100, 0])]);
+        assert_eq!((first.lag_of(3), first.lag_of(2)), (700, 0));
+        assert!(!first.has_reached(&first));
+        assert!(!progress(&[(1, [1, 20, 2]), (2, [5, 950, 51])]).has_reached(&first));
+        assert!(progress(&[(1, [1, 20, 2]), (2, [5, 950, 50])]).has_reached(&first));
+    }
+}
