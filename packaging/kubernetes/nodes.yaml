@@ -75,7 +75,6 @@ spec:
             - { name: KONTIKI_RESP_LISTEN, value: "0.0.0.0:6379" }
             - { name: KONTIKI_GRPC_LISTEN, value: "0.0.0.0:7379" }
             - { name: KONTIKI_HTTP_LISTEN, value: "0.0.0.0:8379" }
-            - { name: KONTIKI_ENGINE_MEMORY, value: "2GiB" }
           ports:
             - { name: redis, containerPort: 6379 }
             - { name: grpc, containerPort: 7379 }

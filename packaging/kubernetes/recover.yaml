@@ -1,6 +1,6 @@
 # Rendered from packaging/helm/kontiki by `cargo xtask chart`.
-# Never scheduled: a template for the recovery from a lost quorum, while no node runs. It names the
-# claim of node 1; docs/operations/kubernetes.md shows how to run it on that of the survivor.
+# Never scheduled: a template for the recovery from a lost quorum, while no node runs. It fails unless
+# it reads the claim of every node that --lost does not name: see docs/operations/kubernetes.md.
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -26,7 +26,7 @@ spec:
           containers:
             - name: recover
               image: kontiki:0.1.0
-              args: [recover, /data/node, --in-place]
+              args: [recover, /data/node, --in-place, --move-aside, "--lost="]
               securityContext:
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true

@@ -25,10 +25,8 @@ spec:
           containers:
             - name: restore
               image: kontiki:0.1.0
-              args: [restore, --add-users, "/data", "--to=latest"]
+              args: [restore, --add-users, --keep-deadlines, "/data", "--to=latest"]
               env:
-                - name: JOB
-                  valueFrom: { fieldRef: { fieldPath: metadata.name } }
                 - name: NAMESPACE
                   valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
                 - { name: KONTIKI_ENDPOINT, value: "kontiki.$(NAMESPACE).svc:7379" }

@@ -5,6 +5,7 @@ kind: Service
 metadata:
   name: kontiki
 spec:
+  type: ClusterIP
   selector:
     app.kubernetes.io/name: kontiki
     app.kubernetes.io/component: node

@@ -10,7 +10,10 @@ use crate::reference::write_generated;
 const CHART: &str = "packaging/helm/kontiki";
 
 /// Values that select the branches of the templates that the defaults do not.
-const OTHER_VALUES: [&str; 4] = [
+const OTHER_VALUES: [&str; 5] = [
+    "enabled=true,serviceAccountName=s3,priorityClassName=high,podLabels.team=a,service.type=NodePort,\
+     service.annotations.a=b,affinity.nodeAffinity=null,jobResources.limits.memory=1Gi,\
+     extraEnv[0].name=A,replicas=5,recover.survivors={3,4},recover.lost={1,2,5}",
     "archive.location=s3://bucket/a,archive.credentialsSecret=s3,backup.restoreTo=10m ago",
     "archive.claimName=shared,tls.enabled=false,backup.enabled=false",
     "tls.enabled=false,backup.enabled=false,monitoring.enabled=true,storage.className=fast",

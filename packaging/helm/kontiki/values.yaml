@@ -14,10 +14,22 @@ resources:
   requests: { cpu: "1", memory: 4Gi }
   limits: { memory: 4Gi }
 
-# Any other key of docs/reference/configuration.md.
-settings:
-  # About half of the memory limit.
-  engine-memory: 2GiB
+# Any other key of docs/reference/configuration.md. By default `engine-memory` is at most half of
+# the pod's memory limit, and at most 4GiB.
+settings: {}
+# Further variables of the nodes, as a container's `env` lists them.
+extraEnv: []
+
+# The resources of the jobs that back up, restore and recover.
+jobResources: {}
+
+# An existing service account for all pods, such as one with a cloud identity for the object store.
+serviceAccountName: ""
+
+# The service for clients.
+service:
+  type: ClusterIP
+  annotations: {}
 
 storage:
   size: 20Gi
@@ -44,6 +56,11 @@ zones:
 
 nodeSelector: {}
 tolerations: []
+priorityClassName: ""
+# These three apply to the nodes' pods. An affinity replaces the default, which prefers one pod for
+# each machine.
+affinity: {}
+podLabels: {}
 podAnnotations: {}
 
 # Continuous archiving, for point-in-time recovery. Set `location` or `claimName`.
@@ -60,13 +77,14 @@ archive:
 backup:
   enabled: true
   schedule: "17 3 * * *"
-  # A folder such as s3://bucket/backups, which gets one object per run. Without one, a volume
-  # keeps the latest `keep` backups, and needs room for one more.
+  # A folder such as s3://bucket/backups. Without one, the backups go to a volume.
   location: ""
+  # The number of backups to keep. A volume needs room for one more.
   keep: 7
   # A Secret with the object store's environment variables, such as AWS_ACCESS_KEY_ID.
   credentialsSecret: ""
-  # What the restore job reads. The default is the archive, or else the volume, which is /data.
+  # What the restore job reads. The default is the archive, or else `location`, or else the volume,
+  # which is /data.
   restoreFrom: ""
   # The time to restore from a folder, such as 2027-01-02T10:46:28Z, or `latest`. That is the
   # default, except with `restoreFrom`, which then names one backup.
@@ -74,6 +92,13 @@ backup:
   storage:
     size: 40Gi
     className: ""
+
+# The job that recovers from a lost quorum. It runs only if every node is in one of these lists.
+recover:
+  # The nodes whose volumes are intact. The first must be one of 1 to 3, and gets the new cluster.
+  survivors: [1]
+  # The nodes whose volumes are lost for good.
+  lost: []
 
 # A PodMonitor and the alert rules, for the Prometheus Operator.
 monitoring:

@@ -41,6 +41,12 @@ securityContext:
   # Otherwise every start would make the private data directory readable by the group.
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: { type: RuntimeDefault }
+{{- with .Values.serviceAccountName }}
+serviceAccountName: {{ quote . }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
 {{- with .Values.image.pullSecrets }}
 imagePullSecrets: {{ toJson . }}
 {{- end }}
@@ -71,8 +77,6 @@ containers:
     image: {{ include "kontiki.image" .root }}
     args: [{{ join ", " .args }}]
     env:
-      - name: JOB
-        valueFrom: { fieldRef: { fieldPath: metadata.name } }
       - name: NAMESPACE
         valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
       - { name: KONTIKI_ENDPOINT, value: "{{ $name }}.$(NAMESPACE).svc:7379" }
@@ -84,6 +88,9 @@ containers:
       {{- end }}
     {{- with .secret }}
     envFrom: [{ secretRef: { name: {{ quote . }} } }]
+    {{- end }}
+    {{- with $values.jobResources }}
+    resources: {{ toJson . }}
     {{- end }}
     {{- include "kontiki.restricted" . | nindent 4 }}
     volumeMounts:

@@ -1,9 +1,7 @@
 {{- if .Values.backup.enabled -}}
 {{- $name := include "kontiki.name" . -}}
-{{- $args := list "backup" "/data" (printf "--keep=%d" (int .Values.backup.keep)) -}}
-{{- with .Values.backup.location }}
-{{- $args = list "backup" (printf "%s/$(JOB).backup" (trimSuffix "/" .) | quote) -}}
-{{- end -}}
+{{- $folder := .Values.backup.location | default "/data" -}}
+{{- $args := list "backup" (quote $folder) (printf "--keep=%d" (int .Values.backup.keep)) -}}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -26,5 +24,19 @@ metadata:
   annotations: { helm.sh/resource-policy: keep }
 spec:
   {{- include "kontiki.claim" .Values.backup.storage | nindent 2 }}
+{{- if .Release.IsInstall }}
+---
+# Most storage classes bind a claim only once a pod mounts it. Without this job, `helm --wait` would
+# wait for the first backup.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-bind
+spec:
+  ttlSecondsAfterFinished: 600
+  template:
+    spec:
+      {{- include "kontiki.backupPod" (dict "root" . "container" "bind" "args" (list "--version")) | nindent 6 }}
+{{- end }}
 {{- end }}
 {{- end }}

@@ -18,7 +18,11 @@ spec:
       {{- include "kontiki.selector" . | nindent 6 }}
   template:
     metadata:
+      {{- with .Values.podLabels }}
+      labels: {{ toJson (merge (include "kontiki.selector" $ | fromYaml) .) }}
+      {{- else }}
       labels: *labels
+      {{- end }}
       {{- with .Values.podAnnotations }}
       annotations: {{ toJson . }}
       {{- end }}
@@ -32,6 +36,9 @@ spec:
           whenUnsatisfiable: DoNotSchedule
           labelSelector: { matchLabels: *labels }
       {{- end }}
+      {{- with .Values.affinity }}
+      affinity: {{ toJson . }}
+      {{- else }}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -39,6 +46,7 @@ spec:
               podAffinityTerm:
                 topologyKey: kubernetes.io/hostname
                 labelSelector: { matchLabels: *labels }
+      {{- end }}
       containers:
         - name: kontiki
           image: {{ include "kontiki.image" . }}
@@ -85,6 +93,9 @@ spec:
             {{- /* As JSON, a large number has no exponent. */}}
             {{- $text := ternary $value (toJson $value) (kindIs "string" $value) }}
             - { name: KONTIKI_{{ $key | upper | replace "-" "_" }}, value: {{ quote $text }} }
+            {{- end }}
+            {{- range .Values.extraEnv }}
+            - {{ toJson . }}
             {{- end }}
           {{- with .Values.archive.credentialsSecret }}
           envFrom: [{ secretRef: { name: {{ quote . }} } }]

@@ -1,6 +1,9 @@
 {{- $name := include "kontiki.name" . -}}
-# Never scheduled: a template for the recovery from a lost quorum, while no node runs. It names the
-# claim of node 1; docs/operations/kubernetes.md shows how to run it on that of the survivor.
+{{- $first := int (first .Values.recover.survivors) -}}
+{{- if gt $first 3 }}{{ fail "the first of recover.survivors must be 1, 2 or 3" }}{{ end -}}
+{{- $others := rest .Values.recover.survivors -}}
+# Never scheduled: a template for the recovery from a lost quorum, while no node runs. It fails unless
+# it reads the claim of every node that --lost does not name: see docs/operations/kubernetes.md.
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -18,10 +21,20 @@ spec:
           containers:
             - name: recover
               image: {{ include "kontiki.image" . }}
-              args: [recover, /data/node, --in-place]
+              args: [recover, /data/node{{ range $others }}, /node-{{ int . }}/node{{ end }}, --in-place, --move-aside, "--lost={{ join "," .Values.recover.lost }}"]
+              {{- with .Values.jobResources }}
+              resources: {{ toJson . }}
+              {{- end }}
               {{- include "kontiki.restricted" . | nindent 14 }}
               volumeMounts:
                 - { name: data, mountPath: /data }
+                {{- range $others }}
+                - { name: node-{{ int . }}, mountPath: /node-{{ int . }} }
+                {{- end }}
           volumes:
             - name: data
-              persistentVolumeClaim: { claimName: data-{{ $name }}-1 }
+              persistentVolumeClaim: { claimName: data-{{ $name }}-{{ $first }} }
+            {{- range $others }}
+            - name: node-{{ int . }}
+              persistentVolumeClaim: { claimName: data-{{ $name }}-{{ int . }} }
+            {{- end }}

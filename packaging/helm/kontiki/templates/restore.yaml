@@ -1,9 +1,9 @@
 {{- $archive := include "kontiki.archive" . -}}
 {{- $backup := .Values.backup -}}
-{{- if or $archive (and $backup.enabled (or $backup.restoreFrom (not $backup.location))) -}}
+{{- if or $archive $backup.enabled -}}
 {{- $name := include "kontiki.name" . -}}
-{{- $from := $backup.restoreFrom | default $archive | default "/data" -}}
-{{- $args := list "restore" "--add-users" (quote $from) -}}
+{{- $from := $backup.restoreFrom | default $archive | default $backup.location | default "/data" -}}
+{{- $args := list "restore" "--add-users" "--keep-deadlines" (quote $from) -}}
 {{- if or $backup.restoreTo (not $backup.restoreFrom) -}}
 {{- $args = append $args (printf "--to=%s" ($backup.restoreTo | default "latest") | quote) -}}
 {{- end -}}

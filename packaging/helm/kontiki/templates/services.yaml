@@ -3,7 +3,11 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "kontiki.name" . }}
+  {{- with .Values.service.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
+  type: {{ .Values.service.type }}
   selector:
     {{- include "kontiki.selector" . | nindent 4 }}
   ports:

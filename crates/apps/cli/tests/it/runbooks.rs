@@ -156,7 +156,11 @@ impl Deployment {
         self.nodes[2] = None;
         self.lose(1);
         self.lose(2);
-        let recovered = kontiki().args(self.localize(recover, 3).split(' ')).output().unwrap();
+        let run = |line: &str| kontiki().args(self.localize(line, 3).split(' ')).output().unwrap();
+        let recover = recover.strip_suffix("1,2").unwrap_or(recover);
+        let refused = run(&format!("{recover}1"));
+        assert!(said(&refused).contains("these members: 2; nothing was"), "{}", said(&refused));
+        let recovered = run(&format!("{recover}1,2"));
         assert!(recovered.status.success(), "{}", said(&recovered));
         for id in order {
             if id == 3 && order[2] == 3 {
@@ -177,6 +181,10 @@ impl Deployment {
         if has_users {
             self.must(false, "user add alice --admin");
         }
+        if backup.contains("--keep") {
+            let refused = self.run(has_users, &self.localize(backup, 1));
+            assert!(said(&refused).contains("has no keys"), "{}", said(&refused));
+        }
         self.must(has_users, &self.localize(restore, 1));
         assert_eq!(self.must(true, "get key"), "backed-up\n");
     }
@@ -185,8 +193,8 @@ impl Deployment {
 /// The commands of `backup.md` and `recovery.md`.
 const COMMANDS: [&str; 3] = [
     "backup /data/latest.backup",
-    "recover /var/lib/kontiki --in-place",
-    "restore /data/latest.backup",
+    "recover /var/lib/kontiki --in-place --lost 1,2",
+    "restore /data/latest.backup --keep-deadlines",
 ];
 
 fn follow(settings: &Settings, usual: [usize; 3], commands: [&str; 3]) {
