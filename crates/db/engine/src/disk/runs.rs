@@ -13,7 +13,7 @@ use std::sync::Arc;
 use fjall::AbstractTree as _;
 use lsm_tree::merge::Merger;
 use lsm_tree::table::Writer;
-use lsm_tree::{Cache, Checksum, Table};
+use lsm_tree::{Cache, Checksum, CompressionType, Table};
 
 use super::manifest::{Manifest, READABLE_RUNS_MAX, Run, TableEntry};
 use super::{Disk, file_error, lsm_error};
@@ -165,6 +165,8 @@ fn merge(
     while records.peek().is_some() {
         let (id, mut bytes) = (next_id(), 0);
         let writer = Writer::new(manifest.table_path(id), id, 0)?;
+        // The room that was checked is the size of the inputs, which may be compressed.
+        let writer = writer.use_data_block_compression(CompressionType::Lz4);
         let mut writer = writer.use_partitioned_index().use_partitioned_filter();
         while bytes < TABLE_BYTES_AIM
             && let Some(record) = records.next().transpose()?
