@@ -23,8 +23,8 @@ pub enum Rules {
     /// come and go. Saved replies have no limit of their own, and a coordinator can free those of
     /// its parts. A write or transaction returns up to 1 GiB.
     RecentRemovals = 7,
-    /// The rules of feature level 12. `FLUSHDB` keeps the saved replies, and a restore takes the
-    /// backup's settings.
+    /// The rules of feature level 12. `FLUSHDB` keeps the saved replies, a flush beside a slot
+    /// migration is lazy, and a restore takes the backup's settings.
     Level12 = 8,
 }
 

@@ -131,6 +131,12 @@ pub trait Table {
         Ok(database::count(keys.filter(|key| !excluded.contains(hash_slot(key)))))
     }
 
+    /// Whether [`Self::clear`] takes constant time. Internal.
+    #[doc(hidden)]
+    fn clears_at_once(&self) -> bool {
+        true
+    }
+
     /// The slots that [`Self::count_databases`] covers. Internal.
     #[doc(hidden)]
     fn scope(&self) -> SlotSet {

@@ -84,6 +84,19 @@ fn counts<T: Table>(execution: &mut Execution<'_, T>) -> Result<Counts, T::Error
     Ok(Versions::remap(execution.versions.as_ref()).map_or(stored, |it| it.counts(stored)))
 }
 
+/// `FLUSHALL`.
+pub(super) fn flush_all<T: Table>(execution: &mut Execution<'_, T>) -> Result<Reply, T::Error> {
+    if !execution.clears_slowly() {
+        return execution.clear();
+    }
+    for (database, count) in (0..).zip(counts(execution)?) {
+        if count > 0 {
+            change(execution, database, None)?;
+        }
+    }
+    Ok(Reply::Ok)
+}
+
 /// Flushes `first`, or swaps it with `second`.
 fn change<T: Table>(
     execution: &mut Execution<'_, T>,
@@ -141,12 +154,21 @@ impl<T: Table> Execution<'_, T> {
         Ok(Reply::Ok)
     }
 
+    /// Whether clearing the table would stall its group, which has the records of migrating slots
+    /// beside its own. From level 12 on, it flushes in the background then.
+    fn clears_slowly(&self) -> bool {
+        self.allowance.rules >= Rules::Level12
+            && !self.table.clears_at_once()
+            && self.table.count() > EAGER_KEYS_MAX
+    }
+
     /// Whether a database is flushed fastest by clearing the whole table.
     fn may_clear(&self, counts: &Counts, database: u8) -> bool {
         let (replies, bytes) = self.table.answers();
         let has_few_replies = replies <= KEPT_REPLIES_MAX && bytes <= EAGER_BYTES_MAX as u64;
         let is_the_only_one = counts[usize::from(database)] == counts.iter().sum();
-        is_the_only_one && (has_few_replies || self.allowance.rules < Rules::Level12)
+        let may_drop_replies = self.allowance.rules < Rules::Level12;
+        is_the_only_one && (has_few_replies || may_drop_replies) && !self.clears_slowly()
     }
 
     /// Clears the table. Saved replies belong to no database, so from level 12 on they stay: a

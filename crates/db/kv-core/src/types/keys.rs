@@ -78,7 +78,7 @@ opcodes! {
             Description::frees("FLUSHALL", "clear")
                 .keys(Keys::All)
                 .needs("flushall", KeyAccess::Write),
-            execution.clear();
+            super::databases::flush_all(execution);
 
         16 => [Command::Tick] (),
             Description::reads("TICK", "tick").permission(Permission::None),

@@ -1,8 +1,12 @@
 //! Slot locks: what they wait for, what they block, and what keyspace-wide commands then cover.
 
 use kv_core::shards::{Decision, PartStep, ShiftStep};
-use kv_core::{Command, ListQuery, Reply, SlotSet, Transaction, hash_slot};
+use kv_core::{
+    Command, DatabaseCommand, ListQuery, Part, Put, Reply, Shift, SlotSet, Table as _, Transaction,
+    hash_slot,
+};
 
+use crate::calls::Replica;
 use crate::shards::{ELSEWHERE, Group, HELD, add, slot_of, value};
 
 fn prepare(slots: SlotSet, then: Vec<Command<'static>>) -> PartStep<'static> {
@@ -79,4 +83,31 @@ fn clearing_keeps_the_decisions_of_transactions() {
     assert_eq!(replies(group.part(commit(0))), [Reply::Ok]);
     assert_eq!(group.part_of("slow", decide(Decision::Then)), aborted);
     assert_eq!(group.part(decide(Decision::Forget)), committed);
+}
+
+#[test]
+fn a_large_flush_beside_a_migration_takes_effect_at_once_and_frees_its_records_later() {
+    const KEYS: u64 = 5_000;
+    for flush in [Command::Clear, Command::Database(DatabaseCommand::Flush(0))] {
+        let mut replica = Replica::default();
+        for key in (0..KEYS).map(|it| format!("{{own}}{it}")).chain(["moving".to_owned()]) {
+            replica.apply(&Command::Put(Put::new(key.as_bytes(), b"1")), false);
+        }
+        let mut apply = |command| replica.apply(&command, true).unwrap();
+        let shift = |step| Command::Shift(Box::new(Shift { id: 1, step }));
+        let part = |step| Command::Part(Box::new(Part { id: b"tx", step }));
+        assert_eq!(apply(shift(ShiftStep::Freeze { slots: slot_of("moving") })), Reply::Ok);
+        let mut slots = SlotSet::all();
+        slots.remove(&slot_of("moving"));
+        apply(part(prepare(slots, vec![flush, Command::Count])));
+        assert_eq!(replies(apply(part(commit(0)))), [Reply::Ok, Reply::Integer(0)]);
+        assert_eq!(apply(Command::Get { key: b"{own}7" }), Reply::Value(None));
+        assert!(replica.1.count() > 1, "one entry has removed every record");
+        while replica.0.remap().is_some() {
+            replica.apply(&Command::Tick, false);
+        }
+        replica.apply(&shift(ShiftStep::Thaw), false);
+        assert_eq!(replica.apply(&Command::Get { key: b"moving" }, true), Some(value("1")));
+        assert_eq!(replica.1.count(), 1);
+    }
 }

@@ -189,6 +189,10 @@ impl<T: Table> Table for Scoped<'_, T> {
         self.table.count_databases(&excluded)
     }
 
+    fn clears_at_once(&self) -> bool {
+        self.foreign.is_empty()
+    }
+
     fn answer_keys(&mut self) -> Result<Vec<Box<[u8]>>, Self::Error> {
         let mut keys = self.table.answer_keys()?;
         keys.retain(|key| !self.foreign.contains(T::slot(self.table.key(key))));
