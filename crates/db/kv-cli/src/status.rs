@@ -13,7 +13,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Args;
-use kv::client::{Failed, StatusResponse};
+use kv::client::{Consistency, Failed, StatusResponse};
 use kv::node::Feature;
 use kv_proto::admin::v1::{Door, Member, Role};
 use serde::Serialize;
@@ -90,6 +90,8 @@ struct Cluster {
     /// The members in each zone, also those that do not answer.
     #[serde(skip)]
     zones: BTreeMap<String, Vec<u64>>,
+    /// An import has postponed all expiry times.
+    is_expiry_held: bool,
     /// How far the replicas have come.
     #[serde(skip)]
     progress: wait::Progress,
@@ -188,7 +190,8 @@ async fn collect(args: &ClientArgs) -> Result<Cluster> {
     if let Some((leader, _)) = statuses.get(&cluster.leader) {
         // The leader may have failed since, or run a release without sharding. The rest is still
         // worth showing.
-        let groups = committed(args.connect_to(leader)?.shards(None).await);
+        let client = args.connect_to(leader)?;
+        let groups = committed(client.shards(None).await);
         if let Ok(groups) = groups {
             let shown = shard::Shown::new(&groups);
             cluster = Cluster {
@@ -201,6 +204,11 @@ async fn collect(args: &ClientArgs) -> Result<Cluster> {
                 leaving: shown.leaving,
                 ..cluster
             };
+        }
+        if cluster.is_healthy() {
+            // The user may not be allowed to read the key.
+            let note = client.get(kv_import::HOLD_KEY, Consistency::Stale).await;
+            cluster.is_expiry_held = note.is_ok_and(|it| it.is_some());
         }
     }
     Ok(cluster)

@@ -1,7 +1,7 @@
 //! The command line of `kontiki import`, and the order of its steps.
 
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ use crate::target::Target;
 use crate::translate::Translator;
 
 const PARTIAL: &str = "the target has a part of the data: run the import again with --flush";
-const UNRELEASED: &str = "keys in the target may never expire: run the import again with --flush";
+const UNRELEASED: &str = "keys in the target may never expire: run the import again with --flush, or keep them and run `kontiki import --enable-expiry`";
 const OUTDATED: &str = "the target lacks the latest writes: to copy again, use --flush";
 const UNREPAIRED: &str = "keys in the target may differ: run the import again with --flush";
 const UNCOMPARED: &str = "the import is complete, but was not compared";
@@ -37,7 +37,11 @@ const UNCOMPARED: &str = "the import is complete, but was not compared";
 pub struct ImportArgs {
     /// An RDB file, `-` for standard input, or a URL: `redis://[USER:PASSWORD@]HOST:PORT`, or
     /// `rediss://` for TLS. The password may be in `KONTIKI_SOURCE_PASSWORD` instead
-    source: PathBuf,
+    #[arg(required_unless_present = "enable_expiry")]
+    source: Option<PathBuf>,
+    /// Import nothing, but give the keys of an import that was killed their true expiry times
+    #[arg(long, conflicts_with_all = ["source", "flush", "merge", "dry_run"])]
+    enable_expiry: bool,
     /// RESP addresses of one or more nodes of the cluster
     #[arg(
         long,
@@ -125,9 +129,12 @@ pub async fn run(
     };
     let (report, mut signals) = (&import.report, Signals::new()?);
     let steps = async {
-        match import.args.source.to_str().filter(|it| it.contains("://")) {
+        let Some(source) = &import.args.source else {
+            return signals.interrupt(import.enable_expiry()).await;
+        };
+        match source.to_str().filter(|it| it.contains("://")) {
             Some(url) => import.server(url, &mut signals).await,
-            None => import.file(&mut signals).await,
+            None => import.file(source, &mut signals).await,
         }
     };
     let outcome = tokio::select! {
@@ -160,9 +167,17 @@ struct Import {
 }
 
 impl Import {
-    async fn file(&self, signals: &mut Signals) -> Result {
+    async fn enable_expiry(&self) -> Result {
+        let mut target = Target::connect(&self.target, &self.report).await?;
+        release(&self.target, Holds { has_keys: true, has_fields: true }, &self.report).await?;
+        target.note_hold(false).await?;
+        self.report.say("all keys have their true expiry times");
+        Ok(())
+    }
+
+    async fn file(&self, path: &Path, signals: &mut Signals) -> Result {
         let prepare = async {
-            let mut dump = Dump::open(&self.args.source, &self.spool_dir, &self.report).await?;
+            let mut dump = Dump::open(path, &self.spool_dir, &self.report).await?;
             dump.verify().await?;
             Ok((dump, self.connect().await?))
         };
@@ -223,7 +238,8 @@ impl Import {
             report.say(&format!("applied {commands} after the dump"));
             // Also if the source is lost, because the target may then have the only copy.
             target.finish().await?;
-            release(&self.target, translator.holds, report).await
+            release(&self.target, translator.holds, report).await?;
+            target.note_hold(false).await
         };
         if let Err(error) = signals.interrupt_unless_hung_up(cut_over).await {
             return Err(followed.err().unwrap_or(error).with_hint(UNRELEASED));
@@ -311,6 +327,9 @@ impl Import {
     ) -> Result<Converter> {
         if let Some(target) = target.as_mut().filter(|_| self.args.flush) {
             target.flush().await?;
+        }
+        if let Some(target) = target.as_mut().filter(|_| matches!(expiry, Expiry::Held(_))) {
+            target.note_hold(true).await?;
         }
         let converter = dump.load(expiry, target).await?;
         let progress = *self.report.progress();

@@ -7,6 +7,10 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+/// This key exists while an import holds deadlines, so that `kontiki status` can warn of one that
+/// was killed. Internal.
+pub const HOLD_KEY: &str = "kontiki:import:expiry-held";
+
 /// Twice this is below the latest deadline of a hash field, which is 2^46.
 const HOLD_MS: u64 = 35_000_000_000_000;
 

@@ -35,4 +35,6 @@ mod spool;
 mod target;
 mod translate;
 
+#[doc(hidden)]
+pub use deadlines::HOLD_KEY;
 pub use error::Error;

@@ -15,6 +15,7 @@ use kv_core::limits::STRING_BYTES_MAX;
 use resp::Value;
 
 use crate::client::{Backoff, Client};
+use crate::deadlines::HOLD_KEY;
 use crate::endpoint::Endpoint;
 use crate::error::{Error, Result};
 use crate::keys::SCAN_COUNT;
@@ -50,6 +51,8 @@ pub(crate) struct Target {
     report: Report,
     /// The cut-over will copy the keys of a refused command again.
     pub(crate) expects_repair: bool,
+    /// [`HOLD_KEY`] must exist.
+    is_holding: bool,
     marker: Bytes,
     sequence: u64,
     /// The commands that wait for a transaction, by database, and their bytes. Collecting them
@@ -79,6 +82,7 @@ impl Target {
             client: Client::connect(endpoint).await?,
             report: report.clone(),
             expects_repair: false,
+            is_holding: false,
             marker: format!("kontiki:import:{id:016x}").into(),
             sequence: 0,
             waiting: Default::default(),
@@ -139,7 +143,15 @@ impl Target {
                 self.commit_waiting().await?;
             }
             if is_alone {
+                // A flush would delete the note, and a swap would move it.
+                let hides_note = self.is_holding && request.has(0, &WIDE);
+                if hides_note {
+                    self.note_hold(false).await?;
+                }
                 self.run_alone(database, &request).await?;
+                if hides_note {
+                    self.note_hold(true).await?;
+                }
                 continue;
             }
             self.waiting[usize::from(database)].push(request);
@@ -153,6 +165,16 @@ impl Target {
     fn waits_beside(&self, database: u8) -> bool {
         let mut all = (0..DATABASES).zip(&self.waiting);
         all.any(|(other, requests)| other != database && !requests.is_empty())
+    }
+
+    /// Records in the cluster whether deadlines are held.
+    pub(crate) async fn note_hold(&mut self, is_holding: bool) -> Result {
+        self.is_holding = is_holding;
+        let request = match is_holding {
+            true => Request::of("SET").arg(HOLD_KEY).arg("1"),
+            false => Request::of("DEL").arg(HOLD_KEY),
+        };
+        self.client.call(0, request).await.map(drop)
     }
 
     /// Deletes the markers. `SWAPDB` may have moved one to any database.

@@ -26,7 +26,8 @@ struct Following {
     import: Process,
     source: Connection,
     target: Connection,
-    _servers: (Redis, Cluster),
+    _redis: Redis,
+    cluster: Cluster,
     dir: Workdir,
 }
 
@@ -46,7 +47,8 @@ impl Following {
             import,
             source: connect(format!("redis://{address}")),
             target: connect(cluster.resp_url(0)),
-            _servers: (redis, cluster),
+            _redis: redis,
+            cluster,
             dir,
         })
     }
@@ -473,4 +475,24 @@ fn a_field_that_the_source_skipped_as_expired_does_not_live_on() {
         assert_eq!(values, expected, "{key}");
     }
     assert!(call::<i64>(&mut client, "TTL copy") > 0);
+}
+
+#[test]
+fn status_warns_after_an_import_was_killed_and_expiry_can_be_enabled_without_the_source() {
+    let Some(mut it) = Following::start("") else { return };
+    it.write("FLUSHALL|SET session 1 EX 600");
+    wait_until("the key arrives", || call::<i64>(&mut it.target, "TTL session") > 1 << 32);
+    it.import.signal(Signal::KILL);
+    it.import.wait();
+    let run = |line: String, code| {
+        let output = it.dir.command(&line).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(code), "{line}: {text}");
+        text
+    };
+    let status = || format!("status --strict --endpoint {}", it.cluster.grpc(0));
+    assert!(run(status(), 1).contains("kontiki import --enable-expiry"));
+    run(format!("import --enable-expiry --target {}", it.cluster.address(0, 0)), 0);
+    run(status(), 0);
+    assert!((1..=600).contains(&call::<i64>(&mut it.target, "TTL session")));
 }

@@ -78,6 +78,12 @@ impl Cluster {
         }
         text.push_str(&self.clocks());
         text.push_str(&self.health.lines());
+        if self.is_expiry_held {
+            text.push_str(
+                "\nno key expires until the cut-over of `kontiki import`. If that was killed, run it \
+                 again with --flush, or keep the data: `kontiki import --enable-expiry`\n",
+            );
+        }
         for id in &self.cut_off {
             let leader = self.leader;
             text.push_str(&format!(
