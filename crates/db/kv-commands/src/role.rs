@@ -26,6 +26,10 @@ pub enum Role {
         /// They are patterns.
         is_pattern: bool,
     },
+    /// `UNSUBSCRIBE` and its forms.
+    Unsubscribe,
+    /// The subcommands of `PUBSUB` that ask all nodes.
+    QuerySubscribers,
     /// Changes which reads are tracked for client-side caching.
     Tracking,
     /// Changes parameters, one of which is a password.

@@ -12,7 +12,7 @@ mod help;
 mod info;
 pub(super) mod migrations;
 mod persistence;
-mod pubsub;
+pub(super) mod pubsub;
 mod scripts;
 pub(super) mod sentinel;
 mod server;

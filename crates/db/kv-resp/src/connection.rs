@@ -48,7 +48,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use kv_commands::{Command, Control, Flags, Handler, ListingHandler, Lookup, Read, Shape, unknown};
+use kv_commands::{
+    Command, Control, Flags, Handler, ListingHandler, Lookup, Read, Role, Shape, unknown,
+};
 use kv_core::Batch;
 use kv_node::api::{Fallback, Feature};
 use listen::Stream;
@@ -66,7 +68,7 @@ use super::limits;
 use super::session::{Flow, Frontend, Session};
 
 pub(super) use self::auth::{allows, explain};
-pub(super) use self::notices::track;
+pub(super) use self::notices::{run_job, track};
 
 /// The reply that a command of the current batch will get.
 enum Pending {
@@ -364,6 +366,11 @@ impl Connection {
             return Some(Next::Read);
         };
         let began = Instant::now();
+        // As in Redis, the confirmations of subscriptions are pushes, and so are never muted.
+        let confirms = matches!(command.spec.role, Role::Subscribe { .. } | Role::Unsubscribe);
+        if confirms {
+            self.mute.cut(&mut self.output);
+        }
         let mut encoder = Encoder::new(&mut self.output, self.protocol);
         let mut session = Session {
             frontend: &self.frontend,
@@ -371,6 +378,9 @@ impl Connection {
             protocol: &mut self.protocol,
         };
         let result = session.run(command, &request, &mut encoder);
+        if confirms {
+            self.mute.keep(self.output.len());
+        }
         self.done += request.consumed();
         self.count(command);
         let stats = self.frontend.stats.thread(self.thread);

@@ -55,7 +55,7 @@ const ACL: &[Spec] = &[
         "6.0.0",
         "The user of this connection.",
     ),
-    Spec::local("acl|help", 2).docs("server", "6.0.0", "The subcommands."),
+    Spec::local("acl|help", 2).flags(Flags::REPEATABLE).docs("server", "6.0.0", "The subcommands."),
 ];
 
 pub(crate) const SPECS: &[Spec] = &[Spec::container("acl", ACL).flags(Flags::SECRET).docs(

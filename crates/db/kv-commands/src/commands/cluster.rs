@@ -5,11 +5,31 @@ use crate::flags::Flags;
 use crate::spec::{Control, Spec};
 
 const CLUSTER: &[Spec] = &[
-    Spec::local("cluster|info", 2).docs("cluster", "3.0.0", "The state of the cluster."),
-    Spec::local("cluster|nodes", 2).docs("cluster", "3.0.0", "The nodes and their slots."),
-    Spec::local("cluster|slots", 2).docs("cluster", "3.0.0", "The slot ranges and their leaders."),
-    Spec::local("cluster|shards", 2).docs("cluster", "7.0.0", "The slot ranges and their leaders."),
-    Spec::local("cluster|myid", 2).docs("cluster", "3.0.0", "This node's name."),
+    Spec::local("cluster|info", 2).flags(Flags::REPEATABLE).docs(
+        "cluster",
+        "3.0.0",
+        "The state of the cluster.",
+    ),
+    Spec::local("cluster|nodes", 2).flags(Flags::REPEATABLE).docs(
+        "cluster",
+        "3.0.0",
+        "The nodes and their slots.",
+    ),
+    Spec::local("cluster|slots", 2).flags(Flags::REPEATABLE).docs(
+        "cluster",
+        "3.0.0",
+        "The slot ranges and their leaders.",
+    ),
+    Spec::local("cluster|shards", 2).flags(Flags::REPEATABLE).docs(
+        "cluster",
+        "7.0.0",
+        "The slot ranges and their leaders.",
+    ),
+    Spec::local("cluster|myid", 2).flags(Flags::REPEATABLE).docs(
+        "cluster",
+        "3.0.0",
+        "This node's name.",
+    ),
     Spec::local("cluster|keyslot", 3).flags(Flags::REPEATABLE).docs(
         "cluster",
         "3.0.0",
@@ -25,12 +45,12 @@ const CLUSTER: &[Spec] = &[
         "3.0.0",
         "Some keys of a slot.",
     ),
-    Spec::local("cluster|replicas", 3).docs(
+    Spec::local("cluster|replicas", 3).flags(Flags::REPEATABLE).docs(
         "cluster",
         "5.0.0",
         "None: every node serves everything.",
     ),
-    Spec::local("cluster|slaves", 3).docs(
+    Spec::local("cluster|slaves", 3).flags(Flags::REPEATABLE).docs(
         "cluster",
         "3.0.0",
         "None: every node serves everything.",
@@ -58,7 +78,11 @@ const CLUSTER: &[Spec] = &[
         "8.4.0",
         "IMPORT migrates slots to a group that this node leads; STATUS; CANCEL.",
     ),
-    Spec::local("cluster|help", 2).docs("cluster", "5.0.0", "The subcommands."),
+    Spec::local("cluster|help", 2).flags(Flags::REPEATABLE).docs(
+        "cluster",
+        "5.0.0",
+        "The subcommands.",
+    ),
 ];
 
 pub(crate) const SPECS: &[Spec] = &[Spec::container("cluster", CLUSTER).flags(Flags::NONE).docs(

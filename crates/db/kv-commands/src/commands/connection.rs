@@ -119,7 +119,7 @@ const CLIENT: &[Spec] = &[
         "5.0.0",
         "Ends a blocking command of a client.",
     ),
-    Spec::local("client|help", 2).flags(Flags::KEEPS_CACHING).docs(
+    Spec::local("client|help", 2).flags(Flags::KEEPS_CACHING.with(Flags::REPEATABLE)).docs(
         "connection",
         "5.0.0",
         "The subcommands.",

@@ -66,7 +66,11 @@ const OBJECT: &[Spec] = &[
         .flags(Flags::NO_TOUCH.with(Flags::READS_ACCESSES))
         .keys(Keys::SECOND)
         .docs("generic", "4.0.0", "The frequency of accesses."),
-    Spec::local("object|help", 2).docs("generic", "6.2.0", "The subcommands."),
+    Spec::local("object|help", 2).flags(Flags::REPEATABLE).docs(
+        "generic",
+        "6.2.0",
+        "The subcommands.",
+    ),
 ];
 
 const MEMORY: &[Spec] = &[
@@ -75,8 +79,16 @@ const MEMORY: &[Spec] = &[
         "4.0.0",
         "An estimate of the memory that a key takes.",
     ),
-    Spec::local("memory|stats", 2).docs("server", "4.0.0", "The memory of this node."),
-    Spec::local("memory|help", 2).docs("server", "4.0.0", "The subcommands."),
+    Spec::local("memory|stats", 2).flags(Flags::REPEATABLE).docs(
+        "server",
+        "4.0.0",
+        "The memory of this node.",
+    ),
+    Spec::local("memory|help", 2).flags(Flags::REPEATABLE).docs(
+        "server",
+        "4.0.0",
+        "The subcommands.",
+    ),
 ];
 
 pub(crate) const SPECS: &[Spec] = &[

@@ -16,12 +16,16 @@ const fn subscribe(name: &'static str, is_pattern: bool) -> Spec {
     subscription(name, -2).role(Role::Subscribe { is_pattern })
 }
 
+const fn unsubscribe(name: &'static str) -> Spec {
+    subscription(name, -1).role(Role::Unsubscribe)
+}
+
 const fn publish(name: &'static str, is_sharded: bool) -> Spec {
     pubsub(name, 3).flags(Flags::FAST).role(Role::Publish { is_sharded })
 }
 
 const fn query(name: &'static str, arity: i32, since: &'static str, summary: &'static str) -> Spec {
-    pubsub(name, arity).docs("pubsub", since, summary)
+    pubsub(name, arity).role(Role::QuerySubscribers).docs("pubsub", since, summary)
 }
 
 const PUBSUB: &[Spec] = &[
@@ -30,16 +34,20 @@ const PUBSUB: &[Spec] = &[
     query("pubsub|numpat", 2, "2.8.0", "The number of subscribed patterns."),
     query("pubsub|shardchannels", -2, "7.0.0", "The shard channels that have subscribers."),
     query("pubsub|shardnumsub", -2, "7.0.0", "The number of subscribers of shard channels."),
-    Spec::local("pubsub|help", 2).docs("pubsub", "6.2.0", "The subcommands."),
+    Spec::local("pubsub|help", 2).flags(Flags::REPEATABLE).docs(
+        "pubsub",
+        "6.2.0",
+        "The subcommands.",
+    ),
 ];
 
 pub(crate) const SPECS: &[Spec] = &[
     subscribe("subscribe", false).docs("pubsub", "2.0.0", "Subscribes to channels."),
     subscribe("psubscribe", true).docs("pubsub", "2.0.0", "Subscribes to patterns."),
     subscribe("ssubscribe", false).docs("pubsub", "7.0.0", "Subscribes to shard channels."),
-    subscription("unsubscribe", -1).docs("pubsub", "2.0.0", "Leaves channels."),
-    subscription("punsubscribe", -1).docs("pubsub", "2.0.0", "Leaves patterns."),
-    subscription("sunsubscribe", -1).docs("pubsub", "7.0.0", "Leaves shard channels."),
+    unsubscribe("unsubscribe").docs("pubsub", "2.0.0", "Leaves channels."),
+    unsubscribe("punsubscribe").docs("pubsub", "2.0.0", "Leaves patterns."),
+    unsubscribe("sunsubscribe").docs("pubsub", "7.0.0", "Leaves shard channels."),
     publish("publish", false).docs("pubsub", "2.0.0", "Sends a message to a channel."),
     publish("spublish", true).docs("pubsub", "7.0.0", "Sends a message to a shard channel."),
     Spec::container("pubsub", PUBSUB).docs("pubsub", "2.8.0", "The subscriptions of all nodes."),

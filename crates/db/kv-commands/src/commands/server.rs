@@ -17,12 +17,12 @@ const DEBUG: &[Spec] = &[
 ];
 
 const SLOWLOG: &[Spec] = &[
-    Spec::local("slowlog|get", -2).flags(Flags::ADMIN).docs(
+    Spec::local("slowlog|get", -2).flags(Flags::ADMIN.with(Flags::REPEATABLE)).docs(
         "server",
         "2.2.12",
         "The latest slow commands at this node.",
     ),
-    Spec::local("slowlog|len", 2).flags(Flags::ADMIN).docs(
+    Spec::local("slowlog|len", 2).flags(Flags::ADMIN.with(Flags::REPEATABLE)).docs(
         "server",
         "2.2.12",
         "The length of the slow log.",
@@ -32,7 +32,11 @@ const SLOWLOG: &[Spec] = &[
         "2.2.12",
         "Empties the slow log.",
     ),
-    Spec::local("slowlog|help", 2).docs("server", "6.2.0", "The subcommands."),
+    Spec::local("slowlog|help", 2).flags(Flags::REPEATABLE).docs(
+        "server",
+        "6.2.0",
+        "The subcommands.",
+    ),
 ];
 
 const ALREADY_SAVED: &str = "Does nothing: every acknowledged write is on disk.";
@@ -58,7 +62,11 @@ const LATENCY: &[Spec] = &[
         "2.8.13",
         "A summary of the latency spikes.",
     ),
-    Spec::local("latency|help", 2).docs("server", "2.8.13", "The subcommands."),
+    Spec::local("latency|help", 2).flags(Flags::REPEATABLE).docs(
+        "server",
+        "2.8.13",
+        "The subcommands.",
+    ),
 ];
 
 pub(crate) const SPECS: &[Spec] =
@@ -88,7 +96,7 @@ pub(crate) const SPECS: &[Spec] =
             "1.0.0",
             "Sends a dump, for redis-cli --rdb.",
         ),
-        Spec::local("lastsave", 1).flags(Flags::FAST).docs(
+        Spec::local("lastsave", 1).flags(Flags::FAST.with(Flags::REPEATABLE)).docs(
             "server",
             "1.0.0",
             "The current time: every acknowledged write is on disk.",
@@ -103,11 +111,10 @@ pub(crate) const SPECS: &[Spec] =
             "3.0.0",
             "Makes reads of this connection linearizable again.",
         ),
-        Spec::local("lolwut", -1).only_flags(Flags::READONLY.with(Flags::FAST)).docs(
-            "server",
-            "5.0.0",
-            "The version.",
-        ),
+        Spec::local("lolwut", -1)
+            .only_flags(Flags::READONLY.with(Flags::FAST))
+            .flags(Flags::REPEATABLE)
+            .docs("server", "5.0.0", "The version."),
         Spec::container("debug", DEBUG)
             .flags(OPERATOR.with(Flags::LOADING).with(Flags::STALE))
             .docs("server", "1.0.0", "For testing clients."),
@@ -115,8 +122,9 @@ pub(crate) const SPECS: &[Spec] =
         Spec::container("latency", LATENCY).docs("server", "2.8.13", "Latency spikes."),
     ];
 
-pub(crate) const COMMAND_SPECS: &[Spec] =
-    &[Spec::local("command", -1).docs("server", "2.8.13", "The table of commands.")];
+pub(crate) const COMMAND_SPECS: &[Spec] = &[Spec::local("command", -1)
+    .flags(Flags::REPEATABLE)
+    .docs("server", "2.8.13", "The table of commands.")];
 
 const CONFIG: &[Spec] = &[
     Spec::local("config|get", -3).flags(OPERATOR).docs(
@@ -139,7 +147,11 @@ const CONFIG: &[Spec] = &[
         "2.8.0",
         "Fails: there is no configuration file.",
     ),
-    Spec::local("config|help", 2).docs("server", "5.0.0", "The subcommands."),
+    Spec::local("config|help", 2).flags(Flags::REPEATABLE).docs(
+        "server",
+        "5.0.0",
+        "The subcommands.",
+    ),
 ];
 
 pub(crate) const CONFIG_SPECS: &[Spec] = &[Spec::container("config", CONFIG)

@@ -14,7 +14,11 @@ const XGROUP: &[Spec] = &[
         "5.0.0",
         "Deletes a consumer and its pending entries.",
     ),
-    Spec::local("xgroup|help", 2).docs("stream", "5.0.0", "The subcommands."),
+    Spec::local("xgroup|help", 2).flags(Flags::REPEATABLE).docs(
+        "stream",
+        "5.0.0",
+        "The subcommands.",
+    ),
 ];
 
 const XINFO: &[Spec] = &[
@@ -25,7 +29,11 @@ const XINFO: &[Spec] = &[
         "5.0.0",
         "Lists a group's consumers.",
     ),
-    Spec::local("xinfo|help", 2).docs("stream", "5.0.0", "The subcommands."),
+    Spec::local("xinfo|help", 2).flags(Flags::REPEATABLE).docs(
+        "stream",
+        "5.0.0",
+        "The subcommands.",
+    ),
 ];
 
 pub(crate) const SPECS: &[Spec] = &[

@@ -114,24 +114,31 @@ fn publish(kind: Kind, session: &Session<'_>, request: &Request<'_>, out: &Encod
     defer(session, out, Job::Publish(message))
 }
 
-fn channels(kind: Kind, session: &Session<'_>, request: &Request<'_>, out: &Encoder<'_>) -> Done {
-    if request.len() > 3 {
-        return Err(CommandError::new(format!(
+/// The job that answers a subcommand of `PUBSUB`.
+pub(crate) fn query_job(request: &Request<'_>) -> Result<Job, CommandError> {
+    let name = request[1].to_ascii_lowercase();
+    let (kind, name) =
+        name.strip_prefix(b"shard").map_or((Kind::Channel, &*name), |it| (Kind::Shard, it));
+    match name {
+        b"channels" if request.len() > 3 => Err(CommandError::new(format!(
             "ERR unknown subcommand or wrong number of arguments for '{}'. Try PUBSUB HELP.",
             text(&request[1])
-        )));
+        ))),
+        b"channels" => {
+            let pattern = request.get(2).unwrap_or(b"*");
+            check_name(pattern)?;
+            Ok(Job::Names(kind, Bytes::copy_from_slice(pattern)))
+        }
+        b"numsub" if request.consumed() > BATCH_BYTES_MAX => Err(CommandError::COMMAND_TOO_LARGE),
+        b"numsub" => {
+            Ok(Job::SubscriberCounts(kind, from(request, 2).map(Bytes::copy_from_slice).collect()))
+        }
+        _ => Ok(Job::PatternCount),
     }
-    let pattern = request.get(2).unwrap_or(b"*");
-    check_name(pattern)?;
-    defer(session, out, Job::Names(kind, Bytes::copy_from_slice(pattern)))
 }
 
-fn numsub(kind: Kind, session: &Session<'_>, request: &Request<'_>, out: &Encoder<'_>) -> Done {
-    if request.consumed() > BATCH_BYTES_MAX {
-        return Err(CommandError::COMMAND_TOO_LARGE);
-    }
-    let names = from(request, 2).map(Bytes::copy_from_slice).collect();
-    defer(session, out, Job::SubscriberCounts(kind, names))
+fn query(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    defer(session, out, query_job(request)?)
 }
 
 fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
@@ -166,10 +173,10 @@ pub(super) const HANDLERS: Handlers = &[
     ("sunsubscribe", of_kind!(unsubscribe, Shard)),
     ("publish", of_kind!(publish, Channel)),
     ("spublish", of_kind!(publish, Shard)),
-    ("pubsub|channels", of_kind!(channels, Channel)),
-    ("pubsub|shardchannels", of_kind!(channels, Shard)),
-    ("pubsub|numsub", of_kind!(numsub, Channel)),
-    ("pubsub|shardnumsub", of_kind!(numsub, Shard)),
-    ("pubsub|numpat", |session, _, out| defer(session, out, Job::PatternCount)),
+    ("pubsub|channels", query),
+    ("pubsub|shardchannels", query),
+    ("pubsub|numsub", query),
+    ("pubsub|shardnumsub", query),
+    ("pubsub|numpat", query),
     ("pubsub|help", help),
 ];

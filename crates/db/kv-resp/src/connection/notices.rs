@@ -217,7 +217,7 @@ impl Connection {
                 }
                 job => {
                     let mut out = Encoder::new(&mut self.output, protocol);
-                    run(job, &self.frontend, &self.client, &mut out).await
+                    run_job(job, &self.frontend, &self.client, &mut out).await
                 }
             };
             if let Err(error) = result {
@@ -248,7 +248,8 @@ fn consecutive_messages(first: Message, rest: &[Deferred]) -> Vec<Message> {
     [first].into_iter().chain(others).collect()
 }
 
-async fn run(
+/// Runs a job other than a publication, and writes its reply.
+pub(crate) async fn run_job(
     job: Job,
     frontend: &Frontend,
     client: &Client,

@@ -26,7 +26,8 @@ use super::outages::is_staged_key;
 use super::timer::{TICK, Timer};
 use super::{Caller, large_string};
 use crate::commands::check_channel;
-use crate::connection::{allows, explain, track};
+use crate::commands::pubsub::query_job;
+use crate::connection::{allows, explain, run_job, track};
 use crate::denials::Origin;
 use crate::error::CommandError;
 use crate::eviction::OUT_OF_MEMORY;
@@ -405,6 +406,12 @@ impl Host {
             }),
             Handler::Local if let Role::Publish { is_sharded } = spec.role => {
                 self.publish(if is_sharded { Kind::Shard } else { Kind::Channel }, request, out)?
+            }
+            Handler::Local if spec.role == Role::QuerySubscribers => {
+                let Node { frontend, runtime, .. } = self.node();
+                let run =
+                    |job| runtime.block_on(run_job(job, frontend, &self.caller().client, out));
+                query_job(request).and_then(run)
             }
             Handler::Local if spec.flags.has(Flags::REPEATABLE) => {
                 let mut session = Session {

@@ -152,3 +152,23 @@ async fn a_cluster_that_is_not_upgraded_refuses_pub_sub() {
         assert!(client.call(line).await.contains("upgraded"), "{line}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_script_counts_the_subscribers_of_all_nodes_and_a_muted_client_gets_its_confirmations() {
+    let site = Site::sharded().await;
+    let (mut client, mut subscriber) = (site.connect(n(1)).await, site.connect(n(2)).await);
+    subscriber.send("CLIENT REPLY OFF \n PING \n SUBSCRIBE a b \n PING \n UNSUBSCRIBE b").await;
+    subscriber.expect(&["[subscribe a 1]", "[subscribe b 2]", "[unsubscribe b 1]"]).await;
+    let script = "EVAL return(redis.call(unpack(ARGV))) 0";
+    client.until(&format!("{script} PUBSUB NUMSUB a b"), "[a 1 b 0]").await;
+    for line in [
+        "PUBSUB CHANNELS",
+        "PUBSUB NUMPAT",
+        "PUBSUB SHARDNUMSUB a",
+        "PUBSUB HELP",
+        "CLUSTER MYID",
+        "COMMAND COUNT",
+    ] {
+        assert_eq!(client.retry(&format!("{script} {line}")).await, client.retry(line).await);
+    }
+}
