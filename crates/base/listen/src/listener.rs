@@ -92,7 +92,7 @@ impl Socket {
     pub fn listener(self) -> Result<Listener, Error> {
         let inner = TcpListener::from_std(self.socket)
             .map_err(|source| Error::System { address: self.address, source })?;
-        Ok(Listener { inner, local: self.local, trouble: None })
+        Ok(Listener { inner, local: self.local, is_for_peers: false, trouble: None })
     }
 }
 
@@ -111,6 +111,7 @@ pub struct Connection {
 pub struct Listener {
     inner: TcpListener,
     local: SocketAddr,
+    is_for_peers: bool,
     trouble: Option<AcceptFailures>,
 }
 
@@ -122,6 +123,15 @@ struct AcceptFailures {
 }
 
 impl Listener {
+    /// Lets it use half of the reserved file descriptors, so that the clients of other listeners
+    /// cannot lock out peers and operators. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn for_peers(mut self) -> Self {
+        self.is_for_peers = true;
+        self
+    }
+
     /// The listener's address.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
@@ -142,7 +152,9 @@ impl Listener {
                 ready!(trouble.pause.as_mut().poll(context));
             }
             match ready!(self.inner.poll_accept(context)) {
-                Ok((stream, _)) if is_reserved(&stream) => self.hold_on(&Errno::MFILE.into()),
+                Ok((stream, _)) if is_reserved(&stream, self.is_for_peers) => {
+                    self.hold_on(&Errno::MFILE.into())
+                }
                 Ok((stream, peer)) => {
                     if let Some(AcceptFailures { since, .. }) = self.trouble.take() {
                         let lasted = since.elapsed();
@@ -188,10 +200,11 @@ impl Stream for Listener {
 
 /// Whether a socket has one of the reserved descriptors. The kernel assigns the lowest free one
 /// (see open(2)), so all others are then in use.
-fn is_reserved(stream: &TcpStream) -> bool {
+fn is_reserved(stream: &TcpStream, is_for_peers: bool) -> bool {
     let number = u64::from(stream.as_raw_fd().unsigned_abs());
     let limit = getrlimit(Resource::Nofile).current;
-    limit.is_some_and(|limit| number >= limit - RESERVED_MAX.min(limit / 8))
+    let reserved = |limit: u64| RESERVED_MAX.min(limit / 8) / if is_for_peers { 2 } else { 1 };
+    limit.is_some_and(|limit| number >= limit - reserved(limit))
 }
 
 /// Enables `TCP_NODELAY`, and keepalive to detect dead peers.

@@ -67,6 +67,9 @@ pub(crate) struct Settings {
     /// can use --resp-listen [default: off]
     #[arg(long, env = "KONTIKI_SENTINEL_LISTEN", value_name = "ADDR")]
     sentinel_listen: Option<String>,
+    /// Names of the master for Sentinel clients, besides `mymaster`
+    #[arg(long, env = "KONTIKI_SENTINEL_NAME", value_delimiter = ',', value_name = "NAME")]
+    sentinel_name: Vec<String>,
     /// Listen address for gRPC clients and the other nodes [default: 127.0.0.1:7379]
     #[arg(long, env = "KONTIKI_GRPC_LISTEN", value_name = "ADDR")]
     grpc_listen: Option<String>,
@@ -275,6 +278,7 @@ pub(crate) struct Node {
     pub(crate) resp: resp_server::Options,
     pub(crate) resp_advertise: Option<String>,
     pub(crate) sentinel_listen: Option<String>,
+    pub(crate) sentinel_names: Vec<String>,
     /// `None` disables the line frontend.
     pub(crate) line: Option<line_server::Options>,
     pub(crate) http: Http,
@@ -364,7 +368,15 @@ impl Settings {
         let resp_advertise = self.resp_advertise.map(advertised).transpose()?;
         let is_console_insecure = self.insecure_console.unwrap_or(false);
         let http = Http { listen: http_listen, is_console_insecure };
-        Ok(Node { config, resp, resp_advertise, sentinel_listen: self.sentinel_listen, line, http })
+        Ok(Node {
+            config,
+            resp,
+            resp_advertise,
+            sentinel_listen: self.sentinel_listen,
+            sentinel_names: self.sentinel_name,
+            line,
+            http,
+        })
     }
 }
 

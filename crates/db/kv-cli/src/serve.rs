@@ -103,7 +103,8 @@ impl ServeConfig {
 
 pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
-    let config::Node { config, resp, resp_advertise, sentinel_listen, line, http } = serve.node;
+    let config::Node { config, resp, resp_advertise, sentinel_listen, sentinel_names, line, http } =
+        serve.node;
     let id = config.node_id;
     let data_dir = config.data_dir.clone();
     let config = config.validate().context(INVALID)?;
@@ -128,7 +129,10 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     if let Some(listen) = sentinel_listen {
         frontends.open_sentinel(&node, &kv::resp_server::Options { listen, ..resp })?;
     }
-    frontends.resp_servers().for_each(|server| serve.scripts.apply(server));
+    for server in frontends.resp_servers() {
+        serve.scripts.apply(server);
+        server.name_master(&sentinel_names);
+    }
     say!("listening: {}", frontends.addresses());
     let mut failed = node.failed();
     let handle = node.handle();
@@ -242,8 +246,12 @@ async fn stop(
         archive.close().await;
     }
     if together {
+        frontends.close_redis_clients().await;
         handle.admin().shutdown_together().await;
     } else {
+        // A client that reconnects at once must find another leader.
+        handle.admin().transfer_leaderships().await;
+        frontends.close_redis_clients().await;
         handle.admin().shutdown().await;
     }
     frontends.close().await;

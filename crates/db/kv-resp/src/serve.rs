@@ -235,14 +235,27 @@ impl RespServer {
         self.local
     }
 
-    /// Stops accepting, answers the pipelines in flight, and then closes every connection.
-    pub async fn shutdown(self) {
+    /// Gives the master further names in Sentinel's protocol. Internal.
+    #[doc(hidden)]
+    pub fn name_master(&self, names: &[String]) {
+        names.iter().for_each(|name| self.frontend.sentinel.add_name(Some(name.as_bytes())));
+    }
+
+    /// The first part of [`Self::shutdown`], which returns once all clients are gone. It may be
+    /// cancelled. Internal.
+    #[doc(hidden)]
+    pub async fn close_clients(&self) {
         self.frontend.clients.close();
         // A slow script would delay the shutdown by up to its time limit.
         self.frontend
             .executor
             .set_time_limit(self.frontend.executor.time_limit().min(SCRIPT_GRACE));
         self.frontend.clients.stop_all().await;
+    }
+
+    /// Stops accepting, answers the pipelines in flight, and then closes every connection.
+    pub async fn shutdown(self) {
+        self.close_clients().await;
         self.stop.send_replace(true);
         for thread in self.threads {
             // The threads exit promptly now. A thread that panicked has already reported it.
@@ -309,6 +322,8 @@ impl Acceptor {
         let frontend = Arc::clone(&self.frontend);
         // It ends with this thread's runtime.
         tokio::spawn(async move { announce_masters(&frontend).await });
+        // Clients wait in the listener's queue meanwhile.
+        self.frontend.handle.monitor().until_peers_are_known().await;
         loop {
             tokio::select! {
                 arrived = listener.accept() => self.take(arrived.stream, arrived.peer).await,

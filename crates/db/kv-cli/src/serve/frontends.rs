@@ -96,6 +96,17 @@ impl Frontends {
         format!("resp={} grpc={} http={}{line}", self.resp.local_addr(), self.grpc, self.http)
     }
 
+    /// Answers what the Redis clients have sent, and closes their connections, while the node still
+    /// runs. Clients retry after a closed connection, but pass an error reply on to the application.
+    pub(crate) async fn close_redis_clients(&self) {
+        let until = Instant::now() + GRACE_PERIOD;
+        for server in self.resp_servers() {
+            if timeout_at(until, server.close_clients()).await.is_err() {
+                tracing::info!(target: LOG_TARGET, "stopping the node before all commands have ended");
+            }
+        }
+    }
+
     /// Finishes the requests in flight and closes. Idle connections are not waited for, because the
     /// node has stopped.
     pub(crate) async fn close(self) {

@@ -10,6 +10,7 @@ use crate::api::database::Database;
 use crate::error::{AdminError, ExecuteError};
 use crate::node::handle::ReplicaHandle;
 use crate::node::inbox::Control;
+use crate::node::runner::transfer_leaderships;
 use crate::node::shared::ShutdownMode;
 use crate::shards::ShardError;
 use crate::shards::controller::Controller;
@@ -86,6 +87,12 @@ impl Admin {
     /// As [`Self::shutdown`], without the leadership transfer. For stopping all nodes at once.
     pub async fn shutdown_together(&self) {
         self.end(ShutdownMode::Together).await;
+    }
+
+    /// The first step of [`Self::shutdown`], after which the node still serves. Internal.
+    #[doc(hidden)]
+    pub async fn transfer_leaderships(&self) {
+        transfer_leaderships(&self.home).await;
     }
 
     async fn end(&self, mode: ShutdownMode) {

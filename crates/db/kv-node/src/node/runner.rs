@@ -132,18 +132,7 @@ impl Runner {
         let home =
             ReplicaHandle { replica: Arc::clone(&self.home), transport: self.transport.clone() };
         match mode {
-            // A leadership transfer that takes longer than an election gains nothing.
-            ShutdownMode::TransferLeadership => {
-                let election = self.home.node.config.raft.election_timeout_max;
-                let groups =
-                    self.home.node.replicas.all().into_iter().map(|replica| ReplicaHandle {
-                        replica,
-                        transport: self.transport.clone(),
-                    });
-                let groups =
-                    groups.map(|group| transfer_leadership(group, election.min(limit / 2)));
-                groups.collect::<JoinSet<()>>().join_all().await;
-            }
+            ShutdownMode::TransferLeadership => transfer_leaderships(&home).await,
             ShutdownMode::Together => {}
         }
         cleanup::flush(&Router::new(&home)).await;
@@ -206,6 +195,17 @@ impl Runner {
         join(worker);
         self.home.node.replicas.clear();
     }
+}
+
+/// Transfers the leadership of every group that this node leads.
+pub(crate) async fn transfer_leaderships(home: &ReplicaHandle) {
+    let config = &home.node().config;
+    // A transfer that takes longer than an election gains nothing.
+    let limit = config.raft.election_timeout_max.min(config.shutdown_timeout / 2);
+    let replicas = home.node().replicas.all().into_iter();
+    let groups =
+        replicas.map(|replica| ReplicaHandle { replica, transport: home.transport.clone() });
+    groups.map(|group| transfer_leadership(group, limit)).collect::<JoinSet<()>>().join_all().await;
 }
 
 /// Transfers a group's leadership, if this node leads and another voter is reachable.

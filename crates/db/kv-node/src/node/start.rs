@@ -184,7 +184,7 @@ fn open_listener(config: &Config) -> Result<Option<Listener>, StartError> {
     }
     listen::bind(&config.listen, config.reach)
         .and_then(listen::Socket::listener)
-        .map(Some)
+        .map(|it| Some(it.for_peers()))
         .map_err(StartError::Listen)
 }
 

@@ -4,6 +4,7 @@
 //! node also records its own in the log.
 
 use core::sync::atomic::Ordering;
+use core::time::Duration;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -12,6 +13,7 @@ use kv_core::{Batch, Command, SlotSet, SystemChange, SystemRecord};
 use listen::host_of;
 use shard_core::NodeZones;
 use stdx::{GroupId, NodeId};
+use tokio::time::timeout;
 
 use super::ShardError;
 use crate::api::monitor::Monitor;
@@ -22,6 +24,9 @@ use crate::shards::controller::Controller;
 
 /// The name prefix of these records; the node's number follows.
 const PREFIX: &[u8] = b"doors/resp/";
+
+/// The longest wait for the first probes after a start.
+const PROBE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A node's address for Redis clients.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -172,6 +177,17 @@ impl Monitor {
         let mut members = self.home.replica.published.snapshot().membership.members();
         members.remove(&self.node_id());
         members.into_iter().filter_map(|node| self.resp_place(node)).collect()
+    }
+
+    /// Waits a moment until every other member has been asked for its RESP address. A cluster client
+    /// that is shown only this node forgets its other addresses, and then cannot fail over. Internal.
+    #[doc(hidden)]
+    pub async fn until_peers_are_known(&self) {
+        let mut peers = self.home.replica.published.snapshot().membership.members();
+        peers.remove(&self.node_id());
+        let mut probed = self.home.transport.routes().probed.subscribe();
+        let _known_or_late =
+            timeout(PROBE_WAIT_MAX, probed.wait_for(|it| it.is_superset(&peers))).await;
     }
 
     /// The cluster layout; `None` while one group has all slots.

@@ -40,22 +40,32 @@ pub(super) async fn run(transport: Transport, peer: NodeId) -> Infallible {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        if !transport.owner().features().has_enabled(Feature::Level11) {
-            continue;
+        if transport.owner().features().has_enabled(Feature::Level11) {
+            connection = probe_and_record(&transport, peer, connection).await;
         }
-        routes.update(|table| table.probing(clock::now(), peer));
-        let probed = timeout(LinkTable::PROBE_TIMEOUT, probe(&transport, peer, connection.take()));
-        match probed.await {
-            Ok(Ok((open, (address, ages)))) => {
-                connection = Some(open);
-                routes.update(|table| table.answered(clock::now(), peer, &ages));
-                routes.resp_addresses.lock().insert(peer, address.into());
-            }
-            Ok(Err(error)) if error.is_refusal() => routes.update(|table| table.refused(peer)),
-            // The link's own connection logs why a peer is unreachable.
-            Ok(Err(_)) | Err(_) => {}
-        }
+        routes.probed.send_if_modified(|peers| peers.insert(peer));
     }
+}
+
+/// Returns the connection if the peer has answered.
+async fn probe_and_record(
+    transport: &Transport,
+    peer: NodeId,
+    connection: Option<ItemReader<Stream>>,
+) -> Option<ItemReader<Stream>> {
+    let routes = transport.routes();
+    routes.update(|table| table.probing(clock::now(), peer));
+    match timeout(LinkTable::PROBE_TIMEOUT, probe(transport, peer, connection)).await {
+        Ok(Ok((open, (address, ages)))) => {
+            routes.update(|table| table.answered(clock::now(), peer, &ages));
+            routes.resp_addresses.lock().insert(peer, address.into());
+            return Some(open);
+        }
+        Ok(Err(error)) if error.is_refusal() => routes.update(|table| table.refused(peer)),
+        // The link's own connection logs why a peer is unreachable.
+        Ok(Err(_)) | Err(_) => {}
+    }
+    None
 }
 
 async fn probe(

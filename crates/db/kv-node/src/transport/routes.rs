@@ -1,7 +1,7 @@
 //! The route to each peer, and what else the probes have found.
 
 use core::sync::atomic::AtomicBool;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -23,6 +23,8 @@ pub(crate) struct Routes {
     pub(crate) is_resp_mapped: AtomicBool,
     /// Those of the peers.
     pub(crate) resp_addresses: Mutex<BTreeMap<NodeId, Arc<str>>>,
+    /// The peers whose first probe has ended, with or without an answer.
+    pub(crate) probed: watch::Sender<BTreeSet<NodeId>>,
 }
 
 impl Routes {

@@ -139,7 +139,7 @@ fn server(frontend: &Frontend, port: u16, text: &mut Text) {
     text.line("redis_version", version::REDIS);
     text.line("redis_git_sha1", "00000000");
     text.line("redis_git_dirty", 0);
-    text.line("redis_mode", "standalone");
+    text.line("redis_mode", if frontend.sentinel.is_dedicated { "sentinel" } else { "standalone" });
     text.line("kontiki_version", version::KONTIKI);
     text.line("os", std::env::consts::OS);
     text.line("arch_bits", usize::BITS);

@@ -30,16 +30,27 @@ pub(crate) async fn announce_masters(frontend: &Frontend) {
             && let Some(new) = monitor.resp_place(new)
         {
             let old = monitor.resp_place(old).unwrap_or_else(|| new.clone());
-            let change = format!(" {} {} {} {}", old.host, old.port, new.host, new.port);
-            for name in frontend.sentinel.names() {
-                let payload = [&name, change.as_bytes()].concat();
-                let message = Message::new(Kind::Channel, SWITCH_MASTER, &payload);
-                frontend.handle.database().broker().publish_here(message);
-            }
+            frontend.sentinel.names().iter().for_each(|name| announce(frontend, name, &old, &new));
         }
         if leadership.changed().await.is_err() {
             return;
         }
+    }
+}
+
+/// Publishes the events of a failover. node-redis acts only on the first two, so they are published
+/// whatever has become of the old master: that it is frozen is known only seconds later.
+fn announce(frontend: &Frontend, name: &[u8], old: &Place, new: &Place) {
+    let [old, new] = [old, new].map(|it| format!(" {} {}", it.host, it.port));
+    let events: [(&[u8], &str, String); 3] = [
+        (b"+sdown", "master ", old.clone()),
+        (b"+odown", "master ", old.clone()),
+        (SWITCH_MASTER, "", old + &new),
+    ];
+    for (channel, role, addresses) in events {
+        let payload = [role.as_bytes(), name, addresses.as_bytes()].concat();
+        let message = Message::new(Kind::Channel, channel, &payload);
+        frontend.handle.database().broker().publish_here(message);
     }
 }
 

@@ -44,7 +44,13 @@ async fn sentinels_name_the_leader_and_announce_its_successor() {
         assert_eq!(nodes.matches(flags).count(), 2, "{nodes}");
     }
     subscriber.call("SUBSCRIBE +switch-master").await;
+    let mut watcher = site.connect(other).await;
+    watcher.call("PSUBSCRIBE +?down").await;
     site.kill(leader);
+    for event in ["+sdown", "+odown"] {
+        let down = format!("[pmessage +?down {event} master app 127.0.0.1 {port}]");
+        while watcher.next().await != down {}
+    }
     let switch = format!("[message +switch-master app 127.0.0.1 {port} 127.0.0.1 ");
     while !subscriber.next().await.starts_with(&switch) {}
     sentinel.until("SENTINEL REPLICAS app", " flags s_down,slave ").await;
@@ -86,4 +92,16 @@ async fn nodes_that_advertise_one_address_appear_as_one_primary() {
     for view in ["CLUSTER SLOTS", "CLUSTER NODES"] {
         assert_eq!(client.call(view).await.matches("::1").count(), 1, "{view}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_topology_after_a_restart_names_the_other_nodes() {
+    let mut site = Site::of(3).await;
+    site.until_introduced().await;
+    let [_, follower, _] = site.roles().await;
+    site.kill(follower);
+    site.cluster.start(follower).await;
+    site.listen(follower);
+    let slots = site.connect(follower).await.call("CLUSTER SLOTS").await;
+    assert!(slots.matches("127.0.0.1").count() > 1, "{slots}");
 }
