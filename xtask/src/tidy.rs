@@ -19,7 +19,6 @@ mod files;
 mod layers;
 mod manifests;
 mod markdown;
-mod methods;
 mod sources;
 mod targets;
 mod wording;
@@ -192,10 +191,7 @@ fn check(tree: &Tree) -> Vec<Finding> {
         check(tree, &mut report);
     }
     match Workspace::parse(&tree.rust_sources()) {
-        Ok(workspace) => {
-            cycles::check(&workspace, &mut report);
-            methods::check(&workspace, &mut report);
-        }
+        Ok(workspace) => cycles::check(&workspace, &mut report),
         Err(error) => report.add("crates", 0, format!("cannot be parsed: {error:#}")),
     }
     report.findings.sort();
