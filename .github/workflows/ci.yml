@@ -50,6 +50,22 @@ jobs:
         with: { persist-credentials: false }
       - run: cargo xtask ci sim
 
+  # A rolling upgrade under load from the previous release, with a rollback of one node.
+  upgrade:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    permissions: { contents: read }
+    steps:
+      - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
+        with: { persist-credentials: false, fetch-depth: 0 }
+      - run: git worktree add "$RUNNER_TEMP/previous" 76200ece
+      - run: cargo build --bin kontiki
+        working-directory: ${{ runner.temp }}/previous
+      - run: cargo xtask test -p kontiki upgrade::a_sharded_cluster
+        env:
+          KONTIKI_OLD_BINARY: ${{ runner.temp }}/previous/target/debug/kontiki
+
   # The benchmark programs are a separate workspace, which the other jobs do not compile.
   bench:
     if: github.event_name != 'schedule'

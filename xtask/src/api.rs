@@ -1,7 +1,8 @@
 //! `cargo xtask api`: checks that the public Rust items of the released commits still exist.
 //!
-//! An item must keep its path and its signature; a re-export or a type alias will do. Additions are
-//! not reported. `cargo semver-checks` does not fit: it takes a re-export from another crate of the
+//! An item must keep its path and its signature; a re-export or a type alias will do. The only
+//! additions that count are new fields and variants of the exhaustive types that users see.
+//! `cargo semver-checks` does not fit: it takes a re-export from another crate of the
 //! workspace for a removal.
 
 mod surface;
@@ -17,7 +18,25 @@ use crate::tidy::Tree;
 use surface::Surface;
 
 /// The commits whose interface every later release keeps: see `docs/compatibility.md`.
-const RELEASES: [&str; 3] = ["fc7205b", "09b40e6", "cbb5205"];
+const RELEASES: [&str; 4] = ["fc7205b", "09b40e6", "cbb5205", "76200ece"];
+
+/// The first releases promised every public item. Later ones promise only the documented items of
+/// [`USER_CRATES`].
+const WHOLE_RELEASES: usize = 3;
+
+const USER_CRATES: &[&str] = &[
+    "actors",
+    "geo",
+    "kmeans",
+    "kv",
+    "kv_client",
+    "kv_proto",
+    "lsp",
+    "mapreduce",
+    "market",
+    "market_proto",
+    "raft",
+];
 
 /// Signatures that changed without breaking their uses: a parameter that became `impl Into`, and
 /// an array that grows with each fuzz target.
@@ -27,22 +46,33 @@ pub(crate) fn run() -> Result<()> {
     let tree = Tree::read(&sh::root())?;
     let current = Surface::of(&Workspace::parse(&tree.rust_sources())?);
     let mut releases = Vec::new();
-    for commit in RELEASES {
+    for (nth, commit) in RELEASES.into_iter().enumerate() {
         let files = sources_at(commit)?;
         let files = files.iter().map(|(path, text)| (&**path, &**text));
-        releases.push(Surface::of(&Workspace::parse(&files.collect())?));
+        let surface = Surface::of(&Workspace::parse(&files.collect())?);
+        releases.push(if nth < WHOLE_RELEASES {
+            surface
+        } else {
+            surface.documented_in(USER_CRATES)
+        });
     }
     let mut count = 0;
     for (nth, released) in releases.iter().enumerate() {
         // Where two releases disagree, the later one is kept.
-        let superseded = releases.get(nth + 1).map(|next| released.broken_in(next));
+        let next = releases[..WHOLE_RELEASES].get(nth + 1);
+        let superseded = next.map(|next| released.broken_in(next));
         let superseded = superseded.unwrap_or_default();
-        for (path, problem) in released.broken_in(&current) {
-            if !GENERALIZED.contains(&path) && superseded.iter().all(|(it, _)| *it != path) {
-                eprintln!("{}: {path} {problem}", RELEASES[nth]);
-                count += 1;
-            }
+        let mut problems = released.broken_in(&current);
+        problems.retain(|(path, _)| {
+            !GENERALIZED.contains(path) && superseded.iter().all(|(it, _)| it != path)
+        });
+        if nth >= WHOLE_RELEASES {
+            problems.extend(released.extended_in(&current));
         }
+        for (path, problem) in &problems {
+            eprintln!("{}: {path} {problem}", RELEASES[nth]);
+        }
+        count += problems.len();
     }
     if count > 0 {
         bail!("{count} released items are gone or changed: keep each one in a `compat` module");

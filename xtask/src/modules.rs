@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
 use quote::ToTokens as _;
-use syn::{Attribute, Item, UseTree, Visibility};
+use syn::{Attribute, Item, ItemUse, UseTree, Visibility};
 
 /// The longest chain of imports that is followed. Glob imports can form a cycle.
 const IMPORT_DEPTH_MAX: usize = 12;
@@ -26,6 +26,8 @@ pub(crate) struct Binding {
     /// `*` for a glob import.
     pub(crate) name: String,
     pub(crate) visibility: Visibility,
+    /// It has `#[doc(hidden)]`.
+    pub(crate) is_hidden: bool,
     target: Target,
 }
 
@@ -99,12 +101,13 @@ impl Workspace {
                     self.modules[id].bindings.push(Binding {
                         name: module.ident.to_string(),
                         visibility: module.vis,
+                        is_hidden: is_hidden(&module.attrs),
                         target: Target::Defined(Definition::Module(child)),
                     });
                 }
                 Item::Use(import) if !is_test(&import.attrs) => {
                     let bindings = &mut self.modules[id].bindings;
-                    flatten(&import.tree, Vec::new(), &import.vis, bindings);
+                    flatten(&import.tree, Vec::new(), &import, bindings);
                 }
                 Item::Mod(_) | Item::Use(_) => {}
                 item => self.modules[id].define(id, item),
@@ -198,6 +201,7 @@ impl Module {
             self.bindings.push(Binding {
                 name: name.to_string(),
                 visibility: visibility.clone(),
+                is_hidden: is_hidden(attributes),
                 target: Target::Defined(Definition::Item(id, self.items.len())),
             });
         }
@@ -207,24 +211,28 @@ impl Module {
 
 /// Whether an item is compiled for unit tests only.
 pub(crate) fn is_test(attributes: &[Attribute]) -> bool {
-    let is_test = |it: &Attribute| it.meta.to_token_stream().to_string() == "cfg (test)";
-    attributes.iter().any(is_test)
+    has_attribute(attributes, "cfg (test)")
 }
 
-fn flatten(
-    tree: &UseTree,
-    mut path: Vec<String>,
-    visibility: &Visibility,
-    into: &mut Vec<Binding>,
-) {
+/// Whether an item is left out of the documentation.
+pub(crate) fn is_hidden(attributes: &[Attribute]) -> bool {
+    has_attribute(attributes, "doc (hidden)")
+}
+
+/// Whether one of the attributes has these tokens.
+pub(crate) fn has_attribute(attributes: &[Attribute], tokens: &str) -> bool {
+    attributes.iter().any(|it| it.meta.to_token_stream().to_string() == tokens)
+}
+
+fn flatten(tree: &UseTree, mut path: Vec<String>, import: &ItemUse, into: &mut Vec<Binding>) {
     let (last, rename) = match tree {
         UseTree::Path(it) => {
             path.push(it.ident.to_string());
-            return flatten(&it.tree, path, visibility, into);
+            return flatten(&it.tree, path, import, into);
         }
         UseTree::Group(it) => {
             for tree in &it.items {
-                flatten(tree, path.clone(), visibility, into);
+                flatten(tree, path.clone(), import, into);
             }
             return;
         }
@@ -237,7 +245,8 @@ fn flatten(
     }
     into.push(Binding {
         name: rename.or_else(|| path.last().cloned()).unwrap_or_default(),
-        visibility: visibility.clone(),
+        visibility: import.vis.clone(),
+        is_hidden: is_hidden(&import.attrs),
         target: Target::Imported(path),
     });
 }

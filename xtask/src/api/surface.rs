@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proc_macro2::{TokenStream, TokenTree};
 use quote::{ToTokens, quote};
-use syn::{Fields, FnArg, ImplItem, Item, ItemImpl, Signature, TraitItem, Type, Visibility};
+use syn::{
+    Attribute, Fields, FnArg, ImplItem, Item, ItemImpl, Signature, TraitItem, Type, Visibility,
+};
 
-use crate::modules::{Definition, Workspace, is_test};
+use crate::modules::{Definition, Workspace, has_attribute, is_hidden, is_test};
 
 /// A signature as tokens, without lifetimes, parameter names, attributes and module prefixes.
 type Shape = Vec<String>;
@@ -17,6 +19,12 @@ pub(super) struct Surface {
     shapes: BTreeMap<String, BTreeSet<Shape>>,
     /// The name under which the type or trait at a path is defined.
     names: BTreeMap<String, String>,
+    /// The fields or variants of each type that a program can list exhaustively.
+    exhaustive: BTreeMap<String, BTreeSet<String>>,
+    /// The fields or variants of every type.
+    parts: BTreeMap<String, BTreeSet<String>>,
+    /// The paths that have `#[doc(hidden)]`.
+    hidden: BTreeSet<String>,
 }
 
 struct Walk<'w> {
@@ -44,6 +52,34 @@ impl Surface {
             walk.module(name, *root);
         }
         walk.surface
+    }
+
+    /// Keeps only the documented items of some crates.
+    pub(super) fn documented_in(mut self, crates: &[&str]) -> Self {
+        let hidden = std::mem::take(&mut self.hidden);
+        let is_kept = |path: &String| {
+            let ends = path.match_indices([':', '.']).map(|it| it.0).chain([path.len()]);
+            let mut prefixes = ends.map(|end| &path[..end]);
+            prefixes.next().is_some_and(|it| crates.contains(&it))
+                && !prefixes.any(|it| hidden.contains(it))
+        };
+        self.shapes.retain(|path, _| is_kept(path));
+        self.exhaustive.retain(|path, _| is_kept(path));
+        self
+    }
+
+    /// The exhaustive types of this surface that have more fields or variants in a newer one.
+    pub(super) fn extended_in<'s>(&'s self, newer: &Self) -> Vec<(&'s str, String)> {
+        let extended = self.exhaustive.iter().filter_map(|(path, old)| {
+            let added = Vec::from_iter(newer.parts.get(path)?.difference(old).map(String::as_str));
+            let problem = match (added.is_empty(), newer.exhaustive.contains_key(path)) {
+                (true, true) => return None,
+                (true, false) => "can no longer be listed exhaustively".to_owned(),
+                (false, _) => format!("is exhaustive, and has gained {}", added.join(", ")),
+            };
+            Some((path.as_str(), problem))
+        });
+        extended.collect()
     }
 
     /// The paths of this surface that a newer one lacks or has changed, each with the problem.
@@ -87,6 +123,7 @@ impl Walk<'_> {
             let inner = format!("{path}::{}", binding.name);
             if !is_glob {
                 self.add(inner.clone(), &TokenStream::new());
+                self.surface.hidden.extend(binding.is_hidden.then(|| inner.clone()));
             }
             for definition in self.workspace.follow(module, binding) {
                 match definition {
@@ -117,15 +154,17 @@ impl Walk<'_> {
                 return;
             }
             Item::Struct(it) => {
-                self.fields(path, &it.fields, is_public);
+                self.fields(path, &it.fields, &it.attrs, is_public);
                 &it.ident
             }
             Item::Enum(it) => {
                 for variant in &it.variants {
                     let path = format!("{path}::{}", variant.ident);
-                    self.fields(&path, &variant.fields, |_| true);
+                    self.fields(&path, &variant.fields, &variant.attrs, |_| true);
                     self.add(path, &TokenStream::new());
                 }
+                let variants = it.variants.iter().map(|it| it.ident.to_string());
+                self.parts(path, variants.collect(), &it.attrs, true);
                 &it.ident
             }
             Item::Trait(it) => {
@@ -142,12 +181,34 @@ impl Walk<'_> {
         self.members(path, Definition::Item(module, index));
     }
 
-    fn fields(&mut self, path: &str, fields: &Fields, is_shown: fn(&Visibility) -> bool) {
-        for (member, field) in fields.members().zip(fields) {
-            if is_shown(&field.vis) {
-                self.add(format!("{path}.{}", member.to_token_stream()), &field.ty);
-            }
+    fn fields(
+        &mut self,
+        path: &str,
+        fields: &Fields,
+        attributes: &[Attribute],
+        is_shown: fn(&Visibility) -> bool,
+    ) {
+        let names = fields.members().map(|it| it.to_token_stream().to_string());
+        for (name, field) in names.clone().zip(fields).filter(|it| is_shown(&it.1.vis)) {
+            self.surface.hidden.extend(is_hidden(&field.attrs).then(|| format!("{path}.{name}")));
+            self.add(format!("{path}.{name}"), &field.ty);
         }
+        self.parts(path, names.collect(), attributes, fields.iter().all(|it| is_shown(&it.vis)));
+    }
+
+    /// Records the fields or variants of a type, or the fields of a variant.
+    fn parts(
+        &mut self,
+        path: &str,
+        parts: BTreeSet<String>,
+        attributes: &[Attribute],
+        are_shown: bool,
+    ) {
+        self.surface.hidden.extend(is_hidden(attributes).then(|| path.to_owned()));
+        if are_shown && !has_attribute(attributes, "non_exhaustive") {
+            self.surface.exhaustive.insert(path.to_owned(), parts.clone());
+        }
+        self.surface.parts.insert(path.to_owned(), parts);
     }
 
     fn members(&mut self, path: &str, owner: Definition) {
@@ -155,7 +216,9 @@ impl Walk<'_> {
         for member in blocks.into_iter().flatten().flat_map(|block| &block.items) {
             match member {
                 ImplItem::Fn(it) if is_public(&it.vis) && !is_test(&it.attrs) => {
-                    self.add(format!("{path}::{}", it.sig.ident), &function(&it.sig));
+                    let path = format!("{path}::{}", it.sig.ident);
+                    self.surface.hidden.extend(is_hidden(&it.attrs).then(|| path.clone()));
+                    self.add(path, &function(&it.sig));
                 }
                 ImplItem::Const(it) if is_public(&it.vis) => {
                     self.add(format!("{path}::{}", it.ident), &it.ty);
@@ -237,6 +300,24 @@ mod tests {
         assert_eq!(released.broken_in(&renamed), []);
         let changed = of("pub type A = B; pub type B = i8; pub fn f(a: B) {}");
         assert_eq!(released.broken_in(&changed).len(), 1);
+    }
+
+    #[test]
+    fn a_documented_exhaustive_type_of_a_crate_for_users_may_not_grow() {
+        let of = |more: &str| {
+            let (field, variant) = (format!("pub {more}: u8"), more.to_uppercase());
+            let text = format!(
+                "pub struct Open {{ {field} }} pub struct Private {{ a: u8, {field} }} \
+                 pub enum Closed {{ {variant} }} #[non_exhaustive] pub enum Growing {{ {variant} }} \
+                 #[doc(hidden)] pub mod internal {{ pub enum Hidden {{ {variant} }} }}"
+            );
+            let files = [("crates/x/src/lib.rs", &*text), ("crates/y/src/lib.rs", &*text)];
+            Surface::of(&Workspace::parse(&files.into()).unwrap())
+        };
+        let released = of("b").documented_in(&["x"]);
+        assert_eq!(released.extended_in(&of("b")), []);
+        let paths = Vec::from_iter(released.extended_in(&of("c")).into_iter().map(|it| it.0));
+        assert_eq!(paths, ["x::Closed", "x::Open"]);
     }
 
     #[test]
