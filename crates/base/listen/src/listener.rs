@@ -153,7 +153,7 @@ impl Listener {
             }
             match ready!(self.inner.poll_accept(context)) {
                 Ok((stream, _)) if is_reserved(&stream, self.is_for_peers) => {
-                    self.hold_on(&Errno::MFILE.into())
+                    self.hold_on(&Errno::MFILE.into());
                 }
                 Ok((stream, peer)) => {
                     if let Some(AcceptFailures { since, .. }) = self.trouble.take() {
