@@ -1,7 +1,7 @@
 //! Feature levels: new log commands and formats are used only once every member supports them.
 //!
 //! [`negotiation`] has the rules. This file makes their outcome durable, publishes it, and drives
-//! them at the leader. `docs/compatibility.md` describes a rolling upgrade and how to add a level.
+//! them at the leader. `docs/operations/upgrades.md` describes a rolling upgrade.
 
 pub(crate) mod level;
 mod negotiation;
