@@ -125,10 +125,10 @@ fn without_global_options(help: &str) -> Vec<&str> {
 
 /// The commands that a help text lists.
 fn commands(help: &str) -> impl Iterator<Item = &str> {
-    help.lines()
-        .skip_while(|line| *line != "Commands:")
-        .skip(1)
-        .take_while(|line| !line.is_empty())
+    let is_heading = |line: &str| line.starts_with("Commands") && line.ends_with(':');
+    help.split("\n\n")
+        .filter(move |paragraph| paragraph.lines().next().is_some_and(is_heading))
+        .flat_map(str::lines)
         // Continuation lines are indented further.
         .filter_map(|line| line.strip_prefix("  "))
         .filter(|line| !line.starts_with(' '))
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn commands_are_found_in_a_help_text() {
         let help = "Keep locks\n\nCommands:\n  take  Take one,\n          or wait\n  free  Free it\n  \
-                    help  Print this\n\nOptions:\n  -h, --help\n";
-        assert_eq!(commands(help).collect::<Vec<_>>(), ["take", "free"]);
+                    help  Print this\n\nCommands for operators:\n  list  List them\n\nOptions:\n  -h, --help\n";
+        assert_eq!(commands(help).collect::<Vec<_>>(), ["take", "free", "list"]);
     }
 }

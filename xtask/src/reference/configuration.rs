@@ -20,14 +20,35 @@ engine-memory = \"8GiB\"
 
 Settings of the whole cluster are changed by commands: see `kontiki cluster`, `kontiki shard` and
 `kontiki user` in the [command line reference](cli.md).
-
-| Key | Variable | Default | Meaning |
-| --- | --- | --- | --- |
 ";
+
+const TABLE_HEAD: &str = "| Key | Variable | Default | Meaning |\n| --- | --- | --- | --- |\n";
 
 pub(super) fn page(help: &str) -> String {
     let mut page = INTRODUCTION.to_owned();
-    let options = help.split("\n  -h, --help").next().unwrap_or(help);
+    for (heading, options) in sections(help) {
+        let heading = if heading == "Options" { "Common settings" } else { heading };
+        page += &format!("\n## {heading}\n\n{TABLE_HEAD}{}", rows(&options));
+    }
+    page
+}
+
+/// The headings of the options, each with the text below it.
+fn sections(help: &str) -> Vec<(&str, String)> {
+    let mut sections: Vec<(&str, String)> = Vec::new();
+    for line in help.lines().skip_while(|line| *line != "Options:") {
+        if let Some(heading) = line.strip_suffix(':').filter(|it| !it.starts_with(' ')) {
+            sections.push((heading, String::new()));
+        } else if let Some((_, text)) = sections.last_mut() {
+            text.extend(["\n", line]);
+        }
+    }
+    sections
+}
+
+fn rows(options: &str) -> String {
+    let mut rows = String::new();
+    let options = options.split("\n  -h, --help").next().unwrap_or(options);
     for entry in options.split("\n      --").skip(1) {
         let (flag, text) = entry.split_once('\n').unwrap_or((entry, ""));
         let key = flag.split(' ').next().unwrap_or(flag);
@@ -38,10 +59,10 @@ pub(super) fn page(help: &str) -> String {
         if !variable.is_empty() && key != "config" {
             let text = text.trim().replace("  Possible values: - ", ". Values: ");
             let text = cell(&text.replace(" - ", "; "));
-            page += &format!("| `{key}` | `{variable}` | {default} | {text} |\n");
+            rows += &format!("| `{key}` | `{variable}` | {default} | {text} |\n");
         }
     }
-    page
+    rows
 }
 
 /// Removes `[name: value]` from the text and returns the value; empty if there is none.
@@ -63,8 +84,12 @@ mod tests {
     fn each_setting_becomes_a_row() {
         let help = "Options:\n      --config <FILE>\n          A file\n\n          [env: K_CONFIG=]\n\n      \
                     --mode <MODE>\n          Read mode [default:\n          a]\n\n          Possible \
-                    values:\n          - a: One\n          - b: Two\n\n          [env: K_MODE=]\n";
+                    values:\n          - a: One\n          - b: Two\n\n          [env: K_MODE=]\n\n  \
+                    -h, --help\n          Print help\n\nStorage:\n      --keep\n          Keep it \
+                    [env: K_KEEP=]\n";
         let row = "| `mode` | `K_MODE` | a | Read mode. Values: a: One; b: Two |\n";
-        assert_eq!(page(help), format!("{INTRODUCTION}{row}"));
+        let storage = format!("\n## Storage\n\n{TABLE_HEAD}| `keep` | `K_KEEP` |  | Keep it |\n");
+        let expected = format!("{INTRODUCTION}\n## Common settings\n\n{TABLE_HEAD}{row}{storage}");
+        assert_eq!(page(help), expected);
     }
 }

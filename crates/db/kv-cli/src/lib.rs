@@ -14,6 +14,7 @@ mod cluster;
 mod config;
 mod data;
 mod fence;
+mod help;
 mod import;
 mod lock;
 mod member;

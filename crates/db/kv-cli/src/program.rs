@@ -119,7 +119,7 @@ pub fn main<S: Services>() -> ExitCode {
 /// The whole command line interface.
 #[must_use]
 pub fn command<S: Services>() -> clap::Command {
-    settings::extend(Args::<S>::command())
+    crate::help::with_groups(settings::extend(Args::<S>::command()))
 }
 
 fn parse<S: Services>() -> Result<Args<S>> {
