@@ -193,7 +193,8 @@ pub enum Misbehaviour {
     ContradictsCommitted,
     /// A snapshot chunk with a wrong checksum.
     ChunkChecksum,
-    /// An acknowledgement of entries that were never sent.
+    /// An acknowledgement of entries that were never sent, or that the peer has lost since, as
+    /// after a start from an earlier copy of its disk. Such a peer must be replaced.
     AcknowledgedTooMuch,
     /// Entries that aren't in order.
     EntriesOutOfOrder,

@@ -69,6 +69,8 @@ pub(crate) struct Peer {
     pub(crate) session: Session,
     /// Invariant: below `next`.
     pub(crate) matched: LogIndex,
+    /// The round in which `matched` last advanced. Later rounds were sent after that.
+    pub(crate) matched_round: Round,
     pub(crate) next: LogIndex,
     pub(crate) flow: Flow,
     /// The newest heartbeat round that it acknowledged.
@@ -167,6 +169,7 @@ impl Peer {
             awaited: LogIndex::ZERO,
             sent_at: now,
             sent_round: Round::default(),
+            matched_round: Round::default(),
             fetch: None,
             heartbeat_due: false,
         }

@@ -397,7 +397,7 @@ impl Role {
         if !leader.on_contact(node, from, reply.term, reply.session, reply.round, reply.promise) {
             return;
         }
-        let last = node.log.last_index();
+        let (last, round) = (node.log.last_index(), leader.rounds.current());
         let Some(peer) = leader.peer_mut(from) else {
             return;
         };
@@ -410,6 +410,9 @@ impl Role {
                     return;
                 }
                 advanced = peer.on_accepted(matched, received, reply.round, node.now, &node.config);
+                if advanced {
+                    peer.matched_round = round;
+                }
                 if matches!(peer.flow, Flow::Snapshot(_))
                     && peer.matched.max(received) >= node.log.base().index
                 {
@@ -419,6 +422,14 @@ impl Role {
                 }
             }
             AppendOutcome::Rejected { prev_index, hint_index, hint_term } => {
+                // A late rejection answers an earlier round. One that only teaches a newer term
+                // has no hint.
+                if prev_index <= peer.matched
+                    && reply.round > peer.matched_round
+                    && hint_term != Term::ZERO
+                {
+                    node.misbehaved(from, Misbehaviour::AcknowledgedTooMuch);
+                }
                 peer.on_rejected(&node.log, prev_index, hint_index, hint_term);
                 leader.stir(node);
             }

@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use crate::cluster::{Cluster, Process, free_ports, run, wait_until};
+use crate::cluster::{Cluster, Process, free_ports, log_of, run, wait_until};
 use crate::console::get;
 use crate::line::read_metrics;
 use crate::shards::shard;
@@ -67,6 +67,47 @@ fn one_command_replaces_a_wiped_node_and_restores_every_replica() {
         assert_eq!(printed(&cluster, &["get", key]).trim_end(), key);
         printed(&cluster, &["put", key, "new"]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_starts_from_an_earlier_copy_is_refused_until_it_is_replaced() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(directory.path(), 3);
+    printed(&cluster, &["put", "before", "the copy"]);
+    cluster.settle().await;
+    let at = (cluster.leader().await.unwrap() + 1) % 3;
+    let (id, data, copy) = (at + 1, cluster.data_dir(at), directory.path().join("copy"));
+    cluster.kill_node(at);
+    let copied = std::process::Command::new("cp").arg("-a").arg(&data).arg(&copy).status();
+    assert!(copied.unwrap().success());
+    cluster.start_node(at);
+    // With the other follower down, a write needs this node's acknowledgement.
+    let other = (at + 1) % 3;
+    cluster.settle().await;
+    cluster.kill_node(other);
+    printed(&cluster, &["put", "after", "the copy"]);
+    cluster.start_node(other);
+    cluster.settle().await;
+
+    cluster.kill_node(at);
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(&copy, &data).unwrap();
+    cluster.start_node(at);
+    let advice = format!("node {id} has lost its data: run `kontiki member replace {id}`");
+    wait_for_status(&cluster, |status| status.contains(&advice));
+    for node in 0..3 {
+        wait_until("every node has logged the fence", || {
+            log_of(directory.path(), node).contains("it lacks writes that it acknowledged")
+        });
+    }
+
+    cluster.kill_node(at);
+    std::fs::rename(&data, &copy).unwrap();
+    cluster.start_node(at);
+    printed(&cluster, &["member", "replace", &id.to_string()]);
+    cluster.kill_node(other);
+    printed(&cluster, &["put", "the new node", "votes"]);
+    assert_eq!(printed(&cluster, &["get", "after"]).trim_end(), "the copy");
 }
 
 #[test]

@@ -32,7 +32,9 @@ use crate::transport::frame::{
 use crate::transport::link::{Link, WantedLink};
 use crate::transport::received::Received;
 use crate::transport::routes::Routes;
-use crate::transport::standing::{Identities, LOST_DATA, peek_cluster_id, take_cluster_id};
+use crate::transport::standing::{
+    Identities, LOST_DATA, describe_fence, peek_cluster_id, take_cluster_id,
+};
 use crate::transport::stores::Stores;
 use crate::transport::submission::Submission;
 use crate::transport::witnesses::{Contact, Witnesses, is_of_election};
@@ -330,6 +332,15 @@ impl Transport {
         }
     }
 
+    /// Refuses a member that has lost acknowledged entries, until it is replaced.
+    pub(crate) fn fence(&self, node: NodeId) {
+        let is_new = self.inner.stores.lock().fence(node);
+        if is_new {
+            tracing::error!("{}", describe_fence(node));
+            self.save_stores_later();
+        }
+    }
+
     /// The Raft thread must not block on the disk.
     fn save_stores_later(&self) {
         let transport = self.clone();
@@ -497,6 +508,10 @@ impl Transport {
 
     /// Merges a peer's address book, and handles the sections after it.
     pub(crate) fn take_book(&self, from: NodeId, body: &mut Bytes) -> Result<(), FrameError> {
+        // Ends the connections that a member opened before it was fenced.
+        if self.inner.stores.lock().is_fenced(from) {
+            return Err(FrameError::Refused(describe_fence(from).into()));
+        }
         let (book, clocks) = (Book::decode(body)?, take_clocks(body)?);
         let negotiated = self.owner().features().on_advertisement(from, take_levels(body)?);
         negotiated.map_err(|reason| FrameError::Refused(reason.into()))?;
@@ -510,7 +525,7 @@ impl Transport {
         while let Some(replacement) = take_replacement(body)? {
             let is_new = self.inner.stores.lock().follow(replacement);
             if is_new {
-                tracing::info!("{from} reports that {} was replaced", replacement.node);
+                tracing::info!("{from} reports that {} was replaced or fenced", replacement.node);
                 self.save_stores();
             }
         }

@@ -63,6 +63,16 @@ pub(super) fn take_standing(body: &mut Bytes, peer: NodeId) -> Result<Standing, 
     })
 }
 
+/// Why a fenced member is refused.
+pub(super) fn describe_fence(node: NodeId) -> String {
+    format!(
+        "{node} {LOST_DATA}: it lacks writes that it acknowledged, as after a start from an earlier \
+         copy of its directory; stop it, move the directory aside, start it, and run \
+         `kontiki member replace {}`",
+        node.get()
+    )
+}
+
 /// The ids by which a node recognizes its cluster and its peers' data directories.
 pub(super) struct Identities<'a> {
     pub(super) identity: Identity,
@@ -140,10 +150,11 @@ impl Identities<'_> {
         if is_blank && stores.of(from) != Some(store) {
             stores.forget(from);
         }
-        let met = stores.meet(from, store);
+        let (met, is_fenced) = (stores.meet(from, store), stores.is_fenced(from));
         drop(stores);
         match met {
             Ok(()) => None,
+            Err(StoreError::Replaced) if is_fenced => Some(describe_fence(from)),
             Err(StoreError::Replaced) => Some(format!(
                 "{from} {LOST_DATA}: it had another directory when it first connected to {}; run \
                  `kontiki member replace {}`",

@@ -8,6 +8,9 @@
 //!
 //! A member that was down meanwhile may never see that removal: it gets a snapshot instead, or the
 //! replaced node is the leader. So the nodes that did see it tell their peers.
+//!
+//! An earlier copy of a directory has the right id. A leader that finds acknowledged entries missing
+//! there *fences* the member: it records an id that no directory has, and its peers follow.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -25,6 +28,9 @@ const REMOVED: &str = "removed";
 
 /// The number of removed directories that are remembered.
 const REMOVED_MAX: usize = 32;
+
+/// The id that is recorded for a fenced member.
+const FENCED: u64 = u64::MAX;
 
 /// The directory ids of the other members.
 #[derive(Debug)]
@@ -124,12 +130,31 @@ impl Stores {
     /// Follows a replacement that a peer has seen, if it is why a member is refused here. Returns
     /// true if the file must be saved.
     pub(crate) fn follow(&mut self, Replacement { node, old, new }: Replacement) -> bool {
+        if new == FENCED {
+            return self.of(node) == Some(old) && self.fence(node);
+        }
         let is_missed = self.of(node) == Some(old) && self.replaced.get(&node) == Some(&new);
         if is_missed {
             self.replaced.remove(&node);
             self.known.insert(node, new);
         }
         is_missed
+    }
+
+    /// Refuses a member's directory until the member is removed. Returns true if the file must be
+    /// saved.
+    pub(crate) fn fence(&mut self, node: NodeId) -> bool {
+        let Some(old) = self.of(node).filter(|old| *old != FENCED) else {
+            return false;
+        };
+        self.known.insert(node, FENCED);
+        self.replaced.insert(node, old);
+        self.removed.push((node, old));
+        true
+    }
+
+    pub(crate) fn is_fenced(&self, node: NodeId) -> bool {
+        self.of(node) == Some(FENCED)
     }
 
     /// Forgets a member's directory, so that the next one that it presents is recorded.
@@ -207,6 +232,26 @@ fn read(file: &Path) -> Result<Vec<(NodeId, u64)>, StartError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_fence_spreads_and_lasts_until_the_member_is_removed() {
+        let (node, dir) = (NodeId::new(2), tempfile::tempdir().unwrap());
+        let load = |name: &str| Stores::load(&dir.path().join(name)).unwrap();
+        let (mut leader, mut other) = (load("leader"), load("other"));
+        for stores in [&mut leader, &mut other] {
+            stores.set_members(&[node].into());
+            stores.meet(node, 0xa).unwrap();
+        }
+        assert!(leader.fence(node) && !leader.fence(node));
+        leader.save().unwrap();
+        let fence = load("leader").replacements()[0];
+        assert!(other.follow(fence) && !other.follow(fence));
+        other.meet(node, 0xa).unwrap_err();
+        other.set_members(&BTreeSet::new());
+        other.set_members(&[node].into());
+        other.meet(node, 0xb).unwrap();
+        assert!(!other.follow(fence), "the fence is for the old directory");
+    }
 
     #[test]
     fn a_member_that_missed_a_replacement_follows_one_that_saw_it() {

@@ -49,3 +49,30 @@ fn answers_to_what_was_never_sent_commit_nothing() {
         assert_eq!(after(|it| it.outcome = outcome), (false, true));
     }
 }
+
+/// Whether a follower that has acknowledged entry 2 is reported for rejecting it, in a reply to the
+/// round of that acknowledgement or to the next one.
+fn is_reported_for_rejecting(is_next_round: bool) -> bool {
+    let mut cluster = Cluster::new(2, config(), 1);
+    cluster.elect(id(1));
+    cluster.propose(id(1), "a").unwrap();
+    cluster.deliver_one();
+    let mut late = cluster.wire[0].clone();
+    cluster.deliver_one();
+    assert_eq!(cluster.raft(id(1)).committed(), i(2));
+    cluster.advance(config().heartbeat_interval * 2);
+    let Message::AppendEntriesReply(reply) = &mut late.message else {
+        panic!("{late:?}");
+    };
+    reply.outcome = AppendOutcome::Rejected { prev_index: i(2), hint_index: i(1), hint_term: t(1) };
+    reply.round = Round(reply.round.0 + u64::from(is_next_round));
+    cluster.deliver(late);
+    let event = Event::Misbehaved { peer: id(2), what: Misbehaviour::AcknowledgedTooMuch };
+    cluster.take_events().contains(&(id(1), event))
+}
+
+#[test]
+fn a_follower_that_lost_acknowledged_entries_is_reported_and_a_late_rejection_is_not() {
+    assert!(is_reported_for_rejecting(true));
+    assert!(!is_reported_for_rejecting(false));
+}

@@ -1,6 +1,6 @@
 //! Logs and counts the events of the cores.
 
-use raft::{Event, RoleKind};
+use raft::{Event, Misbehaviour, RoleKind};
 
 use super::Worker;
 use crate::ids::HOME_GROUP;
@@ -75,6 +75,9 @@ impl Worker {
             | Event::SnapshotInstalled { .. } => self.snapshot_event(&event),
             Event::DiskStalled { .. } => {
                 tracing::warn!("the disk is stalled; another node should lead");
+            }
+            Event::Misbehaved { peer, what: Misbehaviour::AcknowledgedTooMuch } => {
+                self.transport.fence(peer);
             }
             Event::Misbehaved { peer, what } => {
                 tracing::error!(
