@@ -297,8 +297,18 @@ impl Settings {
         Ok(threads.apply_to(self.with_default_threads()?))
     }
 
+    fn client_allowance(&self) -> Result<Allowance> {
+        let allowance = Allowance {
+            connections: self.client_connections,
+            bytes_per_second: self.client_rate.map(ByteSize::get),
+            memory: self.client_memory.map(ByteSize::get),
+        };
+        Ok(allowance.checked()?)
+    }
+
     fn with_default_threads(self) -> Result<Node> {
         let default = Config::default();
+        let client_allowance = self.client_allowance()?;
         let resp_listen = listener(self.resp_listen, 6379);
         let http_listen = listener(self.http_listen, 8379);
         let listen = listener(self.grpc_listen, 7379);
@@ -317,23 +327,14 @@ impl Settings {
             None => default.raft,
         };
         let data_dir = self.data_dir.unwrap_or_else(|| default.data_dir.clone());
-        let log_format = match self.log_format {
-            Some(Format::Text) => LogFormat::Text,
-            Some(Format::Binary) => LogFormat::Binary,
-            None => LogFormat::of(&data_dir)?.unwrap_or_default(),
-        };
+        let log_format = log_format(self.log_format, &data_dir)?;
         let config = Config {
             node_id,
             data_dir,
             listen,
             reach,
             tls,
-            client_allowance: Allowance {
-                connections: self.client_connections,
-                bytes_per_second: self.client_rate.map(ByteSize::get),
-                memory: self.client_memory.map(ByteSize::get),
-            }
-            .checked()?,
+            client_allowance,
             advertise: self.advertise,
             cluster,
             bootstrap_timeout: self.bootstrap_timeout.map_or(Some(BOOTSTRAP_TIMEOUT), |it| it.0),
@@ -378,6 +379,15 @@ impl Settings {
             http,
         })
     }
+}
+
+/// The chosen format, or else that of the existing log.
+fn log_format(chosen: Option<Format>, data_dir: &Path) -> Result<LogFormat> {
+    Ok(match chosen {
+        Some(Format::Text) => LogFormat::Text,
+        Some(Format::Binary) => LogFormat::Binary,
+        None => LogFormat::of(data_dir)?.unwrap_or_default(),
+    })
 }
 
 fn advertised(address: String) -> Result<String> {

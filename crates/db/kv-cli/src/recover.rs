@@ -117,6 +117,22 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
         moved.with_context(|| format!("the recovery is complete, but {} stays", dir.display()))?;
         note!("moved {} to {}", dir.display(), aside.display());
     }
+    report(&revived, &new);
+    note!("{}", warning(&revived, &lost).trim_end());
+    writeln!(
+        io::stdout(),
+        "\nstart it with its usual settings and\n  kontiki serve --node-id {} --data-dir {}\n\
+         move the other nodes' directories aside, and start them: they join it\n\
+         never restart a node of the old cluster, such as {}",
+        node.get(),
+        new.display(),
+        old.display()
+    )?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Tells what the directory `new` holds.
+fn report(revived: &Revived, new: &Path) {
     note!(
         "\n{} holds cluster {:016x}: {} as of revision {}, written on {}\n",
         new.display(),
@@ -133,17 +149,6 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
             found.node.get()
         );
     }
-    note!("{}", warning(&revived, &lost).trim_end());
-    writeln!(
-        io::stdout(),
-        "\nstart it with its usual settings and\n  kontiki serve --node-id {} --data-dir {}\n\
-         move the other nodes' directories aside, and start them: they join it\n\
-         never restart a node of the old cluster, such as {}",
-        node.get(),
-        new.display(),
-        old.display()
-    )?;
-    Ok(ExitCode::SUCCESS)
 }
 
 fn parse_ids(text: &str) -> Result<BTreeSet<u64>, String> {

@@ -28,7 +28,7 @@ const SLACK_PART: u64 = 10;
 const STALL_MAX: Duration = Duration::from_secs(5);
 
 /// The prefixes of the keys in which Kontiki's own services keep their state: the shop, the
-/// MapReduce coordinator, the mining pool, and the accounts of the shop and the game.
+/// coordinator of `kontiki mr`, the mining pool, and the accounts of the shop and the game.
 const SERVICE_PREFIXES: [&[u8]; 5] =
     [b"market/", b"mr/", b"miner/", b"accounts/market/", b"accounts/mud/"];
 

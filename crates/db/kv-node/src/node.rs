@@ -43,7 +43,7 @@ pub(crate) mod replica;
 pub(crate) mod reports;
 mod resync;
 mod roster;
-mod runner;
+pub(crate) mod runner;
 pub(crate) mod shared;
 mod show;
 mod staged_throttle;

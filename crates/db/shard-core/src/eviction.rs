@@ -181,7 +181,7 @@ impl<H: EvictionHost> Evictor<H> {
         let (before, groups) = (self.used_bytes, self.measure(0).await);
         let eligible = groups.iter().map(|it| self.eligible(it)).sum();
         let stalled = self.host.now().since(self.progressed);
-        let backlog = self.backlog.get_or_insert(Backlog::new(self.limit, self.used_bytes));
+        let backlog = self.backlog.get_or_insert_with(|| Backlog::new(self.limit, self.used_bytes));
         backlog.update(self.limit, self.used_bytes, core::mem::take(&mut self.freed_bytes));
         let pressure = self.limit.pressure(self.used_bytes, *backlog, eligible, stalled);
         self.host.announce(self.limit, pressure, self.used_bytes);

@@ -388,7 +388,7 @@ fn an_archive_that_has_never_worked_is_a_warning_of_status() {
 
 #[test]
 fn a_request_that_hangs_is_repeated() {
-    let (_release, released) = mpsc::channel::<()>();
+    let (_release, released) = mpsc::sync_channel::<()>(0);
     let (is_armed, released) = (Arc::new(AtomicBool::new(false)), Mutex::new(released));
     let seen = Arc::clone(&is_armed);
     let store = Store::start(move |request| {

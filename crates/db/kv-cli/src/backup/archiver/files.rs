@@ -56,14 +56,13 @@ impl Files {
     /// The point to continue from. The announced one saves a listing, which may take a minute.
     pub(super) fn find_tip(&self) -> Result<Option<Tip>> {
         let announced = self.source.last_point();
-        match self.read_tip(announced.and_then(|it| Point::parse(str::from_utf8(&it).ok()?)))? {
-            Some(tip) => Ok(Some(tip)),
-            None => {
-                // Beside a rival history, the last point may be the other cluster's.
-                let catalog = Catalog::new(&self.folder.names()?);
-                self.read_tip(catalog.last().filter(|_| catalog.rivals().is_none()))
-            }
+        let announced = announced.and_then(|it| Point::parse(str::from_utf8(&it).ok()?));
+        if let Some(tip) = self.read_tip(announced)? {
+            return Ok(Some(tip));
         }
+        // Beside a rival history, the last point may be the other cluster's.
+        let catalog = Catalog::new(&self.folder.names()?);
+        self.read_tip(catalog.last().filter(|_| catalog.rivals().is_none()))
     }
 
     fn read_tip(&self, point: Option<Point>) -> Result<Option<Tip>> {

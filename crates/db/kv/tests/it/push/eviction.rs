@@ -225,7 +225,8 @@ async fn services_keep_their_state_and_accesses_through_every_frontend_count() {
 async fn every_frontend_refuses_data_beyond_the_limit_except_that_of_services() {
     let frontends = Frontends::open().await;
     let mut client = Client::connect(frontends.resp.local_addr()).await;
-    let mut grpc = KvClient::connect(format!("http://{}", frontends.grpc)).await.unwrap();
+    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", frontends.grpc));
+    let mut grpc = KvClient::new(endpoint.unwrap().connect().await.unwrap());
     let put = |key: &'static str| PutRequest { key: key.into(), ..PutRequest::default() };
     fill(&mut client, &keys("key", 20), "").await;
     client.retry("CONFIG SET maxmemory 5k").await;
