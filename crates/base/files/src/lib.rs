@@ -1,11 +1,12 @@
 //! Internal: crash-safe creation of directories and small files, private files, and paced I/O for
-//! large ones.
+//! large ones. It also reads the process's memory limit from the kernel's files.
 //!
 //! Items added after `cbb5205` may change in any release.
 //!
 //! A file's name is part of its directory, and is lost in a power failure unless that directory is
 //! synced. Every function here that creates or renames something also syncs its parent.
 
+mod memory_limit;
 mod paced;
 mod private;
 pub mod restoring;
@@ -15,6 +16,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+pub use memory_limit::memory_limit;
 pub use paced::{PIECE_BYTES, let_go, rest};
 pub use private::{make_private_dir, open_private, replace_private};
 

@@ -1,14 +1,11 @@
 //! The process's memory, CPU time and open files, as the kernel counts them; `None` without
 //! `/proc`. Internal to the frontends.
 
-mod memory_limit;
-
 use core::time::Duration;
 use std::fs;
 
 use rustix::process::{Resource, getrlimit};
-
-pub(crate) use self::memory_limit::memory_limit;
+use stdx::ByteSize;
 
 /// Units of CPU time in `/proc`: always 100 a second, whatever the kernel uses internally.
 const TICK: Duration = Duration::from_millis(10);
@@ -71,6 +68,11 @@ pub(crate) fn open_files() -> Option<u64> {
 /// The limit on open file descriptors, if there is one.
 pub(crate) fn open_files_max() -> Option<u64> {
     getrlimit(Resource::Nofile).current
+}
+
+/// The memory that the process may use: the machine's, or less in a container.
+pub(crate) fn memory_limit() -> Option<ByteSize> {
+    files::memory_limit().map(ByteSize::bytes)
 }
 
 #[cfg(test)]

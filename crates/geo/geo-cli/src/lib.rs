@@ -4,7 +4,6 @@
 
 mod backup;
 mod commands;
-mod memory;
 mod serve;
 mod status;
 
@@ -69,7 +68,7 @@ enum GeoCommand {
     Status(status::StatusArgs),
     /// Remove a region that will never return. Its coins pass to one of the remaining regions.
     Forget(commands::ForgetArgs),
-    /// Step the store's time to this region's clock. Keys with an earlier deadline expire.
+    /// Count new deadlines from this region's system clock again, after it was set back.
     ConfirmClock(At),
     /// Save a consistent backup of a running region.
     Backup(backup::BackupArgs),

@@ -17,8 +17,6 @@ use mud::Classic;
 use stdx::ByteSize;
 use tonic::service::Routes;
 
-use crate::memory::default_bytes_max;
-
 const ALLOCATOR: Allocator = Allocator {
     release_free_memory: allocator::release_free_memory,
     allow_huge_pages: allocator::allow_huge_pages,
@@ -125,6 +123,8 @@ fn options(args: ServeArgs) -> Result<Options> {
     options.http_listen = args.http_listen;
     options.resp_listen = args.resp_listen;
     options.resp_local_conditions = args.resp_local_conditions;
+    // The last quarter is for the writes of other regions, which are never refused.
+    let default_bytes_max = || files::memory_limit().map(|it| it / 4 * 3);
     let memory_bytes_max = args.max_memory.map(ByteSize::get).or_else(default_bytes_max);
     options.memory_bytes_max = memory_bytes_max.filter(|it| *it > 0);
     options.client_allowance = Allowance {

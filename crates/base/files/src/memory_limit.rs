@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use stdx::ByteSize;
-
-/// The lowest of the machine's memory and the limits of this process's cgroup and its ancestors.
-pub(crate) fn memory_limit() -> Option<ByteSize> {
-    limit_in(&|path| fs::read_to_string(path).ok()).map(ByteSize::bytes)
+/// The lowest of the machine's memory and the limits of this process's cgroup and its ancestors,
+/// in bytes. `None` without `/proc`.
+#[must_use]
+pub fn memory_limit() -> Option<u64> {
+    limit_in(&|path| fs::read_to_string(path).ok())
 }
 
 fn limit_in(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
@@ -26,7 +26,7 @@ fn limit_of_mount(
 ) -> Option<u64> {
     let (place, file_system) = mount.split_once(" - ")?;
     let has = |list: &str, wanted: &str| list.split(',').any(|it| it == wanted);
-    // Beyond `memory.high` the kernel throttles the process, which is as bad for a leader.
+    // Beyond `memory.high` the kernel throttles the process, which is as bad for a server.
     let (controller, files) = match file_system.split(' ').collect::<Vec<_>>()[..] {
         ["cgroup2", ..] => ("", &["memory.max", "memory.high"][..]),
         ["cgroup", _, options] if has(options, "memory") => {
