@@ -63,7 +63,7 @@ pub(crate) static EXERCISES: [Exercise; 5] = [
         sandbox: None,
         title: "Make the last writer lose",
         task: "Write x, and after its reply write another value to x. Make all regions end with \
-               the first value.",
+               the first value. Each region shows the timestamp of its x, and the larger one wins.",
         lesson: "Between regions that have not heard from each other, wall clocks decide which \
                  write is the last. Hybrid timestamps order only the writes that a region has seen.",
         is_solved: earlier_write_wins,

@@ -416,8 +416,8 @@ pub(super) async fn confirm_clock(at: At) -> Result<ExitCode> {
     let mut stub = StoreTimeClient::new(at.answer(at.client()?.signed_channel())?);
     let response = stub.confirm_clock(pb::ConfirmClockRequest {}).await;
     match at.answer(response)?.into_inner().step_ms {
-        0 => say!("store time is already within 10 s of this region's clock"),
-        step_ms => say!("store time moved by {step_ms:+} ms"),
+        0 => say!("deadlines already count from this region's clock"),
+        step_ms => say!("the write clock moved by {step_ms:+} ms"),
     }
     Ok(ExitCode::SUCCESS)
 }

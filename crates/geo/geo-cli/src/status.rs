@@ -31,6 +31,8 @@ struct Status {
     keys: u64,
     /// Tombstones that have not reached every region yet.
     deleted: u64,
+    /// Their approximate memory. Regions of earlier versions do not report it.
+    deleted_bytes: Option<u64>,
     clock_correction_ms: i64,
     conflicts: u64,
     set_aside: u64,
@@ -61,7 +63,10 @@ struct Region {
 /// Exits with 1 if there is a warning. Regions of earlier versions report the causes only.
 pub(super) async fn run(args: StatusArgs) -> Result<ExitCode> {
     let response = args.at.stub()?.status(pb::StatusRequest {}).await;
-    let status = of_response(args.at.answer(response)?.into_inner());
+    let response = args.at.answer(response)?;
+    let bytes = response.metadata().get("tombstone-bytes");
+    let deleted_bytes = bytes.and_then(|it| it.to_str().ok()?.parse().ok());
+    let status = of_response(response.into_inner(), deleted_bytes);
     let mut out = cli_base::output::Report;
     if args.json {
         serde_json::to_writer_pretty(&mut out, &status)?;
@@ -76,7 +81,7 @@ pub(super) async fn run(args: StatusArgs) -> Result<ExitCode> {
     Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::from(1) })
 }
 
-fn of_response(response: pb::StatusResponse) -> Status {
+fn of_response(response: pb::StatusResponse, deleted_bytes: Option<u64>) -> Status {
     let region = |region: pb::Region| Region {
         name: region.name,
         address: region.address,
@@ -93,6 +98,7 @@ fn of_response(response: pb::StatusResponse) -> Status {
         address: response.address,
         keys: response.keys,
         deleted: response.deleted,
+        deleted_bytes,
         clock_correction_ms: response.clock_correction_ms,
         conflicts: response.conflicts,
         set_aside: response.set_aside,
@@ -167,7 +173,10 @@ fn write_notices(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
     }
     if status.clock_correction_ms != 0 {
         let off = status.clock_correction_ms;
-        writeln!(out, "its clock is corrected by {off} ms to match the other regions")?;
+        writeln!(out, "its clock is {off} ms behind the time from which it counts deadlines")?;
+    }
+    if let Some(bytes @ 1..) = status.deleted_bytes {
+        writeln!(out, "tombstones take about {} KiB", bytes.div_ceil(1_024))?;
     }
     if status.set_aside > 0 {
         writeln!(out, "{} malformed packets were quarantined", status.set_aside)?;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use crate::change::{Change, Entry, KEY_BYTES_MAX, Key, Space, VALUE_BYTES_MAX};
+use crate::family::GENERATION_BYTES;
 use crate::shift::Shift;
 use crate::stamp::{Origin, Stamp, Time};
 use crate::vector::Vector;
@@ -264,8 +265,12 @@ impl<'a> Reader<'a> {
             age => time.saturating_sub(age - 1),
         };
         let name = self.bytes(NAME_BYTES_MAX, "a key")?;
+        let value_bytes_max = match space {
+            Space::Wish => VALUE_BYTES_MAX + GENERATION_BYTES,
+            _ => VALUE_BYTES_MAX,
+        };
         let value =
-            if flags & 1 == 0 { Some(self.bytes(VALUE_BYTES_MAX, "a value")?) } else { None };
+            if flags & 1 == 0 { Some(self.bytes(value_bytes_max, "a value")?) } else { None };
         let time = Time::from_raw(time);
         let entry = Entry { stamp: Stamp { time, origin }, seen: Time::from_raw(seen), value };
         Ok(Change::new(Key { space, name }, entry))

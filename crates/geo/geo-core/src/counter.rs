@@ -8,6 +8,7 @@
 use bytes::Bytes;
 
 use crate::codec::Reader;
+use crate::family::GENERATION_BYTES;
 use crate::stamp::Time;
 
 /// A reset record is named by its part, the resetting writer and a zero byte. The last byte keeps
@@ -55,7 +56,7 @@ impl<'a> CounterPart<'a> {
     pub fn decode(suffix: &'a [u8], time: Time, value: &[u8]) -> Option<Self> {
         let (sum, rest) = value.split_first_chunk()?;
         let sum = i64::from_le_bytes(*sum);
-        if rest.is_empty() {
+        if matches!(rest.len(), 0 | GENERATION_BYTES) {
             return Some(Self { id: suffix, total: Some(Total { time, sum }), reset: None });
         }
         // A clock correction moves the record's timestamp back, but not the one in its value.

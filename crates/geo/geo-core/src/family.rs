@@ -13,6 +13,10 @@ pub const HASH_PREFIX: &[u8] = &[0, 0xfa];
 #[doc(hidden)]
 pub const CLAIM_PREFIX: &[u8] = &[0, 0xfb];
 
+/// The length of the generation in the value of a member, a field or a running total. Internal.
+#[doc(hidden)]
+pub const GENERATION_BYTES: usize = 16;
+
 /// The prefix of a counter's parts, a field's registers or a key's claims. Any other name is its
 /// own family.
 #[inline]

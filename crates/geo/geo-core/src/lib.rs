@@ -43,12 +43,12 @@ pub use codec::{Malformed, Record};
 pub use compat::Life;
 pub use counter::{CounterPart, Total, split_name};
 #[doc(hidden)]
-pub use family::{CLAIM_PREFIX, HASH_PREFIX};
+pub use family::{CLAIM_PREFIX, GENERATION_BYTES, HASH_PREFIX};
 #[doc(hidden)]
 pub use fuzz::fuzz_decode;
 pub use message::{Data, Down, Hello, Listing, NAME_BYTES_MAX, Note, Packet, Session, Up};
 #[doc(hidden)]
-pub use meta::{EXPIRY_PREFIX, transactions_key};
+pub use meta::{EXPIRY_PREFIX, generations_key, transactions_key};
 pub use moment::{AHEAD_MAX_MS, Moment};
 #[cfg(feature = "planted")]
 pub use planted::PlantedBug;

@@ -14,6 +14,7 @@ const HAS_TIME: u64 = 1 << 43;
 const TIME_CONFIRMED: u64 = 1 << 44;
 const TIME_EPOCH_SHIFT: u32 = 45;
 const HAS_TRANSACTIONS: u64 = 1 << 61;
+const READS_GENERATIONS: u64 = 1 << 62;
 
 /// The information in a packet beyond the fields of [`Packet`](crate::Packet).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -32,11 +33,13 @@ pub(crate) struct Marks {
     pub(crate) reads_time: bool,
     /// The sender's feed may contain transactions.
     pub(crate) has_transactions: bool,
+    /// The sender can read the generations of keys. Release `76200ece` cannot.
+    pub(crate) reads_generations: bool,
     /// Its offset follows the packet's fields, so it is sent only to a region that reads it.
     pub(crate) time: Option<StoreTime>,
 }
 
-/// The sender's store time.
+/// The time that release `76200ece` elects. Later releases send the default: their wall clock.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct StoreTime {
     /// Its offset from the packet's wall clock.
@@ -90,6 +93,7 @@ impl Marks {
             | if self.is_clock_suspect { CLOCK_SUSPECT } else { 0 }
             | u64::from(self.addressee) << ADDRESSEE_SHIFT
             | if self.has_transactions { HAS_TRANSACTIONS } else { 0 }
+            | if self.reads_generations { READS_GENERATIONS } else { 0 }
             | if self.reads_time { READS_TIME } else { 0 }
             | self.time.map_or(0, |it| HAS_TIME | if it.is_confirmed { TIME_CONFIRMED } else { 0 })
             | self.time.map_or(0, |it| u64::from(it.epoch) << TIME_EPOCH_SHIFT)
@@ -114,6 +118,7 @@ impl Marks {
             is_clock_suspect: flags & CLOCK_SUSPECT != 0,
             addressee: u32::from_le_bytes([a, b, c, d]),
             has_transactions: flags & HAS_TRANSACTIONS != 0,
+            reads_generations: flags & READS_GENERATIONS != 0,
             reads_time: flags & READS_TIME != 0,
             time: (flags & HAS_TIME != 0).then_some(StoreTime {
                 correction_ms: 0,
@@ -142,6 +147,7 @@ mod tests {
                     is_clock_suspect: rejection.is_none(),
                     addressee: u32::MAX,
                     has_transactions: rejection.is_some(),
+                    reads_generations: stage == Stage::Established,
                     reads_time: stage != Stage::Joining,
                     time: rejection.map(|it| StoreTime {
                         correction_ms: -3_600_000,

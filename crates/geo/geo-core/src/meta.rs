@@ -14,7 +14,8 @@ const PREFIX: u8 = 0xff;
 #[doc(hidden)]
 pub const EXPIRY_PREFIX: &[u8] = &[0, 0xfe];
 
-/// A kind of metadata. The discriminants are stored.
+/// A kind of metadata. The discriminants are stored. Release `76200ece` also wrote `g`, which is
+/// ignored.
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
 pub(crate) enum Meta {
@@ -26,8 +27,8 @@ pub(crate) enum Meta {
     Vacated = b'v',
     /// By region: rewritten to start a barrier.
     Barrier = b'b',
-    /// By region: the unverified gaps in its store time.
-    Gaps = b'g',
+    /// Without a subject: 1 while every region can read the generations of keys.
+    Generations = b'G',
     /// Without a subject: clients have used transactions, so updates must be seen whole.
     Transactions = b't',
 }
@@ -56,6 +57,18 @@ pub fn transactions_key() -> Key {
 /// Whether the store has transactions. Without them, no client need wait for a whole update.
 pub(crate) fn has_transactions(table: &Table) -> bool {
     table.row(Space::Region, &[PREFIX, Meta::Transactions as u8]).is_some()
+}
+
+/// The key whose value is the byte 1 while writes belong to generations. Internal.
+#[doc(hidden)]
+#[must_use]
+pub fn generations_key() -> Key {
+    Meta::Generations.key("")
+}
+
+pub(crate) fn has_generations(table: &Table) -> bool {
+    let row = table.row(Space::Region, &[PREFIX, Meta::Generations as u8]);
+    row.is_some_and(|row| matches!(row.value, Some([1])))
 }
 
 /// Every region that was ever a member, with its address unless it was forgotten.

@@ -1,10 +1,10 @@
-//! Readings of the clocks, and their offset from store time.
+//! Readings of the clocks, and their offset from the write clock.
 
 use core::time::Duration;
 
 use stdx::Instant;
 
-/// A wall clock that is further from store time is wrong, and is not followed.
+/// Of two clocks that are further apart, one is wrong.
 pub const AHEAD_MAX_MS: u64 = 10_000;
 
 /// A larger change of the wall clock is a step.
@@ -19,7 +19,7 @@ pub struct Moment {
     pub wall_ms: u64,
 }
 
-/// The offset that turns the wall clock into store time.
+/// The offset that turns the wall clock into the write clock. It is never negative.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Correction {
     pub(crate) ms: i64,
@@ -28,10 +28,10 @@ pub(crate) struct Correction {
 }
 
 impl Correction {
-    /// The offset at a moment, which cancels any step of the wall clock since.
+    /// The offset at a moment, which cancels a step of the wall clock since, as far as it can.
     pub(crate) fn at(self, moment: Moment) -> i64 {
         match self.base_ms.map(|base| base_of(moment) - base) {
-            Some(step) if step.abs() > STEP_MS => self.ms.saturating_sub(step),
+            Some(step) if step.abs() > STEP_MS => self.ms.saturating_sub(step).max(0),
             _ => self.ms,
         }
     }
@@ -46,6 +46,6 @@ pub(crate) fn signed(millis: u64) -> i64 {
     i64::try_from(millis).unwrap_or(i64::MAX)
 }
 
-pub(crate) fn millis(duration: Duration) -> i64 {
+fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }

@@ -17,7 +17,7 @@ use crate::message::{Down, Note, PACKET_BYTES_MAX};
 use crate::moment::{Correction, Moment};
 use crate::planted::planted;
 use crate::replica::is_idempotency_record;
-use crate::share::{Gap, Share};
+use crate::share::Share;
 use crate::shift::Shift;
 use crate::stamp::{Clock, Incarnation, Origin, Stamp, Time};
 use crate::state::is_forgotten;
@@ -30,7 +30,6 @@ mod admission;
 mod barrier;
 mod claims;
 mod clocks;
-mod gaps;
 mod horizon;
 mod lifecycle;
 mod maintenance;
@@ -42,6 +41,7 @@ mod sessions;
 mod standing;
 mod status;
 mod transfer;
+mod upgrade;
 
 use clocks::Clocks;
 use horizon::Horizons;
@@ -131,7 +131,6 @@ pub struct Region {
     clocks: Clocks,
     /// The clock correction when the actors were last sent a message for its sake.
     announced_correction: Correction,
-    gaps: Gaps,
     horizons: Horizons,
     has_old_peer: bool,
     /// Incomplete transfers, by sending region.
@@ -208,16 +207,6 @@ struct PendingRecord {
     packet: Option<peer::Arrival>,
 }
 
-/// The gaps in store time that no other clock has verified: see [`gaps`].
-#[derive(Debug, Default)]
-struct Gaps {
-    unverified: Vec<Gap>,
-    /// Store time when this was last logged, and how far the data's stamps were ahead of it.
-    time_ms: u64,
-    lead_ms: u64,
-    is_dirty: bool,
-}
-
 /// The changes that a peer has sent since its feed last ended. They outlast replication sessions.
 #[derive(Debug)]
 struct Transfer {
@@ -229,14 +218,10 @@ struct Transfer {
 impl Region {
     /// Stamps a write by the hub itself.
     fn write(&mut self, moment: Moment, key: Key, value: Option<Bytes>) -> Change {
-        self.write_at(self.clocks.reference_ms(moment), key, value)
-    }
-
-    fn write_at(&mut self, time_ms: u64, key: Key, value: Option<Bytes>) -> Change {
         let before = self.table.row(key.space, &key.name);
         let seen = before.map_or(Time::ZERO, |row| row.stamp.time);
         self.clock.observe(seen);
-        let time = self.clock.tick(time_ms);
+        let time = self.clock.tick(self.clocks.reference_ms(moment));
         let stamp = Stamp { time, origin: self.origin };
         Change::new(key, Entry { stamp, seen, value })
     }
@@ -383,15 +368,16 @@ impl Region {
         }
     }
 
-    /// Steps store time to this region's wall clock, for an operator. Returns the step in
-    /// milliseconds: 0 if the two are within 10 s. Internal.
+    /// Sets the write clock back to this region's wall clock, for an operator. Returns the step in
+    /// milliseconds. Internal.
     ///
     /// # Errors
     ///
-    /// If the other regions would not follow, with the reason.
+    /// If the other regions' clocks would undo the step, with the reason.
     #[doc(hidden)]
     pub fn confirm_clock(&mut self, moment: Moment) -> Result<i64, &'static str> {
-        self.clocks.confirm(moment, self.membership.stage, &mut self.peers)
+        self.horizons.reading = None;
+        self.clocks.confirm(moment, &mut self.peers)
     }
 
     /// Asks every actor to report its durable writes: see [`have_answered`](Self::have_answered).
@@ -497,10 +483,19 @@ impl Replaced {
 
 /// The conflict between a winning and a losing write, if they were concurrent.
 fn judge(winner: &Change, loser: &Change) -> Option<Note> {
-    let is_shared = matches!(winner.key.space, Space::Value | Space::Member);
+    let is_shared = match winner.key.space {
+        Space::Value => true,
+        // The value of a member is only its generation.
+        Space::Member => winner.entry.value.is_some() != loser.entry.value.is_some(),
+        _ => false,
+    };
+    let shown = |entry: &Entry| match winner.key.space {
+        Space::Member => Entry { value: entry.value.as_ref().map(|_| Bytes::new()), ..*entry },
+        _ => entry.clone(),
+    };
     (is_shared && winner.entry.conflicts(&loser.entry)).then(|| Note {
         key: winner.key.clone(),
-        winner: winner.entry.clone(),
-        loser: loser.entry.clone(),
+        winner: shown(&winner.entry),
+        loser: shown(&loser.entry),
     })
 }

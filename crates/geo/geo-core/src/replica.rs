@@ -13,10 +13,10 @@ use crate::change::{Change, Entry, Key, Space};
 use crate::codec::Reader;
 use crate::counter::CounterPart;
 use crate::message::{Down, Session};
-use crate::meta::has_transactions;
+use crate::meta::{has_generations, has_transactions};
 use crate::moment::Correction;
 use crate::planted::planted;
-use crate::share::{Gap, Horizon, LOST_WRITERS_MAX, LostWrites, Share, SharedTable};
+use crate::share::{Horizon, LOST_WRITERS_MAX, LostWrites, Share, SharedTable};
 use crate::shift::Shift;
 use crate::stamp::{Clock, Origin, Stamp, Time};
 use crate::table::{Adoption, Applied, Row, TOGETHER, Table, WriteBuffer};
@@ -96,10 +96,9 @@ pub struct Replica {
     /// As the region has sent it, and the offset that applied at the last `on_time`.
     correction: Correction,
     correction_ms: i64,
-    /// The monotonic clock and store time at the last `on_time`.
+    /// The monotonic clock and the write clock at the last `on_time`.
     timed: Option<(Instant, u64)>,
     horizon: Option<Horizon>,
-    gaps: Vec<Gap>,
     has_old_peer: bool,
     confirmed: bool,
     /// Timestamp corrections. They also apply to own writes that were in flight.
@@ -118,7 +117,6 @@ struct Update {
     down: Down,
     correction: Correction,
     horizon: Option<Horizon>,
-    gaps: Vec<Gap>,
     table: Option<Box<SharedTable>>,
     changes: vec::IntoIter<Change>,
     adoption: Option<Adoption>,
@@ -153,7 +151,6 @@ impl Replica {
             correction_ms: 0,
             timed: None,
             horizon: None,
-            gaps: Vec::new(),
             has_old_peer: false,
             confirmed: false,
             shifts: Vec::new(),
@@ -279,15 +276,10 @@ impl Replica {
     pub fn update(&mut self, mut down: Down, share: Share) {
         self.confirmed &= down.confirmed;
         self.has_old_peer = share.has_old_peer;
-        // Gaps begin at once, and end only together with the time that they belong to.
-        if self.gaps.is_empty() {
-            self.gaps.clone_from(&share.gaps);
-        }
         self.coming.push_back(Update {
             changes: core::mem::take(&mut down.changes).into_iter(),
             correction: Correction { ms: down.correction_ms, base_ms: share.clock_base_ms },
             horizon: share.horizon,
-            gaps: share.gaps,
             down,
             table: share.table,
             adoption: share.segments.map(Adoption::from),
@@ -314,7 +306,7 @@ impl Replica {
             if let Some(shift) = down.shift.take() {
                 // Both change at once, so that nothing is stamped by the wrong clock in between.
                 (self.correction, self.correction_ms) = (*correction, correction.ms);
-                self.shift(shift);
+                apply_shift(self, shift);
                 continue;
             }
             if let Some(table) = table.take() {
@@ -354,7 +346,7 @@ impl Replica {
             self.merged = 0;
             if let Some(update) = self.coming.pop_front() {
                 (self.correction, self.correction_ms) = (update.correction, update.correction.ms);
-                (self.horizon, self.gaps) = (update.horizon, update.gaps);
+                self.horizon = update.horizon;
                 // A later part of the update may have newer parts of this region's accounts.
                 let is_all = update.down.known.is_some();
                 if let Some(known) = update.down.known {
@@ -382,16 +374,11 @@ impl Replica {
         self.has_old_peer
     }
 
-    /// Corrects all timestamps, and continues under a new origin.
-    fn shift(&mut self, shift: Arc<Shift>) {
-        let latest = self.table.shift(&shift);
-        let before = shift.time(self.clock.last());
-        self.clock = Clock::after(before.max(latest).max(shift.resume));
-        if let Some(&origin) = shift.writers.get(&self.identity.origin) {
-            self.formers.push(core::mem::replace(&mut self.identity.origin, origin));
-        }
-        self.accounts.shift(&shift);
-        self.shifts.push(shift);
+    /// Whether every region can read the generations of keys. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_generations(&self) -> bool {
+        has_generations(&self.table)
     }
 
     /// The number of the last fully merged update from the hub.
@@ -546,6 +533,18 @@ impl Replica {
         let members = self.member_rows(set, after);
         members.map(|(name, row)| (Bytes::copy_from_slice(name), &row.unpack().entry)).collect()
     }
+}
+
+/// Corrects all timestamps, and continues under a new origin.
+fn apply_shift(replica: &mut Replica, shift: Arc<Shift>) {
+    let latest = replica.table.shift(&shift);
+    let before = shift.time(replica.clock.last());
+    replica.clock = Clock::after(before.max(latest).max(shift.resume));
+    if let Some(&origin) = shift.writers.get(&replica.identity.origin) {
+        replica.formers.push(core::mem::replace(&mut replica.identity.origin, origin));
+    }
+    replica.accounts.shift(&shift);
+    replica.shifts.push(shift);
 }
 
 fn counter_sum(table: &Table, counter: &[u8]) -> i128 {

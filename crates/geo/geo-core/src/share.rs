@@ -19,15 +19,6 @@ pub struct Share {
     pub(crate) horizon: Option<Horizon>,
     /// A peer runs release `cbb5205` or an earlier one.
     pub(crate) has_old_peer: bool,
-    pub(crate) gaps: Vec<Gap>,
-}
-
-/// A step of store time, or a downtime, that no other clock has verified.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Gap {
-    /// Writes up to this time precede it.
-    pub(crate) after: Time,
-    pub(crate) ms: i64,
 }
 
 /// What a replica may reclaim. Internal.

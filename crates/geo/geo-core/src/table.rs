@@ -23,7 +23,7 @@ use core::ops::{Bound, Range};
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 
-use crate::change::{Change, Entry, Key, Space};
+use crate::change::{Change, Entry, Key, Space, Write};
 use crate::shift::Shift;
 use crate::stamp::{Stamp, Time};
 
@@ -37,6 +37,9 @@ pub use row::Row;
 
 /// Keys that are prefetched together: somewhat more than the cache misses that a CPU overlaps.
 pub(crate) const TOGETHER: usize = 32;
+
+/// The approximate size of a packed row with its index entry, without its name and value.
+const ROW_BYTES: usize = 50;
 
 /// Keys and their entries, found by hash and listed in order. Tombstones stay until they are
 /// [dropped](Table::drop_deleted).
@@ -64,6 +67,8 @@ struct Keys {
     fences: Vec<u128>,
     count: usize,
     deleted: usize,
+    /// The length of the names of the tombstones.
+    deleted_bytes: usize,
 }
 
 /// The effect of a change.
@@ -174,8 +179,11 @@ impl Table {
         let at = keys.locate(row.name);
         keys.partitions[at].to_mut().store(hash, row, (mark, false), |before| {
             keys.count += usize::from(before.is_none());
-            keys.deleted += usize::from(row.value.is_none());
-            keys.deleted -= usize::from(before.is_some_and(|row| row.value.is_none()));
+            let was_deleted = usize::from(before.is_some_and(|row| row.value.is_none()));
+            let is_deleted = usize::from(row.value.is_none());
+            keys.deleted = keys.deleted + is_deleted - was_deleted;
+            keys.deleted_bytes += is_deleted * row.name.len();
+            keys.deleted_bytes -= was_deleted * row.name.len();
             self.position = self.position.max(mark);
             inspect(before)
         })
@@ -222,6 +230,7 @@ impl Table {
         keys.partitions[at].to_mut().remove(hash, &key.name);
         keys.count -= 1;
         keys.deleted -= 1;
+        keys.deleted_bytes -= key.name.len();
         true
     }
 
@@ -304,6 +313,15 @@ impl Table {
         self.spaces.iter().map(|keys| keys.deleted).sum()
     }
 
+    /// The approximate memory that a region needs for these tombstones. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn deleted_bytes(&self) -> usize {
+        let names: usize = self.spaces.iter().map(|keys| keys.deleted_bytes).sum();
+        // Each is a row, and also a change in the hub's queue for collection.
+        2 * names + self.deleted() * (ROW_BYTES + size_of::<Change>() + size_of::<Write>())
+    }
+
     /// The number of keys in all spaces, including tombstones.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -334,6 +352,7 @@ impl Keys {
             fences: vec![0],
             count: 0,
             deleted: 0,
+            deleted_bytes: 0,
         }
     }
 

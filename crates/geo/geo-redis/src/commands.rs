@@ -89,8 +89,6 @@ pub(crate) struct Call<'a, 'k> {
     pub(crate) out: Encoder<'a>,
     pub(crate) restricted: Option<&'a Account>,
     pub(crate) settings: &'a Settings,
-    /// It is called by a script that counts: see [`ScriptCall`](crate::ScriptCall).
-    pub(crate) is_counting: bool,
     pub(crate) carry: &'a mut Carry,
 }
 
@@ -197,8 +195,8 @@ static ROWS: &[Row] = &[
     write("msetnx", |c, a| strings::mset(c, a, true)).conditional(CONDITION),
     write("getset", strings::take).conditional(CLAIM),
     free("getdel", strings::take).conditional(CLAIM),
-    write("rename", |c, a| strings::rename(c, a, false)).conditional(CLAIM),
-    write("renamenx", |c, a| strings::rename(c, a, true)).conditional(CONDITION),
+    write("rename", |c, a| keys::rename(c, a, false)).conditional(CLAIM),
+    write("renamenx", |c, a| keys::rename(c, a, true)).conditional(CONDITION),
     lua("evalsha_ro", false),
     lua("eval_ro", false),
     local("script", Local::Container),

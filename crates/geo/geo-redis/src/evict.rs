@@ -1,82 +1,228 @@
-//! Frees expired keys while a region is unreachable.
+//! Frees expired generations by *eviction*: their registers are replaced by tombstones with the same
+//! stamps, which beat no other write.
 //!
-//! Contents that it cannot have received are *evicted*: replaced by tombstones with their own
-//! stamps, which beat no other write. It may have persisted any other key. The expiry record stays
-//! until it is back, because that also applies to what it adds to the key meanwhile.
+//! While a region is unreachable, only what it cannot have received is evicted, because it may have
+//! extended or persisted anything else. Generation zero is evicted only then: see `reclaim`.
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
 use geo_core::{Change, Entry, Row, Space, Time, Vector, member};
 
+use crate::counter::{PART_MARK, Part, parts_in};
+use crate::generation::{Generation, Generations};
 use crate::hash::field_counter;
-use crate::keyspace::{Keyspace, PART_MARK};
-use crate::view::{Cell, View};
+use crate::keyspace::Keyspace;
+use crate::view::{Cell, Counter, View, expiry_name};
 
-/// Evicts a key's contents if it expired before `time_ms`, and returns their size.
+/// Registers of one key that one step evicts.
+const STEP_REGISTERS: usize = 1 << 16;
+
+/// What has become final.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limit<'a> {
+    /// No reachable region can still extend an earlier deadline.
+    pub(crate) time_ms: i64,
+    /// All their writes with earlier stamps have arrived.
+    pub(crate) stamps: Time,
+    /// While regions are unreachable: the writes that they may have.
+    pub(crate) absent: Option<&'a Vector>,
+}
+
+/// The amount that was evicted.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Evicted {
+    pub(crate) registers: usize,
+    pub(crate) bytes: usize,
+    /// The key had expired, and nothing is left of it.
+    pub(crate) is_key: bool,
+}
+
+/// A member, a field's own register or a counter's part.
+struct Element {
+    space: Space,
+    /// The registers, in the order of their eviction.
+    names: Vec<Bytes>,
+    /// No region had any of it before this time.
+    since: Time,
+    generation: Generation,
+}
+
+impl Limit<'_> {
+    /// Whether no unreachable region has a write from this time on.
+    fn is_unshared(&self, since: Time) -> bool {
+        self.absent.is_none_or(|absent| absent.iter().all(|(_, time)| time < since))
+    }
+}
+
+/// Evicts a key's expired generations, and then the claims of those that have no contents.
+/// `passed` has the IDs of generations whose stored deadline the sweep has found to have passed.
 pub(crate) fn evict(
     keys: &mut Keyspace<'_>,
     key: &[u8],
-    time_ms: i64,
-    absent: &Vector,
-) -> Option<usize> {
-    if keys.is_full() {
-        return None;
+    passed: &BTreeSet<Time>,
+    limit: Limit<'_>,
+) -> Evicted {
+    let view = View { now_ms: limit.time_ms, ..keys.view() };
+    let generations = view.generations(key);
+    let is_final = |id: Time| limit.is_unshared(id);
+    let settled = generations.claimed().filter(|(it, at)| *at < limit.stamps && is_final(it.id));
+    let mut empty: BTreeSet<Time> = settled.map(|(it, _)| it.id).collect();
+    let has_expired =
+        generations.claimed().any(|(it, _)| !generations.is_live(it) && is_final(it.id))
+            || passed.iter().any(|id| generations.find(*id).is_none() && is_final(*id));
+    let (mut rows, mut is_key) = (Vec::new(), view.get(Space::Value, key).is_none());
+    for element in elements(view, key, &generations) {
+        let id = element.generation.id;
+        let is_expired = !generations.is_live(element.generation);
+        let can_go = is_expired && id != Time::ZERO && is_final(id.min(element.since));
+        if let Some(found) = can_go.then(|| element.rows(view)).flatten() {
+            rows.extend(found);
+        } else {
+            is_key = false;
+            empty.remove(&id);
+            // A large collection is read to its end only if it has something to evict.
+            if empty.is_empty() && !has_expired {
+                break;
+            }
+        }
+        if rows.len() >= STEP_REGISTERS {
+            (empty, is_key) = (BTreeSet::new(), false);
+            break;
+        }
     }
-    let view = View { now_ms: time_ms, ..keys.view() };
-    view.is_expired(key).then_some(())?;
-    let value = unshared(view, Space::Value, key, absent);
-    let rows = elements(view, key, absent).into_iter().flatten().chain(value);
-    let tombstone = |row: Row<'_>| {
-        let entry = Entry { stamp: row.stamp, seen: row.stamp.time, value: None };
-        (Change::new(row.to_key(), entry), row.bytes())
+    is_key &= !rows.is_empty();
+    let mut claims = view.generation_claims(key);
+    // No replica may see a superseded claim without the one that supersedes it.
+    claims.sort_by_key(|it| it.cell.time);
+    let unused = claims.iter().filter(|it| empty.contains(&it.generation));
+    let unused: Option<Vec<_>> =
+        unused.map(|it| durable(view, Space::Wish, it.cell.name)).collect();
+    let tombstones = rows.into_iter().chain(unused.into_iter().flatten()).map(tombstone).collect();
+    Evicted { is_key, ..stage(keys, tombstones) }
+}
+
+/// Evicts what no unreachable region has of a key's generation zero, if that has expired.
+pub(crate) fn evict_zero(keys: &mut Keyspace<'_>, key: &[u8], limit: Limit<'_>) -> Evicted {
+    let view = View { now_ms: limit.time_ms, ..keys.view() };
+    let Some(absent) = limit.absent.filter(|_| view.is_expired(key)) else {
+        return Evicted::default();
     };
-    let (tombstones, mut freed) = (rows.map(tombstone).collect::<Vec<_>>(), 0);
+    let unshared = |row: &Row<'_>| !absent.covers(row.stamp);
+    let generations = view.generations(key);
+    let contents = elements(view, key, &generations).filter(|it| it.generation.is_zero());
+    let contents = contents.map(|element| {
+        // Its actors would keep their own writes.
+        let is_new = !view.replica.has_old_peer() && limit.is_unshared(element.since);
+        element.rows(view).filter(|_| is_new)
+    });
+    let contents: Option<Vec<_>> = contents.collect();
+    let value = durable(view, Space::Value, key).filter(unshared);
+    // The record of a later `EXPIRE` stays: its tombstone could beat the record of an absent
+    // region's `SET` although its value does not. So does one that a renewal may need.
+    let is_own = |record: &Row<'_>| {
+        value.is_some_and(|it| record.stamp.time.millis() <= it.stamp.time.millis() + 1)
+    };
+    let is_whole = contents.is_some() && view.replica.has_generations();
+    let record = durable(view, Space::Wish, &expiry_name(key)).filter(|it| is_whole && is_own(it));
+    let claims = record.map(|_| view.claims(key)).unwrap_or_default();
+    let claims = claims.iter().filter_map(|it| durable(view, Space::Wish, it.cell.name));
+    let rows = contents.into_iter().flatten().flatten().chain(value).chain(record);
+    let tombstones = rows.chain(claims.filter(unshared)).map(tombstone).collect();
+    Evicted { is_key: record.is_some(), ..stage(keys, tombstones) }
+}
+
+impl Element {
+    /// Its rows, unless one cannot be evicted yet.
+    fn rows<'a>(&self, view: View<'a>) -> Option<Vec<Row<'a>>> {
+        self.names.iter().map(|name| durable(view, self.space, name)).collect()
+    }
+
+    fn of_register(
+        space: Space,
+        name: Bytes,
+        cell: Cell<'_>,
+        stored: Generation,
+        all: &Generations,
+    ) -> Self {
+        let since = if stored.is_zero() { cell.time } else { stored.id };
+        Self { space, names: vec![name], since, generation: all.of_element(stored, cell.time) }
+    }
+
+    /// The parts among the live registers of a counter, unless they were reset.
+    fn of_parts(counter: &Counter, cells: &[Cell<'_>], generations: &Generations) -> Vec<Self> {
+        let element = |part: &Part<'_>| {
+            let id = part.records.id;
+            // A total includes the earlier ones since the creation time in its name. A native part
+            // has only its writer's ID, and is never deleted.
+            let created = id.get(size_of::<u64>()..).and_then(|it| it.strip_suffix(&[PART_MARK]));
+            let created_ms = created.and_then(<[u8]>::last_chunk);
+            let since = match created_ms {
+                _ if !part.stored.is_zero() => part.stored.id,
+                Some(created_ms) => Time::of_millis(u64::from_be_bytes(*created_ms)),
+                None => Time::ZERO,
+            };
+            // The total comes first, so that no replica sees it without its reset records.
+            let records = cells[cells.partition_point(|it| it.name < id)..].iter();
+            let names =
+                records.take_while(|it| it.name.starts_with(id)).map(|it| counter.name(it.name));
+            Self {
+                space: counter.space,
+                names: names.collect(),
+                since,
+                generation: part.generation,
+            }
+        };
+        let parts = parts_in(counter.space, cells, generations);
+        parts.iter().filter(|it| it.records.amount().is_some()).map(element).collect()
+    }
+}
+
+/// The contents of all generations of a key, except its string.
+fn elements<'a>(
+    view: View<'a>,
+    key: &'a [u8],
+    generations: &'a Generations,
+) -> impl Iterator<Item = Element> + 'a {
+    let counter = Counter::of(key);
+    let parts = Element::of_parts(&counter, &view.cells_of(&counter), generations);
+    let members = view.elements(Space::Member, key, None).map(move |cell| {
+        let name = member(key, cell.name).name;
+        Element::of_register(Space::Member, name, cell, cell.member_generation(), generations)
+    });
+    let fields = view.field_cells(key, None).flat_map(move |(field, cells)| {
+        let counter = field_counter(key, field);
+        let mut elements = Element::of_parts(&counter, &cells, generations);
+        elements.extend(cells.iter().filter_map(|cell| {
+            let (stored, name) = (cell.field_text()?.0, counter.name(cell.name));
+            Some(Element::of_register(Space::Wish, name, *cell, stored, generations))
+        }));
+        elements
+    });
+    parts.into_iter().chain(members).chain(fields)
+}
+
+/// A live register, if it is durable.
+fn durable<'a>(view: View<'a>, space: Space, name: &[u8]) -> Option<Row<'a>> {
+    let (time, row) = (view.get(space, name)?.time, view.replica.table().row(space, name)?);
+    // Logging the tombstone adds its stamp to the version vector, so that must cover it already.
+    (time == row.stamp.time && view.replica.knows(row.stamp)).then_some(row)
+}
+
+/// A row's tombstone, and its size.
+fn tombstone(row: Row<'_>) -> (Change, usize) {
+    let entry = Entry { stamp: row.stamp, seen: row.stamp.time, value: None };
+    (Change::new(row.to_key(), entry), row.bytes())
+}
+
+fn stage(keys: &mut Keyspace<'_>, tombstones: Vec<(Change, usize)>) -> Evicted {
+    let mut evicted = Evicted::default();
     for (tombstone, bytes) in tombstones {
         if keys.is_full() {
             break;
         }
         keys.stage(tombstone);
-        freed += bytes;
+        (evicted.registers, evicted.bytes) = (evicted.registers + 1, evicted.bytes + bytes);
     }
-    (freed > 0).then_some(freed)
-}
-
-/// A key's members, fields and running totals, unless an unreachable region may have any of them.
-fn elements<'a>(view: View<'a>, key: &[u8], absent: &Vector) -> Option<Vec<Row<'a>>> {
-    // Its actors would keep their own writes.
-    if view.replica.has_old_peer() {
-        return None;
-    }
-    // A total includes the earlier ones since the creation time in its name.
-    let is_new = |total: &Row<'_>| {
-        let name = total.name.strip_suffix(&[PART_MARK]);
-        name.and_then(<[u8]>::last_chunk).is_some_and(|created| {
-            total.seen == Time::ZERO
-                || absent.iter().all(|(_, time)| time.millis() < u64::from_be_bytes(*created))
-        })
-    };
-    let is_total = |cell: &Cell<'_>| cell.value.is_some_and(|it| it.len() == size_of::<i64>());
-    let mut rows = Vec::new();
-    for cell in view.members(key, None) {
-        rows.push(unshared(view, Space::Member, &member(key, cell.name).name, absent)?);
-    }
-    for cell in view.elements(Space::Count, key, None).filter(is_total) {
-        let total = unshared(view, Space::Count, &member(key, cell.name).name, absent);
-        // A native part has only its writer's ID, and is never deleted.
-        rows.push(total.filter(|it| cell.name.len() > size_of::<u64>() && is_new(it))?);
-    }
-    for (field, cell) in view.field_cells(key, None) {
-        if cell.name.is_empty() || is_total(&cell) {
-            let row =
-                unshared(view, Space::Wish, &field_counter(key, field).name(cell.name), absent);
-            rows.push(row.filter(|it| cell.name.is_empty() || is_new(it))?);
-        }
-    }
-    Some(rows)
-}
-
-/// A live, durable register, unless an unreachable region may have it.
-fn unshared<'a>(view: View<'a>, space: Space, name: &[u8], absent: &Vector) -> Option<Row<'a>> {
-    let (time, row) = (view.get(space, name)?.time, view.replica.table().row(space, name)?);
-    // Logging the tombstone adds its stamp to the version vector, so that must cover it already.
-    (time == row.stamp.time && !absent.covers(row.stamp) && view.replica.knows(row.stamp))
-        .then_some(row)
+    evicted
 }

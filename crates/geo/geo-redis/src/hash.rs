@@ -7,103 +7,120 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 pub(crate) use geo_core::HASH_PREFIX;
-use geo_core::{CounterPart, Space, Time, member, prefixed_name, split_name};
+use geo_core::{GENERATION_BYTES, Space, member, prefixed_name, split_name};
 use resp::parse_i64;
 
+use crate::counter::{add_up, parts_in, records_in};
+use crate::generation::{Generation, Generations};
 use crate::keyspace::{BatchFull, Keyspace};
-use crate::view::{Cell, Counter, View, add_up};
+use crate::view::{Cell, Counter, View};
 
 /// Fields that are deleted between two seeks.
 const PAGE_FIELDS: usize = 1_024;
 
+/// Ends the name of the register that holds a field's generation and text. Releases up to
+/// `76200ece` write the text alone, in a register without this suffix.
+const TEXT_SUFFIX: &[u8] = &[0];
+
+/// A visible field's value, and its generation with the latest deadline.
+pub(crate) type Field<'a> = (Cow<'a, [u8]>, Generation);
+
 impl<'a> View<'a> {
-    /// The fields of a hash that follow `after`, even if it has expired or a string hides it.
+    /// The unexpired fields of a hash that follow `after`, even if a string hides it.
     pub(crate) fn fields(
         self,
         key: &[u8],
         after: Option<&[u8]>,
-    ) -> impl Iterator<Item = (&'a [u8], Cow<'a, [u8]>)> + use<'a> {
-        let mut cells = self.field_cells(key, after).peekable();
-        let hidden = cells.peek().map_or(Time::ZERO, |_| self.hidden_through(key));
-        iter::from_fn(move || {
-            loop {
-                let (field, first) = cells.next()?;
-                let rest = iter::from_fn(|| Some(cells.next_if(|it| it.0 == field)?.1));
-                if let Some(text) = resolve(iter::once(first).chain(rest), hidden) {
-                    return Some((field, text));
-                }
-            }
+    ) -> impl Iterator<Item = (&'a [u8], Field<'a>)> + use<'a> {
+        let mut fields = self.field_cells(key, after).peekable();
+        let generations = fields.peek().map(|_| self.generations(key));
+        fields.filter_map(move |(field, cells)| {
+            Some((field, resolve(&cells, generations.as_ref()?)?))
         })
     }
 
     /// One field, as in [`fields`](Self::fields).
-    pub(crate) fn field(self, key: &[u8], field: &[u8]) -> Option<Cow<'a, [u8]>> {
-        resolve(self.cells_of(&field_counter(key, field)), self.hidden_through(key))
+    pub(crate) fn field(self, key: &[u8], field: &[u8]) -> Option<Field<'a>> {
+        let cells = Some(self.cells_of(&field_counter(key, field))).filter(|it| !it.is_empty())?;
+        resolve(&cells, &self.generations(key))
     }
 
-    /// The live registers of a hash with their fields, named by what follows those.
+    /// The fields that have live registers, with those, named by what follows the field.
     pub(crate) fn field_cells(
         self,
         key: &[u8],
         after: Option<&[u8]>,
-    ) -> impl Iterator<Item = (&'a [u8], Cell<'a>)> + use<'a> {
-        let cells = self.has_hashes.then(|| {
-            let prefix = hash_name(key, b"");
-            // No part has so long a run of these bytes.
-            let after = after.map(|field| hash_name(key, &member(field, &[0xff; 32]).name));
-            let length = prefix.len();
-            let live = self.range(Space::Wish, prefix, after).filter(|it| it.value.is_some());
-            live.filter_map(move |cell| {
-                let (field, name) = split_name(&cell.name[length..])?;
-                Some((field, Cell { name, ..cell }))
-            })
-        });
-        cells.into_iter().flatten()
+    ) -> impl Iterator<Item = (&'a [u8], Vec<Cell<'a>>)> + use<'a> {
+        let mut cells =
+            hash_cells(self, key, after).filter(|(_, it)| it.value.is_some()).peekable();
+        iter::from_fn(move || {
+            let (field, first) = cells.next()?;
+            let rest = iter::from_fn(|| Some(cells.next_if(|it| it.0 == field)?.1));
+            Some((field, iter::once(first).chain(rest).collect()))
+        })
+    }
+}
+
+impl<'a> Cell<'a> {
+    /// The generation and text in a field's own register; `None` for a record of its counter.
+    pub(crate) fn field_text(self) -> Option<(Generation, &'a [u8])> {
+        match self.name {
+            [] => Some((Generation::ZERO, self.value?)),
+            TEXT_SUFFIX => {
+                let (generation, text) = self.value?.split_at_checked(GENERATION_BYTES)?;
+                Some((Generation::decode(generation), text))
+            }
+            _ => None,
+        }
     }
 
-    /// The fields that have a last-writer-wins register, with its time. It may be hidden.
-    pub(crate) fn field_times(
-        self,
-        key: &[u8],
-    ) -> impl Iterator<Item = (&'a [u8], Time)> + use<'a> {
-        let cells = self.field_cells(key, None).filter(|(_, cell)| cell.name.is_empty());
-        cells.map(|(field, cell)| (field, cell.time))
-    }
-
-    fn hidden_through(self, key: &[u8]) -> Time {
-        self.renewal(key).map_or(Time::ZERO, |it| it.members)
+    /// The generation that a field's own register or one of its running totals stores.
+    pub(crate) fn field_generation(self) -> Option<Generation> {
+        self.field_text().map(|it| it.0).or_else(|| self.total_generation())
     }
 }
 
 impl Keyspace<'_> {
     /// Replaces or deletes a field, with the increments that this replica has seen.
-    pub(crate) fn set_field(&mut self, key: &[u8], field: &[u8], value: Option<&[u8]>) {
+    pub(crate) fn set_field(
+        &mut self,
+        key: &[u8],
+        field: &[u8],
+        value: Option<(Generation, &[u8])>,
+    ) {
         let counter = field_counter(key, field);
         self.has_hashes = true;
         self.reset(&counter);
-        self.write(Space::Wish, counter.prefix, value.map(Bytes::copy_from_slice));
+        let names = (counter.name(TEXT_SUFFIX), counter.prefix);
+        let ((name, other), value) = if self.replica.has_generations() {
+            (names, value.map(|(it, text)| [&it.encode(), text].concat().into()))
+        } else {
+            ((names.1, names.0), value.map(|(_, text)| Bytes::copy_from_slice(text)))
+        };
+        self.write(Space::Wish, name, value);
+        if self.view_without_values().get(Space::Wish, &other).is_some() {
+            self.write(Space::Wish, other, None);
+        }
     }
 
-    /// Returns `None` if this writer's part would overflow.
-    pub(crate) fn add_to_field(&mut self, key: &[u8], field: &[u8], by: i64) -> Option<()> {
-        self.has_hashes = true;
-        self.add_to(&field_counter(key, field), by)
+    /// Cancels the increments of generation zero that this replica has seen, in all fields.
+    pub(crate) fn reset_zero_fields(&mut self, key: &[u8]) {
+        let fields = self.view_without_values().field_cells(key, None);
+        let counted = fields.filter(|(_, cells)| cells.iter().any(|it| it.field_text().is_none()));
+        let counters: Vec<_> = counted.map(|(field, _)| field_counter(key, field)).collect();
+        counters.iter().for_each(|counter| self.reset_zero(key, counter));
     }
 
-    /// Cancels the increments of all fields that this replica has seen.
-    pub(crate) fn reset_fields(&mut self, key: &[u8]) {
-        let cells = self.view_without_values().field_cells(key, None);
-        let parts = cells.filter(|(_, cell)| !cell.name.is_empty());
-        let mut counters: Vec<_> = parts.map(|(field, _)| field_counter(key, field)).collect();
-        counters.dedup();
-        counters.iter().for_each(|counter| self.reset(counter));
-    }
-
-    /// Deletes all fields. On an error, at least one is left.
+    /// Deletes all fields, visible or not. On an error, at least one is left.
     pub(crate) fn clear_fields(&mut self, key: &[u8]) -> Result<(), BatchFull> {
+        let has_content = |cells: &[Cell<'_>]| {
+            cells.iter().any(|it| it.field_text().is_some())
+                || records_in(cells).iter().any(|it| it.amount().is_some())
+        };
         let mut after: Option<Vec<u8>> = None;
         loop {
-            let fields = self.view_without_values().fields(key, after.as_deref());
+            let fields = self.view_without_values().field_cells(key, after.as_deref());
+            let fields = fields.filter(|(_, cells)| has_content(cells));
             let mut page: Vec<_> = fields.take(PAGE_FIELDS).map(|it| it.0.to_vec()).collect();
             for field in &page {
                 if self.is_full() {
@@ -120,27 +137,56 @@ impl Keyspace<'_> {
 }
 
 /// A field's value, from its live registers.
-fn resolve<'a>(cells: impl Iterator<Item = Cell<'a>>, hidden: Time) -> Option<Cow<'a, [u8]>> {
-    let mut cells = cells.peekable();
-    let own = cells.next_if(|cell| cell.name.is_empty());
-    let text = own.filter(|cell| cell.time > hidden).and_then(|cell| cell.value);
-    let parts = CounterPart::collect(cells.filter_map(|it| Some((it.name, it.time, it.value?))));
-    let number = text.map_or(Some(0), parse_i64).and_then(|base| add_up(base, &parts));
-    number.map(|it| it.to_string().into_bytes().into()).or_else(|| text.map(Cow::Borrowed))
+fn resolve<'a>(cells: &[Cell<'a>], generations: &Generations) -> Option<Field<'a>> {
+    let shown = |cell: &Cell<'a>| {
+        let (stored, text) = cell.field_text()?;
+        Some((cell.time, text, generations.show(stored, cell.time)?))
+    };
+    let own = cells.iter().filter_map(shown).max();
+    let parts = parts_in(Space::Wish, cells, generations);
+    let visible = parts.iter().filter(|it| it.is_visible(generations)).map(|it| it.generation);
+    let latest = visible.chain(own.map(|it| it.2)).max()?;
+    let text = own.map(|it| it.1);
+    let number = text.map_or(Some(0), parse_i64).and_then(|it| add_up(it, &parts, generations));
+    let value = number.map(|it| it.to_string().into_bytes().into());
+    Some((value.or_else(|| text.map(Cow::Borrowed))?, latest))
 }
 
 pub(crate) fn hash_name(key: &[u8], rest: &[u8]) -> Bytes {
     prefixed_name(HASH_PREFIX, key, rest)
 }
 
-/// A field's counter. Its prefix is the name of the field's own register.
+/// A field's counter. Its prefix also begins the names of the field's own registers.
 pub(crate) fn field_counter(key: &[u8], field: &[u8]) -> Counter {
     Counter { space: Space::Wish, prefix: hash_name(key, &member(field, b"").name) }
 }
 
-/// The counter that a register of a hash belongs to, unless it is a field's own.
-pub(crate) fn counter_of_part(name: &[u8]) -> Option<Counter> {
+/// The key, the field and the rest of the name of a hash's register.
+pub(crate) fn split_field_name(name: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let (key, rest) = split_name(name.strip_prefix(HASH_PREFIX)?)?;
-    let (field, part) = split_name(rest)?;
-    (!part.is_empty()).then(|| field_counter(key, field))
+    let (field, rest) = split_name(rest)?;
+    Some((key, field, rest))
+}
+
+fn hash_cells<'a>(
+    view: View<'a>,
+    key: &[u8],
+    after: Option<&[u8]>,
+) -> impl Iterator<Item = (&'a [u8], Cell<'a>)> + use<'a> {
+    let cells = view.has_hashes.then(|| {
+        let prefix = hash_name(key, b"");
+        // No part has so long a run of these bytes.
+        let after = after.map(|field| hash_name(key, &member(field, &[0xff; 32]).name));
+        let length = prefix.len();
+        view.range(Space::Wish, prefix, after).filter_map(move |cell| {
+            let (field, name) = split_name(&cell.name[length..])?;
+            Some((field, Cell { name, ..cell }))
+        })
+    });
+    cells.into_iter().flatten()
+}
+
+/// The generation that the first live one among `count` registers of a hash stores.
+pub(crate) fn probe_fields(view: View<'_>, key: &[u8], count: usize) -> Option<Generation> {
+    hash_cells(view, key, None).take(count).find_map(|(_, cell)| cell.field_generation())
 }

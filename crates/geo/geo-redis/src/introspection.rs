@@ -1,5 +1,6 @@
 //! Server introspection: `INFO`, `COMMAND` and `CONFIG GET`.
 
+use geo_core::PeerStatus;
 use kv_commands::arguments::is;
 use kv_commands::hello::REDIS_VERSION;
 use kv_commands::{Flags, write_list};
@@ -34,6 +35,17 @@ pub struct Info {
     pub peers: (usize, usize),
 }
 
+/// The further facts that `INFO` reports. Internal.
+#[derive(Clone, Debug, Default)]
+pub struct Details {
+    /// The bytes of memory in use, and their limit.
+    pub memory: (u64, u64),
+    /// The number of tombstones, and their approximate memory in bytes.
+    pub tombstones: (u64, u64),
+    /// The other regions.
+    pub peers: Vec<PeerStatus>,
+}
+
 impl Info {
     /// Whether a request asks for a section.
     #[must_use]
@@ -45,20 +57,18 @@ impl Info {
 
     /// Writes the sections that an `INFO` request asks for.
     pub fn write(&self, request: &Request<'_>, out: &mut Encoder<'_>) {
-        self.write_with_memory(request, (0, 0), out);
+        self.write_with(request, &Details::default(), out);
     }
 
-    /// As [`write`](Self::write), with the bytes of memory in use and their limit. Internal.
+    /// As [`write`](Self::write), with more facts. Internal.
     #[doc(hidden)]
-    pub fn write_with_memory(
-        &self,
-        request: &Request<'_>,
-        (used, max): (u64, u64),
-        out: &mut Encoder<'_>,
-    ) {
+    pub fn write_with(&self, request: &Request<'_>, details: &Details, out: &mut Encoder<'_>) {
+        let Details { memory: (used, max), tombstones: (tombstones, tombstone_bytes), .. } =
+            *details;
         let memory = format!(
             "used_memory:{used}\r\nused_memory_human:{:.2}M\r\nused_memory_rss:{used}\r\n\
-             maxmemory:{max}\r\nmaxmemory_policy:noeviction\r\n",
+             maxmemory:{max}\r\nmaxmemory_policy:noeviction\r\ntombstones:{tombstones}\r\n\
+             used_memory_tombstones:{tombstone_bytes}\r\n",
             used as f64 / f64::from(1 << 20)
         );
         let server = format!(
@@ -72,9 +82,20 @@ impl Info {
             "total_commands_processed:{}\r\nexpired_keys:{}\r\n",
             self.commands, self.expired
         );
+        let peers = details.peers.iter().enumerate().map(|(number, peer)| {
+            let PeerStatus { region, lacks, has, .. } = peer;
+            let state = if peer.is_heard { "online" } else { "offline" };
+            format!(
+                "region{number}:name={region},state={state},outbound_changes={},outbound_lag_ms={},\
+                 inbound_changes={},inbound_lag_ms={}\r\n",
+                lacks.0, lacks.1, has.0, has.1
+            )
+        });
         let replication = format!(
-            "role:master\r\nconnected_slaves:0\r\nconnected_regions:{}\r\nother_regions:{}\r\n",
-            self.peers.0, self.peers.1
+            "role:master\r\nconnected_slaves:0\r\nconnected_regions:{}\r\nother_regions:{}\r\n{}",
+            self.peers.0,
+            self.peers.1,
+            peers.collect::<String>()
         );
         let keyspace = match self.keys {
             None | Some((0, _)) => String::new(),

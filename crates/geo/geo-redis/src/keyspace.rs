@@ -1,13 +1,12 @@
 //! Writes to the Redis keyspace. They are stamped here; the actor logs and commits them.
 
 use bytes::Bytes;
-use geo_core::{
-    Change, CounterPart, Key, Replica, Space, Time, WriteBuffer, member, transactions_key,
-};
+use geo_core::{Change, Key, Replica, Space, Time, WriteBuffer, member, transactions_key};
 
+use crate::generation::Generation;
 use crate::hash::HASH_PREFIX;
 use crate::lifetime::{FOREVER, NO_CLAIM};
-use crate::renewal::{RENEWAL_PREFIX, Renewal, renewal_name};
+use crate::renewal::RENEWAL_PREFIX;
 use crate::scan::Cursors;
 use crate::view::{Content, Counter, Staged, View};
 
@@ -17,13 +16,9 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 /// The limit on the writes of a transaction or script, which share a log record.
 const TRANSACTION_BYTES_MAX: usize = 64 << 20;
 
-/// The limits on the elements that [`Keyspace::exists`] remembers, and on each with its key.
+/// The limits on the elements that [`Keyspace::witness`] remembers, and on each with its key.
 const WITNESSES_MAX: usize = 4_096;
 const WITNESS_BYTES_MAX: usize = 2_048;
-
-/// Ends the name of a part that `INCR` writes. Unlike a native part, which
-/// only its owner may write, such a part can be reclaimed by any region.
-pub(crate) const PART_MARK: u8 = b'r';
 
 /// A replica for the duration of one batch, and the writes of that batch.
 #[derive(Debug)]
@@ -42,7 +37,7 @@ pub struct Keyspace<'a> {
     pub(crate) is_out_of_memory: bool,
     /// See [`View::has_hashes`].
     pub(crate) has_hashes: bool,
-    has_renewals: bool,
+    pub(crate) has_renewals: bool,
 }
 
 /// The state at the start of a transaction or script.
@@ -86,8 +81,8 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// While a region catches up after a restart, adding to an expired set or counter is refused:
-    /// another region may have extended its deadline. `SET` replaces a key as it always does.
+    /// While a region catches up after a restart, a command that would renew a key is refused:
+    /// another region may have extended its deadline. With generations, none does.
     pub const fn set_catching_up(&mut self, is_catching_up: bool) {
         self.is_catching_up = is_catching_up;
     }
@@ -142,27 +137,6 @@ impl<'a> Keyspace<'a> {
         self.view_without_values()
     }
 
-    /// Hides what is left of a key if it has expired, so that a write starts a new one. Returns
-    /// true if it had expired.
-    pub fn renew(&mut self, key: &[u8]) -> bool {
-        let view = self.view();
-        let head = view.head(key);
-        let Some(expiry) = head.expiry.filter(|_| view.has_expired(key, head)) else {
-            return false;
-        };
-        let members = view.members(key, None).map(|cell| cell.time);
-        let members = members.chain(view.field_times(key).map(|(_, time)| time));
-        let observed = Renewal { head: expiry.time, members: members.max().unwrap_or(Time::ZERO) };
-        let renewal = view.renewal(key).map_or(observed, |it| it.join(observed));
-        self.reset_counter(key);
-        self.reset_fields(key);
-        self.has_renewals = true;
-        let record = renewal_name(key, &self.replica.writer().to_be_bytes());
-        self.write(Space::Wish, record, Some(renewal.encode()));
-        self.write(Space::Wish, renewal_name(key, b""), Some(Bytes::new()));
-        true
-    }
-
     /// As [`view`](Self::view), but staged values may be missing.
     pub(crate) fn view_without_values(&self) -> View<'_> {
         View {
@@ -173,33 +147,44 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// As [`View::exists`]. The search for a field or member resumes at the last one found, so
-    /// repeated calls do not pass the removed ones again.
+    /// As [`View::exists`], with the shortcut of [`witness`](Self::witness).
     pub(crate) fn exists(&mut self, key: &[u8]) -> bool {
-        match (View { has_hashes: false, ..self.view() }).content_or_set(key) {
-            Content::Set => {}
-            content => return content != Content::Missing,
-        }
+        (View { has_hashes: false, ..self.view() }).content_or_set(key) != Content::Set
+            || self.witness(key).is_some()
+    }
+
+    /// The generation of an unexpired field or member. The search resumes at the last one found, so
+    /// repeated calls do not pass the removed ones again.
+    pub(crate) fn witness(&mut self, key: &[u8]) -> Option<Generation> {
+        self.view();
         let (view, last) = (self.view_without_values(), self.cursors.witnesses.get(key));
-        if last.is_some_and(|it| view.is_member(key, it) || view.field(key, it).is_some()) {
-            return true;
+        let check = |name: &[u8]| view.member(key, name).or_else(|| Some(view.field(key, name)?.1));
+        if let Some(generation) = last.and_then(|it| check(it)) {
+            return Some(generation);
         }
         let find = |after: Option<&[u8]>| {
-            let field = view.fields(key, after).next().map(|it| it.0);
-            field.or_else(|| Some(view.members(key, after).next()?.name)).map(<[u8]>::to_vec)
+            view.visible_elements(key, after).next().map(|(name, it)| (name.to_vec(), it))
         };
-        let Some(found) = last.and_then(|it| find(Some(it))).or_else(|| find(None)) else {
-            return false;
-        };
+        let (found, generation) = last.and_then(|it| find(Some(it))).or_else(|| find(None))?;
         if self.cursors.witnesses.len() == WITNESSES_MAX {
             self.cursors.witnesses.clear();
         }
         if key.len() + found.len() <= WITNESS_BYTES_MAX {
             self.cursors.witnesses.insert(key.to_vec(), found);
         }
-        true
+        Some(generation)
     }
 
+    /// The write clock, from which a relative expiry counts.
+    pub(crate) const fn write_ms(&self) -> i64 {
+        self.replica.reference_ms(self.wall_ms).cast_signed()
+    }
+
+    pub(crate) fn next_time(&self) -> Time {
+        self.replica.next_time(self.wall_ms)
+    }
+
+    /// The system clock, by which keys expire.
     pub(crate) fn now_ms(&self) -> i64 {
         self.view_without_values().now_ms
     }
@@ -243,12 +228,12 @@ impl<'a> Keyspace<'a> {
 
     /// Deletes a key. The tombstone also beats earlier strings that have not arrived yet.
     ///
-    /// The deadline stays for concurrent increments and members, which survive. The next write
-    /// that creates the key drops it, and otherwise the reclaimer does.
+    /// The deadlines stay for concurrent increments and members, which survive, until they are
+    /// reclaimed.
     pub(crate) fn delete(&mut self, key: &[u8]) -> Result<(), BatchFull> {
         self.clear_collections(key)?;
         if self.view_without_values().get_expiry(key).is_some() {
-            match self.view().deadline(key) {
+            match self.view().zero_deadline(key) {
                 Some(deadline_ms) => self.claim(key, deadline_ms, true),
                 None => self.drop_expiry(key),
             }
@@ -257,95 +242,19 @@ impl<'a> Keyspace<'a> {
         Ok(())
     }
 
-    /// Prepares to write to a key that does not exist, by dropping its expiry and whatever expired.
-    pub fn vacate(&mut self, key: &[u8]) {
-        if self.renew(key) {
-            return;
-        }
-        // After a `DEL`, the expiry of a string that it has beaten may be yet to arrive.
-        let view = self.view();
-        if view.head(key).expiry.is_some() || view.is_deleted(key) {
-            self.drop_expiry(key);
-        }
+    /// Adds a member to a generation, or removes it.
+    pub(crate) fn set_member(&mut self, key: &[u8], name: &[u8], generation: Option<Generation>) {
+        self.write(Space::Member, member(key, name).name, generation.map(|it| it.after(b"")));
     }
 
-    /// As [`vacate`](Self::vacate), for a command. The error is its reply.
-    pub(crate) fn try_vacate(&mut self, key: &[u8]) -> Result<(), &'static str> {
-        if self.is_catching_up && self.view().is_expired(key) {
-            return Err("LOADING this region is catching up after a restart: try again");
-        }
-        self.vacate(key);
-        Ok(())
-    }
-
-    pub(crate) fn set_member(&mut self, key: &[u8], name: &[u8], is_in: bool) {
-        self.write(Space::Member, member(key, name).name, is_in.then(Bytes::new));
-    }
-
-    /// The usual `INCR` in one seek: this writer has a share in the number, and nothing overflows.
-    /// Returns the new value. In any other case, it writes nothing.
-    pub(crate) fn add_again(&mut self, key: &[u8], by: i64) -> Option<i64> {
-        let view = self.view();
-        let parts = view.parts(key);
-        let part = own_part(&parts, view.replica.writer())?;
-        part.amount()?.checked_add(by)?;
-        let after = view.number(key, &parts)?.checked_add(by)?;
-        let (name, sum) = (member(key, part.id).name, part.total?.sum.wrapping_add(by));
-        self.write(Space::Count, name, Some(Bytes::copy_from_slice(&sum.to_le_bytes())));
-        Some(after)
-    }
-
-    /// Adds to this writer's part of a counter. Returns `None` if the part would overflow.
-    pub(crate) fn add_to(&mut self, counter: &Counter, by: i64) -> Option<()> {
-        let writer = self.replica.writer();
-        let parts = self.view_without_values().parts_of(counter);
-        let part = own_part(&parts, writer);
-        // A reclaimed part's name is never used again: a region that was restored from a backup can
-        // still reset the old total, which would be subtracted from the new one.
-        let id = match part {
-            Some(part) => part.id.to_vec(),
-            None => {
-                [&writer.to_be_bytes()[..], &self.now_ms().to_be_bytes(), &[PART_MARK]].concat()
-            }
-        };
-        let amount = part.and_then(CounterPart::amount);
-        let reset = part.and_then(|part| part.reset);
-        let base = reset.map_or(0, |reset| reset.sum);
-        let sum = base.wrapping_add(amount.unwrap_or(0).checked_add(by)?);
-        // Another region may be reclaiming the part with its reset records. Rewriting one of them
-        // ensures that it survives together with the new total.
-        if let (Some(part), Some(reset), None) = (part, reset, amount) {
-            let (suffix, record) = part.reset_record(writer, reset);
-            self.write(counter.space, counter.name(&suffix), Some(record));
-        }
-        let total = Bytes::copy_from_slice(&sum.to_le_bytes());
-        self.write(counter.space, counter.name(&id), Some(total));
-        Some(())
-    }
-
-    /// Cancels the increments that this replica has seen.
-    pub(crate) fn reset_counter(&mut self, key: &[u8]) {
-        self.reset(&Counter::of(key));
-    }
-
-    pub(crate) fn reset(&mut self, counter: &Counter) {
-        let writer = self.replica.writer();
-        let parts = self.view_without_values().parts_of(counter);
-        let live = parts.iter().filter(|part| part.amount().is_some());
-        let records = live.filter_map(|part| Some(part.reset_record(writer, part.total?)));
-        for (suffix, record) in records.collect::<Vec<_>>() {
-            self.write(counter.space, counter.name(&suffix), Some(record));
-        }
-    }
-
-    /// Removes the increments, members and fields that this replica has seen. On an error, at least
-    /// one member or field is left, and nothing else has changed.
+    /// Removes the increments, members and fields that this replica has seen, visible or not. On an
+    /// error, at least one member or field is left, and nothing else has changed.
     fn clear_collections(&mut self, key: &[u8]) -> Result<(), BatchFull> {
         let view = self.view_without_values();
         let has_counters = view.has_any(Space::Count);
         if view.has_any(Space::Member) {
             let (mut names, mut bytes, mut is_all) = (Vec::new(), self.bytes, true);
-            for cell in view.members(key, None) {
+            for cell in view.elements(Space::Member, key, None) {
                 if bytes >= self.bytes_max {
                     is_all = false;
                     break;
@@ -362,7 +271,7 @@ impl<'a> Keyspace<'a> {
             self.clear_fields(key)?;
         }
         if has_counters {
-            self.reset_counter(key);
+            self.reset(&Counter::of(key));
         }
         Ok(())
     }
@@ -385,11 +294,4 @@ impl<'a> Keyspace<'a> {
             self.staged_count += 1;
         }
     }
-}
-
-/// The part that a writer's `INCR` adds to.
-fn own_part<'a, 'b>(parts: &'a [CounterPart<'b>], writer: u64) -> Option<&'a CounterPart<'b>> {
-    let is_own =
-        |id: &[u8]| matches!(id.strip_prefix(&writer.to_be_bytes()), Some([.., PART_MARK]));
-    parts.iter().rfind(|part| part.total.is_some() && is_own(part.id))
 }

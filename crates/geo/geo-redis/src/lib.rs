@@ -11,8 +11,11 @@
 //! All state consists of ordinary last-writer-wins registers, so replication is unchanged.
 //! `docs/geo/geo-redis.md` states the semantics, and `docs/internals/geo.md` the encodings.
 
+mod census;
 mod commands;
+mod counter;
 mod evict;
+mod generation;
 mod hash;
 mod introspection;
 mod keyspace;
@@ -32,6 +35,8 @@ mod users;
 mod view;
 
 pub use commands::{Command, catalogue};
+#[doc(hidden)]
+pub use introspection::Details;
 pub use introspection::Info;
 pub use keyspace::Keyspace;
 #[doc(hidden)]

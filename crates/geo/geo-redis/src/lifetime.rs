@@ -4,11 +4,14 @@
 //! deadlines. Each writer therefore also keeps its latest deadline in a *claim* of its own, which
 //! lists the claims that it supersedes: together they are a multi-value register. They can only
 //! extend the record's deadline, so reads look at them only once that has passed.
+//!
+//! That record belongs to generation zero. The other generations have claims alone.
 
 use bytes::Bytes;
 pub(crate) use geo_core::CLAIM_PREFIX;
 use geo_core::{Space, Time, prefixed_name, split_name};
 
+use crate::generation::Generation;
 use crate::keyspace::Keyspace;
 use crate::view::{Cell, View, expiry_name};
 
@@ -18,36 +21,64 @@ pub(crate) const FOREVER: i64 = i64::MAX;
 /// The deadline in a claim that only supersedes others.
 pub(crate) const NO_CLAIM: i64 = i64::MIN;
 
+/// The first byte of a claim on a generation other than zero. Its ID precedes the deadline.
+const OF_GENERATION: u8 = 2;
+
 /// One writer's claim.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Claim<'a> {
     pub(crate) cell: Cell<'a>,
     /// It was left by a `DEL`, for the increments and members that survive that.
     pub(crate) is_deletion: bool,
-    deadline_ms: i64,
+    /// The ID of its generation.
+    pub(crate) generation: Time,
+    pub(crate) deadline_ms: i64,
     /// The [`id`](Self::id)s of the claims that its writer had seen.
     superseded: &'a [[u8; 16]],
 }
 
 impl<'a> Claim<'a> {
-    fn decode(cell: Cell<'a>) -> Option<Self> {
+    pub(crate) fn decode(cell: Cell<'a>) -> Option<Self> {
         let (&flag, rest) = cell.value?.split_first()?;
+        let (generation, rest) = match flag {
+            OF_GENERATION => rest.split_first_chunk()?,
+            _ => (&[0; 8], rest),
+        };
         let (deadline, rest) = rest.split_first_chunk()?;
         Some(Self {
             cell,
             is_deletion: flag == 1,
+            generation: Time::from_raw(u64::from_le_bytes(*generation)),
             deadline_ms: i64::from_le_bytes(*deadline),
             superseded: rest.as_chunks().0,
         })
     }
 
-    /// Its writer and its time.
-    fn id(self) -> [u8; 16] {
-        let writer = self.cell.name.last_chunk().map_or(0, |it| u64::from_be_bytes(*it));
-        (u128::from(writer) << 64 | u128::from(self.cell.time.raw())).to_be_bytes()
+    /// The value of a claim on a generation other than zero, which supersedes `others`.
+    pub(crate) fn encode<'b>(
+        generation: Generation,
+        others: impl Iterator<Item = &'b Self>,
+    ) -> Bytes
+    where
+        'a: 'b,
+    {
+        let mut value = vec![OF_GENERATION];
+        value.extend(generation.id.raw().to_le_bytes());
+        value.extend(generation.deadline_ms.to_le_bytes());
+        value.extend(others.flat_map(|it| it.id()));
+        value.into()
     }
 
-    fn is_superseded(self, all: &[Self]) -> bool {
+    pub(crate) fn writer(self) -> u64 {
+        self.cell.name.last_chunk().map_or(0, |it| u64::from_be_bytes(*it))
+    }
+
+    /// Its writer and its time.
+    fn id(self) -> [u8; 16] {
+        (u128::from(self.writer()) << 64 | u128::from(self.cell.time.raw())).to_be_bytes()
+    }
+
+    pub(crate) fn is_superseded(self, all: &[Self]) -> bool {
         let id = self.id();
         let mut seen = all.iter().flat_map(|it| it.superseded);
         seen.any(|it| it[..8] == id[..8] && *it >= id)
@@ -55,7 +86,15 @@ impl<'a> Claim<'a> {
 }
 
 impl<'a> View<'a> {
+    /// The claims on generation zero.
     pub(crate) fn claims(self, key: &[u8]) -> Vec<Claim<'a>> {
+        let mut claims = self.all_claims(key);
+        claims.retain(|it| it.generation == Time::ZERO);
+        claims
+    }
+
+    /// The live claims of a key, in the order of their names.
+    pub(crate) fn all_claims(self, key: &[u8]) -> Vec<Claim<'a>> {
         let cells = self.has_expiries().then(|| self.family(Space::Wish, &claim_name(key, b"")));
         cells.into_iter().flatten().filter_map(Claim::decode).collect()
     }
@@ -75,14 +114,14 @@ impl<'a> View<'a> {
 }
 
 impl Keyspace<'_> {
-    /// Sets a key's deadline.
-    pub(crate) fn expire(&mut self, key: &[u8], deadline_ms: i64) {
+    /// Sets the deadline of generation zero.
+    pub(crate) fn expire_zero(&mut self, key: &[u8], deadline_ms: i64) {
         self.claim(key, deadline_ms, false);
         self.record_expiry(key, Some(deadline_ms));
     }
 
-    /// Removes a key's expiry, also against concurrent ones.
-    pub(crate) fn persist(&mut self, key: &[u8]) {
+    /// Removes the expiry of generation zero, also against concurrent ones.
+    pub(crate) fn persist_zero(&mut self, key: &[u8]) {
         if self.view_without_values().get_expiry(key).is_some() {
             self.claim(key, FOREVER, false);
             self.record_expiry(key, None);
@@ -112,7 +151,7 @@ impl Keyspace<'_> {
     }
 }
 
-fn claim_name(key: &[u8], writer: &[u8]) -> Bytes {
+pub(crate) fn claim_name(key: &[u8], writer: &[u8]) -> Bytes {
     prefixed_name(CLAIM_PREFIX, key, writer)
 }
 

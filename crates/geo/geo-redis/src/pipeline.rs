@@ -89,7 +89,6 @@ impl Pipeline {
                 out: Encoder::new(&mut self.output, self.protocol),
                 restricted: self.restricted.as_deref(),
                 settings,
-                is_counting: false,
                 carry: &mut self.carry,
             };
             let outcome = match entry {

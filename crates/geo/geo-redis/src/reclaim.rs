@@ -1,13 +1,12 @@
-//! Frees the memory of expired keys, also renewed ones, and of counter parts that were reset.
+//! Frees the memory of expired generations and of counter parts that were reset.
 //!
-//! An ordinary tombstone would beat a concurrent `SET` in another region. These tombstones are
-//! stamped in the past instead, at a *horizon* up to which this region has every region's writes,
-//! so they lose against any write that it has not seen. They have an origin of their own, because
-//! the timestamps of one origin must increase.
-//!
-//! While a region is unreachable there is no such horizon. See `evict` for that case.
+//! It acts up to a *horizon*, before which this region has every reachable region's writes. Most
+//! generations are evicted: see `evict`. The registers of generation zero store no deadline, so the
+//! tombstones for those must also beat older values that have not arrived. They are stamped at the
+//! horizon, and lose against any later write. They have an origin of their own, because the
+//! timestamps of one origin must increase. While a region is unreachable, there are none of these.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use geo_core::{
@@ -15,11 +14,13 @@ use geo_core::{
     member, split_name,
 };
 
-use crate::evict::evict;
-use crate::hash::{HASH_PREFIX, counter_of_part, field_counter};
+use crate::counter::records_in;
+use crate::evict::{Evicted, Limit, evict, evict_zero};
+use crate::generation::Generation;
+use crate::hash::{HASH_PREFIX, field_counter, split_field_name};
 use crate::keyspace::Keyspace;
-use crate::lifetime::{CLAIM_PREFIX, claimed_key};
-use crate::renewal::{RENEWAL_PREFIX, marked_key};
+use crate::lifetime::{CLAIM_PREFIX, Claim, claimed_key};
+use crate::renewal::{RENEWAL_PREFIX, marked_key, zero_fields, zero_members};
 use crate::view::{Cell, Counter, EXPIRY_PREFIX, View, expiry_name};
 
 /// Registers of each kind that one step examines.
@@ -49,6 +50,7 @@ pub struct Reclaimer {
     after_claim: Option<Bytes>,
     after_counter: Option<Bytes>,
     after_field: Option<Bytes>,
+    after_member: Option<Bytes>,
     positions: Positions,
 }
 
@@ -79,6 +81,17 @@ pub struct Progress {
     pub is_behind: bool,
 }
 
+/// What one step examines.
+#[derive(Debug, Default)]
+struct Pages {
+    /// Keys with an expiry record, and with claims on generation zero.
+    expiring: Vec<Bytes>,
+    claimed: BTreeSet<Bytes>,
+    /// Keys whose other generations have claims, or may have expired; with the IDs of the latter.
+    evictable: BTreeMap<Bytes, BTreeSet<Time>>,
+    counters: Vec<Counter>,
+}
+
 /// A register to delete.
 type Victim = (Space, Bytes);
 
@@ -95,6 +108,7 @@ impl Reclaimer {
             after_claim: None,
             after_counter: None,
             after_field: None,
+            after_member: None,
             positions: Positions::default(),
         }
     }
@@ -116,60 +130,122 @@ impl Reclaimer {
     /// As [`step`](Self::step), up to a region's horizon. Internal.
     #[doc(hidden)]
     pub fn step_to(&mut self, keys: &mut Keyspace<'_>, horizon: &Horizon) -> Progress {
-        let (time_ms, horizon_ms) = (horizon.time_ms.cast_signed(), horizon.stamps_ms);
-        // Store time may have stepped back since.
-        let time_ms = time_ms.min(keys.now_ms());
-        let names = page(keys.view(), Space::Wish, EXPIRY_PREFIX, &mut self.after_expiry);
-        let expiring = names.iter().map(|name| &name[EXPIRY_PREFIX.len()..]);
-        if let Some(absent) = &horizon.absent {
-            let sizes: Vec<_> =
-                expiring.filter_map(|it| evict(keys, it, time_ms, absent)).collect();
-            let is_much = sizes.iter().sum::<usize>() >= EVICTED_BYTES_MUCH;
-            return Progress { expired: 0, is_behind: is_much || sizes.len() >= STEP_KEYS / 4 };
+        let limit = Limit {
+            // The local clock may have stepped back since.
+            time_ms: horizon.time_ms.cast_signed().min(keys.now_ms()),
+            stamps: Time::of_millis(horizon.stamps_ms),
+            absent: horizon.absent.as_ref(),
+        };
+        let pages = self.next_pages(keys.view(), limit.time_ms);
+        let (mut progress, mut total) = (Progress::default(), Evicted::default());
+        let zero = pages.expiring.iter().filter(|_| limit.absent.is_some()).map(|key| (key, None));
+        for (key, passed) in zero.chain(pages.evictable.iter().map(|(key, it)| (key, Some(it)))) {
+            if keys.is_full() {
+                break;
+            }
+            let evicted = match passed {
+                Some(passed) => evict(keys, key, passed, limit),
+                None => evict_zero(keys, key, limit),
+            };
+            progress.expired += usize::from(evicted.is_key);
+            total.registers += evicted.registers;
+            total.bytes += evicted.bytes;
         }
+        if limit.absent.is_none() {
+            total.registers += self.delete_zero(keys, &pages, limit, &mut progress);
+        }
+        progress.is_behind =
+            total.registers >= STEP_KEYS / 4 || total.bytes >= EVICTED_BYTES_MUCH || keys.is_full();
+        progress
+    }
+
+    fn next_pages(&mut self, view: View<'_>, time_ms: i64) -> Pages {
+        let mut pages = Pages::default();
+        for cell in page(view, Space::Wish, EXPIRY_PREFIX, &mut self.after_expiry) {
+            pages.expiring.push(Bytes::copy_from_slice(&cell.name[EXPIRY_PREFIX.len()..]));
+        }
+        for cell in page(view, Space::Wish, CLAIM_PREFIX, &mut self.after_claim) {
+            if let Some((key, claim)) = claimed_key(cell.name).zip(Claim::decode(cell)) {
+                let key = Bytes::copy_from_slice(key);
+                if claim.generation == Time::ZERO {
+                    pages.claimed.insert(key);
+                } else {
+                    pages.evictable.entry(key).or_default();
+                }
+            }
+        }
+        let mut check = |key: &[u8], stored: Option<Generation>| {
+            if let Some(stored) = stored.filter(|it| it.deadline_ms < time_ms) {
+                pages.evictable.entry(Bytes::copy_from_slice(key)).or_default().insert(stored.id);
+            }
+        };
+        for cell in page(view, Space::Member, b"", &mut self.after_member) {
+            if let Some((key, _)) = split_name(cell.name) {
+                check(key, Some(cell.member_generation()));
+            }
+        }
+        for cell in page(view, Space::Count, b"", &mut self.after_counter) {
+            if let Some((key, _)) = split_name(cell.name) {
+                check(key, cell.total_generation());
+                pages.counters.push(Counter::of(key));
+            }
+        }
+        for cell in page(view, Space::Wish, HASH_PREFIX, &mut self.after_field) {
+            if let Some((key, field, name)) = split_field_name(cell.name) {
+                let cell = Cell { name, ..cell };
+                check(key, cell.field_generation());
+                pages
+                    .counters
+                    .extend(cell.field_text().is_none().then(|| field_counter(key, field)));
+            }
+        }
+        pages.counters.dedup();
+        pages
+    }
+
+    /// Deletes what has expired of generation zero, and spent parts. Returns their registers.
+    fn delete_zero(
+        &mut self,
+        keys: &mut Keyspace<'_>,
+        pages: &Pages,
+        Limit { time_ms, stamps: horizon, .. }: Limit<'_>,
+        progress: &mut Progress,
+    ) -> usize {
+        let horizon_ms = horizon.millis();
         if self.clock.last().millis() > horizon_ms + 1_000 {
             // The clock was set back.
             (self.writer, self.clock) = (self.writer - 1, Clock::default());
         }
-        let mut progress = Progress::default();
-        let (mut deleted, horizon) = (0, Time::of_millis(horizon_ms));
-        for key in expiring {
+        let mut deleted = 0;
+        for key in &pages.expiring {
             if keys.is_full() {
                 break;
             }
             let (victims, is_expired) =
                 expired(keys.view(), key, (time_ms, horizon), &mut self.positions);
             if is_expired {
-                keys.reset_counter(key);
-                keys.reset_fields(key);
+                keys.reset_zero(key, &Counter::of(key));
+                keys.reset_zero_fields(key);
                 progress.expired += 1;
             }
             deleted += self.delete(keys, victims, horizon_ms);
         }
-        let names = page(keys.view(), Space::Wish, CLAIM_PREFIX, &mut self.after_claim);
-        for key in names.iter().filter_map(|name| claimed_key(name)) {
+        for key in &pages.claimed {
             let victims = settled_claims(keys.view(), key, horizon);
             deleted += self.delete(keys, victims, horizon_ms);
         }
-        let after = &mut self.after_renewal;
-        for marker in page(keys.view(), Space::Wish, RENEWAL_PREFIX, after) {
+        let markers = page(keys.view(), Space::Wish, RENEWAL_PREFIX, &mut self.after_renewal);
+        for marker in markers.iter().map(|it| Bytes::copy_from_slice(it.name)).collect::<Vec<_>>() {
             if !keys.is_full() {
                 let victims = renewed(keys.view(), marker, horizon, &mut self.positions);
                 deleted += self.delete(keys, victims, horizon_ms);
             }
         }
-        let names = page(keys.view(), Space::Count, b"", &mut self.after_counter);
-        let fields = page(keys.view(), Space::Wish, HASH_PREFIX, &mut self.after_field);
-        let counters = names.iter().filter_map(|it| Some(Counter::of(split_name(it)?.0)));
-        let fields = fields.iter().filter_map(|it| counter_of_part(it));
-        let mut counters: Vec<_> = counters.chain(fields).collect();
-        counters.dedup();
-        for counter in counters {
-            let victims = spent_parts(keys.view(), &counter, horizon);
+        for counter in &pages.counters {
+            let victims = spent_parts(keys.view(), counter, horizon);
             deleted += self.delete(keys, victims, horizon_ms);
         }
-        progress.is_behind = deleted >= STEP_KEYS / 4 || keys.is_full();
-        progress
+        deleted
     }
 
     fn delete(&mut self, keys: &mut Keyspace<'_>, victims: Vec<Victim>, horizon_ms: u64) -> usize {
@@ -189,17 +265,17 @@ impl Reclaimer {
 }
 
 /// The live registers of the next page. The position wraps around at the end.
-fn page(
-    view: View<'_>,
+fn page<'a>(
+    view: View<'a>,
     space: Space,
     prefix: &'static [u8],
     after: &mut Option<Bytes>,
-) -> Vec<Bytes> {
+) -> Vec<Cell<'a>> {
     let cells = view.range(space, prefix.into(), after.take());
-    let cells: Vec<_> = cells.take(STEP_KEYS).collect();
+    let mut cells: Vec<_> = cells.take(STEP_KEYS).collect();
     *after = cells.get(STEP_KEYS - 1).map(|last| Bytes::copy_from_slice(last.name));
-    let live = cells.iter().filter(|cell| cell.value.is_some());
-    live.map(|cell| Bytes::copy_from_slice(cell.name)).collect()
+    cells.retain(|cell| cell.value.is_some());
+    cells
 }
 
 /// A key's claims once nothing can be concurrent with them, unless they extend its expiry record.
@@ -248,21 +324,23 @@ fn expired(
         return (Vec::new(), false);
     }
     let after = positions.0.remove(&record.1);
-    let members: Vec<_> = view.members(key, after.as_deref()).take(STEP_MEMBERS).collect();
+    let members: Vec<_> = zero_members(view, key, after.as_deref()).take(STEP_MEMBERS).collect();
     positions.record(&record.1, &members);
     let old = members.iter().filter(|cell| is_old(cell.time));
     let mut victims: Vec<Victim> =
         old.map(|cell| (Space::Member, member(key, cell.name).name)).collect();
-    let fields: Vec<_> = view.field_times(key).take(STEP_MEMBERS).collect();
+    let fields: Vec<_> = zero_fields(view, key).take(STEP_MEMBERS).collect();
     let old = fields.iter().filter(|(_, time)| is_old(*time));
-    victims.extend(old.map(|(field, _)| (Space::Wish, field_counter(key, field).prefix)));
+    victims.extend(old.map(|(field, _)| (Space::Wish, field.clone())));
     let count = members.len() + fields.len();
     // Only a pass from the start proves that no member is left.
     if after.is_some() || victims.len() < count || count >= STEP_MEMBERS {
         return (victims, false);
     }
     // Another region may still have a value that was evicted here.
-    if view.get(Space::Value, key).is_some() || count == 0 && view.parts(key).is_empty() {
+    if view.get(Space::Value, key).is_some()
+        || count == 0 && view.cells_of(&Counter::of(key)).is_empty()
+    {
         victims.push((Space::Value, Bytes::copy_from_slice(key)));
     }
     victims.push(record);
@@ -279,15 +357,14 @@ fn renewed(view: View<'_>, marker: Bytes, horizon: Time, positions: &mut Positio
     if let Some(renewal) = view.renewal(key) {
         let can_go = |time: Time, through: Time| time <= through && time < horizon;
         if renewal.members > Time::ZERO {
-            let members = view.elements(Space::Member, key, after.as_deref());
+            let members = zero_members(view, key, after.as_deref());
             let hidden = members.filter(|cell| can_go(cell.time, renewal.members));
             let hidden: Vec<_> = hidden.take(STEP_MEMBERS).collect();
             positions.record(&marker, &hidden);
             let names = hidden.iter().map(|cell| member(key, cell.name).name);
             victims.extend(names.map(|name| (Space::Member, name)));
-            let fields = view.field_times(key).filter(|(_, time)| can_go(*time, renewal.members));
-            let names =
-                fields.take(STEP_MEMBERS).map(|(field, _)| field_counter(key, field).prefix);
+            let fields = zero_fields(view, key).filter(|(_, time)| can_go(*time, renewal.members));
+            let names = fields.take(STEP_MEMBERS).map(|(name, _)| name);
             victims.extend(names.map(|name| (Space::Wish, name)));
         }
         for (space, name) in [(Space::Value, key), (Space::Wish, &expiry_name(key)[..])] {
@@ -310,12 +387,12 @@ fn renewed(view: View<'_>, marker: Bytes, horizon: Time, positions: &mut Positio
 /// The registers of parts whose increments were all reset before the horizon. A part comes before
 /// its reset records, so no replica sees it without them.
 fn spent_parts(view: View<'_>, counter: &Counter, horizon: Time) -> Vec<Victim> {
-    let mut victims = Vec::new();
-    for part in view.parts_of(counter) {
+    let (mut victims, all) = (Vec::new(), view.cells_of(counter));
+    for part in records_in(&all) {
         if part.amount().is_some() || part.id.len() == NATIVE_ID_BYTES {
             continue;
         }
-        let cells = view.cells_of(counter).filter(|cell| {
+        let cells = all.iter().filter(|cell| {
             let decoded = CounterPart::decode(cell.name, cell.time, cell.value.unwrap_or_default());
             decoded.is_some_and(|it| it.id == part.id)
         });

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use geo_core::{Space, member, split_name};
 
+use crate::census::Census;
 use crate::hash::{HASH_PREFIX, hash_name};
 use crate::view::{Content, EXPIRY_PREFIX, View};
 
@@ -28,6 +29,7 @@ pub(crate) struct Position {
 pub struct Cursors {
     /// By key: the field or member that last proved it to exist.
     pub(crate) witnesses: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(crate) census: Census,
     /// The cursor of the first position.
     first: u64,
     positions: VecDeque<Position>,
@@ -77,7 +79,7 @@ impl<'a> View<'a> {
     ) -> Option<Position> {
         while let Some(&space) = SPACES.get(position.phase) {
             let mut last = None;
-            for key in self.names(space, position.after.take()) {
+            for key in names(self, space, position.after.take()) {
                 // With nothing examined in this phase, the position is its start.
                 if count == 0 {
                     position.after = last.map(Bytes::copy_from_slice);
@@ -85,7 +87,7 @@ impl<'a> View<'a> {
                 }
                 (count, last) = (count - 1, Some(key));
                 let content = self.content(key);
-                if self.home(key, content) == Some(space) {
+                if home(self, key, content) == Some(space) {
                     visit(key, content);
                 }
             }
@@ -100,16 +102,19 @@ impl<'a> View<'a> {
     pub fn key_counts(self) -> (usize, usize) {
         let (mut keys, mut expiring) = (self.value_count(), 0);
         for space in [Space::Member, Space::Wish, Space::Count] {
-            let is_home = |key: &&[u8]| self.home(key, self.content(key)) == Some(space);
-            keys += self.names(space, None).filter(is_home).count();
+            let is_home = |key: &&[u8]| home(self, key, self.content(key)) == Some(space);
+            for key in names(self, space, None).filter(is_home) {
+                keys += 1;
+                expiring += usize::from(self.deadline(key).is_some());
+            }
         }
         for cell in self.range(Space::Wish, EXPIRY_PREFIX.into(), None) {
             let key = &cell.name[EXPIRY_PREFIX.len()..];
             let head = self.head(key);
             if self.has_expired(key, head) {
                 keys = keys.saturating_sub(head.value.is_some().into());
-            } else {
-                expiring += usize::from(self.deadline(key).is_some() && self.exists(key));
+            } else if head.value.is_some() {
+                expiring += usize::from(self.deadline(key).is_some());
             }
         }
         let is_hidden =
@@ -117,45 +122,45 @@ impl<'a> View<'a> {
         keys = keys.saturating_sub(self.renewed_keys().filter(is_hidden).count());
         (keys, expiring)
     }
+}
 
-    /// The space in which an iteration reports a key.
-    fn home(self, key: &[u8], content: Content<'_>) -> Option<Space> {
-        match content {
-            Content::Missing => None,
-            Content::Set => Some(Space::Member),
-            Content::Hash => Some(Space::Wish),
-            Content::Number(_) if self.head(key).value.is_none() => Some(Space::Count),
-            Content::Number(_) | Content::Text(_) => Some(Space::Value),
+/// The space in which an iteration reports a key.
+fn home(view: View<'_>, key: &[u8], content: Content<'_>) -> Option<Space> {
+    match content {
+        Content::Missing => None,
+        Content::Set => Some(Space::Member),
+        Content::Hash => Some(Space::Wish),
+        Content::Number(_) if view.hides_value(key) => Some(Space::Count),
+        Content::Number(_) | Content::Text(_) => Some(Space::Value),
+    }
+}
+
+/// The distinct Redis keys that have a register or tombstone in a space.
+fn names<'a>(view: View<'a>, space: Space, after: Option<Bytes>) -> impl Iterator<Item = &'a [u8]> {
+    let prefix = if space == Space::Wish { HASH_PREFIX } else { b"" };
+    let seek = move |after: Option<&[u8]>| {
+        // Skips nearly all elements of a collection; `find` below skips the rest.
+        let after = after.map(|key| match space {
+            Space::Value => Bytes::copy_from_slice(key),
+            Space::Wish => hash_name(key, &[0xff; 16]),
+            _ => member(key, &[0xff; 16]).name,
+        });
+        view.range(space, prefix.into(), after)
+    };
+    let mut cells = seek(after.as_deref());
+    let mut last: Option<&'a [u8]> = None;
+    core::iter::from_fn(move || {
+        if space == Space::Value {
+            return cells.next().map(|cell| cell.name);
         }
-    }
-
-    /// The distinct Redis keys that have a register or tombstone in a space.
-    fn names(self, space: Space, after: Option<Bytes>) -> impl Iterator<Item = &'a [u8]> {
-        let prefix = if space == Space::Wish { HASH_PREFIX } else { b"" };
-        let seek = move |after: Option<&[u8]>| {
-            // Skips nearly all elements of a collection; `find` below skips the rest.
-            let after = after.map(|key| match space {
-                Space::Value => Bytes::copy_from_slice(key),
-                Space::Wish => hash_name(key, &[0xff; 16]),
-                _ => member(key, &[0xff; 16]).name,
-            });
-            self.range(space, prefix.into(), after)
-        };
-        let mut cells = seek(after.as_deref());
-        let mut last: Option<&'a [u8]> = None;
-        core::iter::from_fn(move || {
-            if space == Space::Value {
-                return cells.next().map(|cell| cell.name);
-            }
-            if last.is_some() {
-                cells = seek(last);
-            }
-            let previous = last.or(after.as_deref());
-            let mut keys =
-                cells.by_ref().filter_map(|it| Some(split_name(&it.name[prefix.len()..])?.0));
-            let key = keys.find(|key| Some(*key) != previous)?;
-            last = Some(key);
-            last
-        })
-    }
+        if last.is_some() {
+            cells = seek(last);
+        }
+        let previous = last.or(after.as_deref());
+        let mut keys =
+            cells.by_ref().filter_map(|it| Some(split_name(&it.name[prefix.len()..])?.0));
+        let key = keys.find(|key| Some(*key) != previous)?;
+        last = Some(key);
+        last
+    })
 }

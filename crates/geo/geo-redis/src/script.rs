@@ -21,9 +21,6 @@ pub struct ScriptCall<'s, 'a, 'k> {
     pub arguments: Vec<&'s [u8]>,
     /// The script may not write.
     pub is_read_only: bool,
-    /// The script increments keys. If it creates a key with a positive integer and an expiry, as
-    /// rate limiters do for the first hit, that is an increment too, and adds up between regions.
-    pub is_counting: bool,
 }
 
 pub(crate) fn run(
@@ -39,7 +36,6 @@ pub(crate) fn run(
         action,
         arguments: arguments.rest(0).collect(),
         is_read_only: !command.may_write(),
-        is_counting: false,
     });
     call.keys.end(savepoint, outcome.is_ok());
     Ok(outcome?)
@@ -72,7 +68,6 @@ impl<'a> ScriptCall<'_, 'a, '_> {
                     out,
                     restricted: self.call.restricted,
                     settings: self.call.settings,
-                    is_counting: self.is_counting,
                     carry: &mut Carry::default(),
                 };
                 if let Err(Stop::Error(text)) = complete(&mut call, command, queue.get(0).1) {

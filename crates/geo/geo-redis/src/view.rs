@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 pub(crate) use geo_core::EXPIRY_PREFIX;
-use geo_core::{Change, CounterPart, Key, Replica, Row, Space, Time, member};
+use geo_core::{Change, Key, Replica, Row, Space, Time, member};
 use resp::parse_i64;
 
+use crate::generation::Generation;
 use crate::hash::HASH_PREFIX;
 use crate::lifetime::CLAIM_PREFIX;
 use crate::renewal::RENEWAL_PREFIX;
@@ -147,7 +148,7 @@ impl<'a> View<'a> {
         Self {
             replica,
             staged: &NOTHING_STAGED,
-            now_ms: replica.reference_ms(wall_ms).cast_signed(),
+            now_ms: wall_ms.cast_signed(),
             has_hashes: true,
             has_renewals: true,
         }
@@ -159,7 +160,7 @@ impl<'a> View<'a> {
         self.has_any(Space::Wish)
     }
 
-    /// Whether a key's deadline has passed. Its registers remain until they are reclaimed.
+    /// Whether the deadline of a key's generation zero has passed. Its registers remain until they are reclaimed.
     #[must_use]
     pub fn is_expired(self, key: &[u8]) -> bool {
         self.get_expiry(key).is_some() && self.has_expired(key, self.head(key))
@@ -172,16 +173,30 @@ impl<'a> View<'a> {
         recorded.and_then(|_| self.deadline_of(key, head)).filter(has_passed).is_some()
     }
 
-    /// The recorded deadline, extended by claims and by the time that may not have passed.
-    fn deadline_of(self, key: &[u8], head: Head<'_>) -> Option<i64> {
-        let deadline_ms = self.extend(key, head.recorded_deadline()?)?;
-        Some(deadline_ms.saturating_add(self.replica.unverified_ms(head.expiry?.time)))
+    /// The deadline of generation zero: the recorded one, extended by claims.
+    pub(crate) fn deadline_of(self, key: &[u8], head: Head<'_>) -> Option<i64> {
+        self.extend(key, head.recorded_deadline()?)
     }
 
-    /// Whether a key has a deadline but does not exist: it has expired, or was emptied.
+    /// Whether generation zero has a deadline that is not the key's: it has expired, or was emptied.
     #[must_use]
     pub fn has_stale_deadline(self, key: &[u8]) -> bool {
-        self.deadline(key).is_some() && !self.exists(key)
+        self.zero_deadline(key).is_some_and(|it| it < self.now_ms || !self.exists(key))
+    }
+
+    /// Whether a key has a deadline that generation zero, and so a native counter, lacks. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_deadline_beyond_zero(self, key: &[u8]) -> bool {
+        self.has_expiries()
+            && self.deadline(key).is_some_and(|it| Some(it) != self.zero_deadline(key))
+    }
+
+    /// The approximate memory of the region's tombstones. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn tombstone_bytes(self) -> usize {
+        self.replica.table().deleted_bytes()
     }
 
     /// Whether a key's value register must not be shown: the key has expired, or was renewed.
@@ -194,17 +209,17 @@ impl<'a> View<'a> {
     /// Whether a counter has increments that are neither deleted nor expired.
     #[must_use]
     pub fn has_counter(self, key: &[u8]) -> bool {
-        !self.is_expired(key) && add_up(0, &self.parts(key)).is_some()
+        self.number(key, self.head(key), 0).is_some()
     }
 
     /// Whether a set has members that have not expired.
     #[must_use]
     pub fn has_set(self, key: &[u8]) -> bool {
-        !self.is_expired(key) && self.members(key, None).next().is_some()
+        self.members(key, None).next().is_some()
     }
 
-    /// A key's deadline in Unix milliseconds.
-    pub(crate) fn deadline(self, key: &[u8]) -> Option<i64> {
+    /// The deadline of a key's generation zero, in Unix milliseconds.
+    pub(crate) fn zero_deadline(self, key: &[u8]) -> Option<i64> {
         self.get_expiry(key)?;
         self.deadline_of(key, self.head(key))
     }
@@ -235,13 +250,11 @@ impl<'a> View<'a> {
     /// As [`Self::content`], but a set may be empty. Finding a member means passing all removed ones.
     pub(crate) fn content_or_set(self, key: &[u8]) -> Content<'a> {
         let head = self.head(key);
-        if self.has_expired(key, head) {
-            return Content::Missing;
-        }
-        let text = head.value.and_then(|cell| cell.value);
+        let value = head.value.filter(|_| !self.has_expired(key, head));
+        let text = value.and_then(|cell| cell.value);
         if self.has_any(Space::Count)
             && let Some(base) = text.map_or(Some(0), parse_i64)
-            && let Some(sum) = add_up(base, &self.parts(key))
+            && let Some(sum) = self.number(key, head, base)
         {
             return Content::Number(sum);
         }
@@ -252,31 +265,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The value of a key that has these parts, if it is a [`Content::Number`].
-    pub(crate) fn number(self, key: &[u8], parts: &[CounterPart<'_>]) -> Option<i64> {
-        let head = Some(self.head(key)).filter(|it| !self.has_expired(key, *it))?;
-        add_up(head.value.and_then(|it| it.value).map_or(Some(0), parse_i64)?, parts)
-    }
-
     pub(crate) fn exists(self, key: &[u8]) -> bool {
         self.content(key) != Content::Missing
-    }
-
-    pub(crate) fn parts(self, key: &[u8]) -> Vec<CounterPart<'a>> {
-        if self.has_any(Space::Count) { self.parts_of(&Counter::of(key)) } else { Vec::new() }
-    }
-
-    pub(crate) fn parts_of(self, counter: &Counter) -> Vec<CounterPart<'a>> {
-        let cells = self.cells_of(counter).filter(|cell| !cell.name.is_empty());
-        CounterPart::collect(cells.filter_map(|cell| Some((cell.name, cell.time, cell.value?))))
-    }
-
-    /// The live registers with a counter's prefix, named by what follows that.
-    pub(crate) fn cells_of(self, counter: &Counter) -> impl Iterator<Item = Cell<'a>> + use<'a> {
-        let length = counter.prefix.len();
-        let cells = self.family(counter.space, &counter.prefix).into_iter();
-        let live = cells.filter(|cell| cell.value.is_some());
-        live.map(move |cell| Cell { name: &cell.name[length..], ..cell })
     }
 
     /// The number of live value registers.
@@ -284,25 +274,42 @@ impl<'a> View<'a> {
         let staged = &self.staged.by_name[Space::Value.number()];
         let added = staged.values().filter(|it| it.entry.value.is_some()).count();
         let was_live = |name: &&Bytes| self.replica.row(name).is_some_and(|it| it.value.is_some());
-        self.durable_count(Space::Value) + added - staged.keys().filter(was_live).count()
+        durable_count(self, Space::Value) + added - staged.keys().filter(was_live).count()
     }
 
-    /// The members of a set that follow `after`, even if it has expired or a string hides it.
+    /// The unexpired members of a set that follow `after`, even if a string hides it.
     pub(crate) fn members(
         self,
         key: &[u8],
         after: Option<&[u8]>,
-    ) -> impl Iterator<Item = Cell<'a>> + use<'a> {
-        let renewal = self.has_any(Space::Member).then(|| self.renewal(key));
-        let cells = self.elements(Space::Member, key, after);
-        cells.filter(move |cell| renewal.flatten().is_none_or(|it| cell.time > it.members))
+    ) -> impl Iterator<Item = (&'a [u8], Generation)> + use<'a> {
+        let mut cells = self.elements(Space::Member, key, after).peekable();
+        let generations = cells.peek().map(|_| self.generations(key));
+        cells.filter_map(move |cell| {
+            Some((cell.name, generations.as_ref()?.show(cell.member_generation(), cell.time)?))
+        })
     }
 
-    /// Whether a set has a member, even if the set has expired or a string hides it.
+    /// The unexpired fields and then the unexpired members that follow `after`.
+    pub(crate) fn visible_elements<'k>(
+        self,
+        key: &'k [u8],
+        after: Option<&'k [u8]>,
+    ) -> impl Iterator<Item = (&'a [u8], Generation)> + use<'a, 'k> {
+        let fields = self.fields(key, after).map(|(name, (_, generation))| (name, generation));
+        fields.chain(iter::once(()).flat_map(move |()| self.members(key, after)))
+    }
+
+    /// Whether a set has an unexpired member, even if a string hides the set.
     #[must_use]
     pub fn is_member(self, key: &[u8], name: &[u8]) -> bool {
-        let cell = self.get(Space::Member, &member(key, name).name);
-        cell.is_some_and(|cell| self.renewal(key).is_none_or(|it| cell.time > it.members))
+        self.member(key, name).is_some()
+    }
+
+    /// The generation of an unexpired member.
+    pub(crate) fn member(self, key: &[u8], name: &[u8]) -> Option<Generation> {
+        let cell = self.get(Space::Member, &member(key, name).name)?;
+        self.generations(key).show(cell.member_generation(), cell.time)
     }
 
     /// The live registers of a counter or set, named by what follows the key.
@@ -323,11 +330,7 @@ impl<'a> View<'a> {
 
     /// False only if a space has no live register. For [`Space::Value`], use [`get`](Self::get).
     pub(crate) fn has_any(self, space: Space) -> bool {
-        self.durable_count(space) > 0 || !self.staged.by_name[space.number()].is_empty()
-    }
-
-    fn durable_count(self, space: Space) -> usize {
-        self.replica.table().live(space)
+        durable_count(self, space) > 0 || !self.staged.by_name[space.number()].is_empty()
     }
 
     /// A register, unless it is absent or deleted.
@@ -418,14 +421,18 @@ pub fn is_expiry_record(key: &Key) -> bool {
     key.space == Space::Wish && prefixes.iter().any(|it| key.name.starts_with(it))
 }
 
-/// A number plus a counter's increments, if it has any.
-pub(crate) fn add_up(base: i64, parts: &[CounterPart<'_>]) -> Option<i64> {
-    let amounts = parts.iter().filter_map(CounterPart::amount).map(i128::from);
-    let sum = i128::from(base) + amounts.reduce(|sum, amount| sum + amount)?;
-    // Regions can pass the limit together although none does alone.
-    Some(i64::try_from(sum).unwrap_or(if sum > 0 { i64::MAX } else { i64::MIN }))
-}
-
 pub(crate) fn expiry_name(key: &[u8]) -> Vec<u8> {
     [EXPIRY_PREFIX, key].concat()
+}
+
+fn durable_count(view: View<'_>, space: Space) -> usize {
+    view.replica.table().live(space)
+}
+
+/// Whether the keyspace has no counter, set, hash or expiry.
+pub(crate) fn has_only_values(view: View<'_>) -> bool {
+    ![Space::Count, Space::Member].into_iter().any(|it| view.has_any(it))
+        && [EXPIRY_PREFIX, RENEWAL_PREFIX, HASH_PREFIX]
+            .into_iter()
+            .all(|it| view.range(Space::Wish, it.into(), None).next().is_none())
 }

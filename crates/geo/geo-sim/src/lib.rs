@@ -8,7 +8,7 @@
 //! join. Clients move between regions with their sessions, and retry with idempotency keys. Session
 //! guarantees must hold throughout and no coin may be spent twice. After the faults, all regions
 //! must converge on the last writes, the right sums, and no tombstones. One run in four then draws
-//! a fault against Redis keys that have an expiry.
+//! faults against Redis keys that have an expiry, among them suspensions, outages and slow links.
 //!
 //! [`run()`] runs one seed. [`Scenario`] holds what is drawn from it.
 
@@ -16,6 +16,7 @@ mod checks;
 mod clients;
 mod disasters;
 mod expiry;
+mod guarantees;
 mod liveness;
 mod narration;
 mod node;

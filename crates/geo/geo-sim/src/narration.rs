@@ -6,6 +6,11 @@ use sim::linear::quote;
 use sim::replay::{self, Cell, Status, View};
 use stdx::{Instant, NodeId};
 
+use crate::node::WALL_START_MS;
+
+/// The keys whose timestamps a view shows.
+const STAMPS_MAX: usize = 2;
+
 /// The keys in a region's log, with the tombstones that it has not collected.
 pub(crate) fn view(logged: &State, ahead_ms: i64) -> View {
     let entries = logged.table.range(Space::Value, b"", None);
@@ -21,9 +26,15 @@ pub(crate) fn view(logged: &State, ahead_ms: i64) -> View {
         };
         Some(Cell { index: None, shade, text, is_final: entry.value.is_some() })
     });
+    let stamps = logged.table.rows(Space::Value, b"", None).filter(|it| it.value.is_some());
+    let stamps = stamps.take(STAMPS_MAX).map(|row| {
+        let ms = row.stamp.time.millis().cast_signed() - WALL_START_MS.cast_signed();
+        format!("{} stamped {ms} ms", String::from_utf8_lossy(row.name))
+    });
+    let clock = (ahead_ms != 0).then(|| format!("clock {ahead_ms:+} ms"));
     View {
         role: "up",
-        facts: Vec::from_iter((ahead_ms != 0).then(|| format!("clock {ahead_ms:+} ms"))),
+        facts: clock.into_iter().chain(stamps).collect(),
         lease_until: None,
         cells: cells.collect(),
     }

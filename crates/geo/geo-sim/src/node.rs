@@ -1,6 +1,7 @@
 //! A region's process in the simulated world: its deterministically scheduled actors, disk and
 //! network.
 
+use core::time::Duration;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -162,6 +163,9 @@ pub(crate) struct Node {
     io: Arc<PendingIo>,
     wall_ms: Arc<AtomicU64>,
     ahead_ms: i64,
+    /// The time that its monotonic clock has lost in suspensions, and the end of the last.
+    suspended: Duration,
+    resumes_at: Instant,
     /// Records that wait for a sync, and their outcomes. A failure waits for earlier records, since
     /// the log's thread reports in order.
     syncing: VecDeque<(SyncId, Vec<Outcome>)>,
@@ -225,6 +229,8 @@ impl Process for Node {
             io,
             wall_ms,
             ahead_ms: start.ahead_ms,
+            suspended: Duration::ZERO,
+            resumes_at: Instant::EPOCH,
             syncing: VecDeque::new(),
             logged,
         };
@@ -233,6 +239,9 @@ impl Process for Node {
     }
 
     fn on_message(&mut self, context: &mut Context<'_, Packet>, _: NodeId, packet: Packet) {
+        if context.now < self.resumes_at {
+            return;
+        }
         self.hub.tell(HubMessage::Packet(packet.0)).expect("the hub has room");
         self.advance(context);
     }
@@ -260,7 +269,7 @@ impl Process for Node {
     }
 
     fn timeout(&self) -> Option<Instant> {
-        self.stage.next()
+        self.stage.next().map(|at| at.after(self.suspended))
     }
 
     fn name(id: NodeId, _: &Start) -> String {
@@ -277,8 +286,10 @@ impl Node {
     /// Runs the actors until they are idle, and performs their I/O.
     fn advance(&mut self, context: &mut Context<'_, Packet>) {
         self.wall_ms.store(wall(context, self.ahead_ms), Ordering::Relaxed);
+        let awake = context.now.max(self.resumes_at).since(Instant::EPOCH);
+        let now = Instant::EPOCH.after(awake.saturating_sub(self.suspended));
         loop {
-            self.stage.run(context.now, STEPS_MAX);
+            self.stage.run(now, STEPS_MAX);
             let records = core::mem::take(&mut *self.io.records.lock());
             if records.is_empty() {
                 break;
@@ -317,6 +328,12 @@ impl Node {
     /// Sets the wall clock.
     pub(crate) const fn set_clock(&mut self, ahead_ms: i64) {
         self.ahead_ms = ahead_ms;
+    }
+
+    /// Suspends the machine: its monotonic clock stops, and packets are lost.
+    pub(crate) fn suspend(&mut self, context: &Context<'_, Packet>, duration: Duration) {
+        self.suspended += duration;
+        self.resumes_at = context.now.after(duration);
     }
 
     /// Sends operations to an actor.
@@ -374,6 +391,11 @@ fn writers(template: &Identity, actors: usize) -> Vec<u64> {
 
 fn clock(wall_ms: Arc<AtomicU64>) -> Wall {
     Arc::new(move || wall_ms.load(Ordering::Relaxed))
+}
+
+/// The true time, in milliseconds since 1970.
+pub(crate) fn true_ms(context: &Context<'_, Packet>) -> i64 {
+    wall(context, 0).cast_signed()
 }
 
 fn wall(context: &Context<'_, Packet>, ahead_ms: i64) -> u64 {

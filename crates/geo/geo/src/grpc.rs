@@ -452,7 +452,7 @@ impl Query for QueryService {
             clock_ahead_ms: peer.ahead_ms.unwrap_or_default(),
             refused: peer.is_refused,
         });
-        Ok(Response::new(pb::StatusResponse {
+        let mut response = Response::new(pb::StatusResponse {
             region: status.region.into(),
             address: status.address.into(),
             keys: status.keys,
@@ -466,7 +466,11 @@ impl Query for QueryService {
             warnings,
             sent_bytes: status.told_bytes.1,
             silent: status.silent.into_iter().map(Into::into).collect(),
-        }))
+        });
+        // A new field of the message would break the programs that construct one.
+        let bytes = self.first_actor.tombstone_bytes().await;
+        response.metadata_mut().insert("tombstone-bytes", bytes.into());
+        Ok(response)
     }
 
     async fn backup(
@@ -502,7 +506,7 @@ impl pb::store_time_server::StoreTime for QueryService {
         caller(&request)?.allow(ADMINISTRATION, &[])?;
         let outcome = self.hub.ask(HubMessage::ConfirmClock).await.map_err(gone)?;
         let step_ms = outcome.map_err(Status::failed_precondition)?;
-        tracing::warn!("an operator confirmed the clock: store time moves by {step_ms} ms");
+        tracing::warn!("an operator confirmed the clock: the write clock moves by {step_ms} ms");
         Ok(Response::new(pb::ConfirmClockResponse { step_ms }))
     }
 }

@@ -99,6 +99,12 @@ impl Local {
         outcome.and_then(|()| result.ok_or(Refusal::Unknown))
     }
 
+    /// The approximate memory of the region's tombstones; 0 while its first actor starts.
+    pub(crate) async fn tombstone_bytes(&self) -> u64 {
+        let bytes = self.transact(Mode::Inspect, |keys| keys.view().tombstone_bytes() as u64);
+        bytes.await.unwrap_or(0)
+    }
+
     /// As [`transact`](Self::transact), with a state that comes back after a refusal too. Returns
     /// `None` if the actor has failed or stopped.
     pub(crate) async fn transact_with<S: Send + Sync + 'static>(

@@ -7,7 +7,7 @@ use crate::change::Change;
 use crate::message::{Down, Up};
 use crate::meta::has_transactions;
 use crate::moment::Moment;
-use crate::region::{Access, GAP, Local, Region, claims};
+use crate::region::{GAP, Local, Region, claims};
 use crate::share::{BACKLOG_DIVISOR, Share, SharedTable};
 use crate::table::{TOGETHER, Table};
 use crate::vector::Vector;
@@ -106,10 +106,6 @@ fn share_for(hub: &mut Region, at: usize, down: &Down) -> Share {
         has_old_peer: hub.has_old_peer,
         ..Share::default()
     };
-    // Until then a peer may yet verify the time, and no expired key is replaced.
-    if hub.access() == Access::Full {
-        share.gaps.clone_from(&hub.gaps.unverified);
-    }
     // An actor that lags would have to keep its older rows beside the new segments.
     if down.known.is_none() {
         return share;

@@ -1,6 +1,6 @@
 //! The horizon: the point in the past up to which expired keys may be reclaimed.
 //!
-//! Once a second the hub samples store time and its version vector. A sample becomes the horizon
+//! Once a second the hub samples the slowest reachable clock and its version vector. A sample becomes the horizon
 //! when replication with the reachable regions has been healthy for 15 s after it, and all their
 //! vectors cover it. Every write that they made before it has then arrived, and every later one
 //! is stamped after it.
@@ -32,6 +32,8 @@ pub(super) struct Horizons {
     samples: VecDeque<(Instant, Horizon, Vector)>,
     /// The reachable incarnations, and the writes that any had when they became the only ones.
     group: Option<(Vec<Incarnation>, Vector)>,
+    /// The slowest clock when a peer was last reachable, or else this region's first reading.
+    pub(super) reading: Option<(Instant, u64)>,
 }
 
 impl Region {
@@ -46,17 +48,34 @@ impl Region {
 
 pub(super) fn advance(hub: &mut Region, moment: Moment) {
     let before = hub.horizons.current.clone();
-    if sample_horizon(hub, moment).is_none() {
+    let time_ms = slowest_clock_ms(hub, moment);
+    if sample_horizon(hub, moment, time_ms).is_none() {
         hub.reset_horizon();
     }
-    let may_reclaim = hub.table.live(Space::Wish) + hub.table.live(Space::Count) > 0;
+    let may_reclaim =
+        [Space::Wish, Space::Count, Space::Member].iter().any(|it| hub.table.live(*it) > 0);
     if let Some(first) = hub.actors.first_mut() {
         first.asked |= may_reclaim && hub.horizons.current != before;
     }
 }
 
+/// A key is reclaimed only once it has expired by every clock, so a fast one destroys nothing.
+fn slowest_clock_ms(hub: &mut Region, moment: Moment) -> u64 {
+    let reachable = hub.peers.values().filter(|peer| peer.is_reachable(moment.now));
+    let slowest_ms = reachable.filter_map(|peer| Some(peer.echo?.0)).min();
+    if let (None, Some((at, then_ms)), false) =
+        (slowest_ms, hub.horizons.reading, hub.peers.is_empty())
+    {
+        let elapsed_ms = u64::try_from(moment.now.since(at).as_millis()).unwrap_or(u64::MAX);
+        return moment.wall_ms.min(then_ms.saturating_add(elapsed_ms));
+    }
+    let time_ms = moment.wall_ms.min(slowest_ms.unwrap_or(u64::MAX));
+    hub.horizons.reading = Some((moment.now, time_ms));
+    time_ms
+}
+
 /// Returns `None` if replication is not healthy.
-fn sample_horizon(hub: &mut Region, moment: Moment) -> Option<()> {
+fn sample_horizon(hub: &mut Region, moment: Moment, time_ms: u64) -> Option<()> {
     let reachable = || hub.peers.iter().filter(|(_, peer)| peer.is_reachable(moment.now));
     let incarnations: Vec<Incarnation> =
         reachable().filter_map(|(_, peer)| peer.incarnation).collect();
@@ -81,15 +100,15 @@ fn sample_horizon(hub: &mut Region, moment: Moment) -> Option<()> {
     // Any other warning is about a region whose writes may be missing.
     let is_harmless = |it: &Warning| matches!(it, Warning::OtherStore(_) | Warning::ClockOff(_));
     let is_whole = hub.warnings(moment).iter().all(is_harmless);
-    let time_ms = hub.clocks.reference_ms(moment);
     let sample = Horizon {
         time_ms,
         stamps_ms: time_ms.max(hub.clocks.latest().millis() + 1),
         absent: (!is_whole).then_some(shared),
     };
     let samples = &mut hub.horizons.samples;
-    let is_continued =
-        |last: &Horizon| last.time_ms <= time_ms && last.absent.is_none() == is_whole;
+    let is_continued = |last: &Horizon| {
+        last.time_ms <= time_ms.saturating_add(LAG_MS_MAX) && last.absent.is_none() == is_whole
+    };
     let is_valid = samples.back().is_none_or(|(_, last, _)| is_continued(last));
     (is_valid && samples.len() < SAMPLES_MAX).then_some(())?;
     samples.push_back((moment.now, sample, hub.known.clone()));

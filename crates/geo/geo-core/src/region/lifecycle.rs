@@ -11,7 +11,7 @@ use crate::region::peer::Seed;
 use crate::region::sessions::Inquiry;
 use crate::region::standing::Membership;
 use crate::region::{
-    Config, Gaps, Local, Region, actors, gaps, maintenance, members, packets, standing,
+    Config, Local, Region, actors, maintenance, members, packets, standing, upgrade,
 };
 use crate::replica::is_idempotency_record;
 use crate::stamp::{Clock, Origin, Time};
@@ -20,7 +20,7 @@ use crate::table::Table;
 use crate::tree::{Tree, hash_of};
 use crate::vector::Vector;
 
-/// A larger change of store time is sent to the actors even if nothing else is new.
+/// A larger change of the write clock is sent to the actors even if nothing else is new.
 const CORRECTION_STEP_MS: u64 = 100;
 
 impl Region {
@@ -50,7 +50,6 @@ impl Region {
             shifts,
             clocks: Clocks::new(moment),
             announced_correction: Clocks::new(moment).correction(),
-            gaps: Gaps::default(),
             horizons: Horizons::default(),
             has_old_peer: false,
             transfers: BTreeMap::new(),
@@ -81,17 +80,15 @@ impl Region {
         if !moved.is_empty() {
             region.log_changes(Vec::new(), Some(moved));
         }
-        gaps::resume(&mut region, moment);
         standing::resume(&mut region, moment);
         members::register(&mut region, moment);
+        upgrade::announce(&mut region, moment);
         region
     }
 
     /// Runs timers. Call it at least every [`GAP`](super::GAP).
     pub fn on_tick(&mut self, moment: Moment) {
-        let before_ms = self.clocks.reference_ms(moment);
-        self.clocks.on_tick(moment, self.membership.stage, &mut self.peers);
-        gaps::track(self, moment, before_ms);
+        self.clocks.on_tick(moment, &mut self.peers);
         let (new, old) = (self.clocks.correction(), self.announced_correction);
         let drift_ms = new.base_ms.unwrap_or(0).abs_diff(old.base_ms.unwrap_or(0));
         if new.ms.abs_diff(old.ms).max(drift_ms) > CORRECTION_STEP_MS {
@@ -100,6 +97,7 @@ impl Region {
         }
         standing::advance(self, moment);
         maintenance::upkeep(self, moment);
+        upgrade::announce(self, moment);
         packets::send(self, moment);
         self.table.pack_some(self.actors.len());
         actors::inform(self, moment);

@@ -12,7 +12,8 @@
 //! arrived directly.
 //!
 //! In a store with transactions, peers forward all that the receiver has not reported: a selection
-//! could contain a part of a third region's transaction.
+//! could contain a part of a third region's transaction. A transfer of several packets then reads
+//! a snapshot, so that it ends however fast clients write: see `transfer`.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +27,7 @@ use crate::message::{Data, Hello, Packet};
 use crate::meta::has_transactions;
 use crate::moment::Moment;
 use crate::planted::planted;
-use crate::region::peer::{Arrival, End, Flight, Peer};
+use crate::region::peer::{Arrival, End, Flight, Peer, Snapshot};
 use crate::region::{GAP, Region, admission, claims, repair, transfer};
 use crate::stamp::{Incarnation, Origin, Time};
 use crate::table::{Row, Table};
@@ -37,6 +38,9 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// The limit on unacknowledged packets.
 const FLIGHTS_MAX: usize = 12;
+
+/// After this much silence, a peer's snapshot is dropped, because it keeps old rows in memory.
+const SNAPSHOT_SILENCE: Duration = Duration::from_secs(60);
 
 /// Feed positions examined for one packet.
 const SCAN_MAX: usize = 1 << 18;
@@ -67,11 +71,8 @@ impl Region {
         peer.observe(moment.now, &packet);
         peer.knows_us = packet.to == self.config.life;
         let echo = packet.echo.filter(|(left, _)| self.clocks.is_continuous(moment, *left));
-        // An earlier release has no store time but its wall clock.
-        let time =
-            marks.and_then(|it| it.time).or_else(|| (!peer.reads_time).then(StoreTime::default));
-        if let Some((time, echo)) = time.zip(echo) {
-            peer.offsets.measure(moment, (packet.wall_ms, time), echo);
+        if let Some(echo) = echo {
+            peer.offsets.measure(moment, packet.wall_ms, echo);
         }
         if !peer.knows_us {
             peer.greet = true;
@@ -242,7 +243,7 @@ pub(super) fn send(hub: &mut Region, moment: Moment) {
             let reads_time = peer.reads_time && peer.is_reachable(moment.now);
             let marks = Marks {
                 is_contested: peer.is_contested(moment.now),
-                time: reads_time.then(|| hub.clocks.store_time(moment)),
+                time: reads_time.then(StoreTime::default),
                 addressee: addressee(&name),
                 ..marks(hub, moment)
             };
@@ -282,6 +283,7 @@ fn marks(hub: &Region, moment: Moment) -> Marks {
         stage: hub.membership.stage,
         is_clock_suspect: hub.clocks.is_behind(moment.wall_ms),
         reads_time: true,
+        reads_generations: true,
         has_transactions: has_transactions(&hub.table),
         ..Marks::default()
     }
@@ -334,6 +336,9 @@ fn compose(
 fn fill(hub: &mut Region, name: &str, moment: Moment) -> Option<Data> {
     let peer = hub.peers.get_mut(name)?;
     let incarnation = peer.incarnation?;
+    if peer.last_packet_at.is_some_and(|at| moment.now.since(at) >= SNAPSHOT_SILENCE) {
+        peer.out.snapshot = None;
+    }
     if !peer.is_reachable(moment.now) || is_early(peer, moment.now) {
         return None;
     }
@@ -353,6 +358,17 @@ fn fill(hub: &mut Region, name: &str, moment: Moment) -> Option<Data> {
     let (changes, at_head) =
         read_feed(peer, incarnation, (&hub.table, &hub.hidden), hub.config.packet_bytes);
     let out = &mut peer.out;
+    if !at_head && out.snapshot.is_none() && has_transactions(&hub.table) {
+        let (table, known) = (hub.table.share(), hub.known.clone());
+        out.snapshot = Some(Box::new(Snapshot { table, known }));
+    }
+    let (known, repairs) = match &out.snapshot {
+        // A repair could be a part of a later transaction.
+        Some(snapshot) => (&snapshot.known, Vec::new()),
+        None => (&hub.known, repairs(&hub.table, &mut out.repairs, hub.config.packet_bytes)),
+    };
+    let knows = known.beyond(&out.announced);
+    out.snapshot.take_if(|_| at_head);
     // A full resync omits nothing.
     let except = || {
         if out.full { Vec::new() } else { peer.hears.clone() }
@@ -365,11 +381,11 @@ fn fill(hub: &mut Region, name: &str, moment: Moment) -> Option<Data> {
         full: out.full,
         gives,
         changes,
-        repairs: repairs(&hub.table, &mut out.repairs, hub.config.packet_bytes),
+        repairs,
         notes: out.notes.drain(..).collect(),
         leaves: leaves.to_vec(),
         listings: core::mem::take(&mut out.listings),
-        knows: hub.known.beyond(&out.announced),
+        knows,
     };
     if data.says_nothing() && !(at_head && (out.full || out.end == End::Owed)) {
         if out.flights.is_empty() {
@@ -395,9 +411,18 @@ fn fill(hub: &mut Region, name: &str, moment: Moment) -> Option<Data> {
 fn read_feed(
     peer: &mut Peer,
     incarnation: Incarnation,
-    (table, hidden): (&Table, &BTreeMap<Key, Vector>),
+    (current, hidden): (&Table, &BTreeMap<Key, Vector>),
     bytes_max: usize,
 ) -> (Vec<Change>, bool) {
+    let snapshot = peer.out.snapshot.as_ref().map(|it| &it.table);
+    let table = snapshot.unwrap_or(current);
+    // The peer may have collected the tombstone, and would then take the row for a new write.
+    let is_deleted_since = |row: &Row<'_>| {
+        let is_known = |it: Row<'_>| it.value.is_none() && peer.known.covers(it.stamp);
+        snapshot.is_some()
+            && row.value.is_some()
+            && current.row(row.space, row.name).is_none_or(is_known)
+    };
     let direct = if has_transactions(table) { &[] } else { &peer.hears[..] };
     let skips = |position, row: &Row<'_>| {
         let stamp = row.stamp;
@@ -422,13 +447,14 @@ fn read_feed(
             cursor = position - 1;
             break;
         }
-        if peer.out.full || row.is_eviction() || !skips(position, &row) {
+        if peer.out.full || row.is_eviction() || !skips(position, &row) && !is_deleted_since(&row) {
             bytes += row.bytes();
             changes.push(row.to_change());
         }
     }
+    let at_head = cursor == table.position();
     peer.out.cursor = cursor;
-    (changes, cursor == table.position())
+    (changes, at_head)
 }
 
 /// Whether a packet was sent too recently for another.

@@ -11,6 +11,7 @@ use crate::message::{Data, Hello, Listing, Note, Packet};
 use crate::region::admission::Rival;
 use crate::region::clocks::OffsetSamples;
 use crate::stamp::Incarnation;
+use crate::table::Table;
 use crate::vector::Vector;
 
 /// After this much silence, a peer counts as unreachable.
@@ -70,6 +71,8 @@ pub(super) struct Peer {
     pub(super) rival: Option<Rival>,
     /// Its release is later than `cbb5205`.
     pub(super) reads_time: bool,
+    /// Its release is later than `76200ece`.
+    pub(super) reads_generations: bool,
     /// The incarnations from which it receives directly.
     pub(super) hears: Vec<Incarnation>,
     pub(super) last_packet_at: Option<Instant>,
@@ -106,6 +109,8 @@ pub(super) struct Outgoing {
     /// The session is a full resync.
     pub(super) full: bool,
     pub(super) end: End,
+    /// The fixed end of the current atomic transfer. It outlasts sessions.
+    pub(super) snapshot: Option<Box<Snapshot>>,
     /// The session has begun.
     pub(super) is_open: bool,
     losses: u32,
@@ -124,6 +129,13 @@ pub(super) struct Outgoing {
     pub(super) notes: VecDeque<Note>,
     pub(super) leaves: bool,
     pub(super) listings: Vec<Listing>,
+}
+
+/// A copy-on-write clone of the hub's table, and the version vector that belongs to it.
+#[derive(Debug)]
+pub(super) struct Snapshot {
+    pub(super) table: Table,
+    pub(super) known: Vector,
 }
 
 /// Whether the peer knows that it has the whole feed.
@@ -234,7 +246,7 @@ impl Peer {
             self.ask();
         }
         self.contests_us = marks.is_contested;
-        self.reads_time = marks.reads_time;
+        (self.reads_time, self.reads_generations) = (marks.reads_time, marks.reads_generations);
         let Some(hello) = &packet.hello else {
             return;
         };
@@ -340,7 +352,8 @@ impl Outgoing {
         // Unique, because time has advanced since the last session.
         self.session = now.as_nanos() + 1;
         if full {
-            self.cursor = 0;
+            // The snapshot may be older than the collection that makes the resync necessary.
+            (self.cursor, self.snapshot) = (0, None);
         }
     }
 

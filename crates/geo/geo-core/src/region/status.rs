@@ -6,6 +6,7 @@ use crate::change::Space;
 use crate::moment::Moment;
 use crate::region::Region;
 use crate::region::admission::Ignored;
+use crate::region::clocks::is_far;
 use crate::region::standing::Standing;
 
 /// The status of a region and its peers.
@@ -19,7 +20,7 @@ pub struct Status {
     pub keys: u64,
     /// The number of uncollected tombstones, in all spaces.
     pub deleted: u64,
-    /// The offset of store time from the wall clock, in milliseconds.
+    /// The lead of the write clock over the wall clock, in milliseconds.
     pub correction_ms: i64,
     /// Always 0: timestamps are no longer corrected.
     pub exchanged: u64,
@@ -84,7 +85,7 @@ pub enum Warning {
     Silent(Box<str>),
     /// This region's disk does not answer.
     DiskStalled,
-    /// The named region's wall clock is more than 10 s from store time.
+    /// The named region's wall clock is more than 10 s from the others, or from the write clock.
     ClockOff(Box<str>),
 }
 
@@ -119,9 +120,9 @@ impl fmt::Display for Warning {
             Self::Away(name) => write!(f, "region {name} is unreachable"),
             Self::ClockAhead(name) | Self::ClockOff(name) => write!(
                 f,
-                "the clock of region {name} is more than 10 s from the store's time, and is ignored \
-                 unless a majority of the regions agrees with it: check the clocks. If that one is \
-                 right, run `kontiki geo confirm-clock` there"
+                "the clock of region {name} is more than 10 s from other clocks, so keys expire at \
+                 different times: check the clocks. If that one is right and this warning stays, \
+                 run `kontiki geo confirm-clock` there"
             ),
             Self::Silent(address) => write!(
                 f,
@@ -147,16 +148,22 @@ impl Region {
             Ignored::Namesake => Warning::Namesake(name.clone()),
             Ignored::Unintroduced => Warning::Unintroduced(name.clone()),
         }));
+        let mut distant = Vec::new();
         for (name, peer) in &self.peers {
             if !peer.is_reachable(moment.now) {
                 warnings.push(Warning::Away(name.clone()));
-            } else if peer.offsets.ahead_ms().is_some_and(|it| self.clocks.is_wrong(it)) {
-                warnings.push(Warning::ClockOff(name.clone()));
+            } else if peer.offsets.ahead_ms().is_some_and(is_far) {
+                distant.push(name.clone());
             }
         }
-        if self.clocks.is_wrong(0) {
-            warnings.push(Warning::ClockOff(self.config.region.clone()));
+        let is_outlier = distant.len() > 1 && distant.len() == self.peers.len();
+        if is_outlier {
+            distant.clear();
         }
+        if is_outlier || is_far(self.clocks.correction().ms) {
+            distant.push(self.config.region.clone());
+        }
+        warnings.extend(distant.into_iter().map(Warning::ClockOff));
         let silent = self.seeds.iter().filter(|seed| self.awaits(seed));
         warnings.extend(silent.map(|seed| Warning::Silent(seed.address.clone())));
         warnings

@@ -3,6 +3,9 @@
 //! The feed holds each key once, so only its end is sure to lie between transactions. Earlier
 //! packets are acknowledged but held in memory, and logged together with the last. A restart of
 //! either side loses nothing: it restarts the feed, and no version vector covers what is held.
+//!
+//! The sender reads a snapshot, which fixes the end. Later writes go into the next transfer, so the
+//! lag depends on the number of changed keys, not on the write rate.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,11 @@
-//! A replica's view of store time, and the pace of its hybrid logical clock.
+//! A replica's view of the write clock, and the pace of its hybrid logical clock.
 
 use crate::moment::{AHEAD_MAX_MS, Moment};
 use crate::replica::Replica;
 use crate::share::Horizon;
 use crate::stamp::{Stamp, Time};
 
-/// Store time stands still rather than going back by up to this much. A clock that is further
+/// The write clock stands still rather than going back by up to this much. A clock that is further
 /// ahead of it runs by itself.
 const SLACK_MS: u64 = 1_000;
 
@@ -35,18 +35,17 @@ impl Replica {
         self.timed = Some((moment.now, time_ms));
     }
 
-    /// Store time at a reading of the wall clock.
+    /// The write clock at a reading of the wall clock.
     #[must_use]
     pub const fn reference_ms(&self, wall_ms: u64) -> u64 {
         wall_ms.saturating_add_signed(self.correction_ms)
     }
 
-    /// How much of the store time since a write may not really have passed. Internal.
+    /// The earliest time of its next write. Internal.
     #[doc(hidden)]
     #[must_use]
-    pub fn unverified_ms(&self, since: Time) -> i64 {
-        let later = self.gaps.iter().filter(|gap| since <= gap.after);
-        later.map(|gap| gap.ms).fold(0, i64::saturating_add).max(0)
+    pub fn next_time(&self, wall_ms: u64) -> Time {
+        self.clock.last().next().max(Time::of_millis(self.reference_ms(wall_ms)))
     }
 
     /// Whether a write can be stamped after a session's time. If that is far ahead of every known

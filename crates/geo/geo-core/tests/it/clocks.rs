@@ -28,57 +28,32 @@ fn assert_stamped(world: &World, region: &str, name: &str, value: &str, written_
 }
 
 #[test]
-fn a_clock_that_steps_ahead_stamps_nothing_in_the_future() {
+fn a_write_replaces_one_that_a_fast_clock_has_stamped() {
     let mut world = World::new(&["a", "b"]);
     world.run(5 * SECOND);
     world.put("a", "k", Some("before"));
     world.run(SECOND);
     world.ahead_ms.insert("a".into(), HOUR_MS);
-    let written_ms = world.moment().wall_ms;
+    let written_ms = world.moment_of("a").wall_ms;
     world.put("a", "k", Some("wrong"));
     world.put("a", "gone", Some("v"));
     world.put("a", "gone", None);
     world.run(4 * GAP);
-    assert_stamped(&world, "b", "k", "wrong", written_ms);
-    world.run(5 * SECOND);
     for region in ["a", "b"] {
         assert_stamped(&world, region, "k", "wrong", written_ms);
         assert!(!status(&world, region).peers[0].is_refused);
     }
-    assert_eq!(world.pairs["a"].region.shifts().count(), 0);
-    // Any new write is stamped later.
     for (region, value) in [("b", "later"), ("a", "last")] {
-        let written_ms = world.moment().wall_ms;
         world.put(region, "k", Some(value));
         world.run(SECOND);
-        assert_stamped(&world, "a", "k", value, written_ms);
-        assert_stamped(&world, "b", "k", value, written_ms);
+        assert_eq!(["a", "b"].map(|it| value_and_skew(&world, it, "k", 0).0), [value; 2]);
     }
     world.run(10 * SECOND);
     assert_eq!(status(&world, "a").deleted, 0);
 }
 
 #[test]
-fn a_single_region_keeps_its_time_while_its_clock_is_wrong() {
-    let mut world = World::new(&["a"]);
-    world.run(5 * SECOND);
-    let before_ms = world.moment().wall_ms;
-    world.put("a", "before", Some("v"));
-    world.put("a", "k", Some("one"));
-    world.run(20 * SECOND);
-    world.ahead_ms.insert("a".into(), HOUR_MS);
-    world.run(SECOND);
-    let written_ms = world.moment().wall_ms;
-    world.put("a", "k", Some("two"));
-    world.run(20 * SECOND);
-    world.ahead_ms.clear();
-    world.run(5 * SECOND);
-    assert_stamped(&world, "a", "k", "two", written_ms);
-    assert_stamped(&world, "a", "before", "v", before_ms);
-}
-
-#[test]
-fn a_region_that_joins_with_a_wrong_clock_is_corrected() {
+fn a_region_that_joins_with_a_fast_clock_replicates() {
     let mut world = World::new(&["a", "b"]);
     world.run(5 * SECOND);
     world.is_cut = true;
@@ -98,7 +73,7 @@ fn a_region_that_joins_with_a_wrong_clock_is_corrected() {
     world.put("a", "k", Some("later"));
     world.run(SECOND);
     assert_eq!(value_and_skew(&world, "c", "k", written_ms).0, "later");
-    assert_eq!(status(&world, "c").correction_ms, -HOUR_MS.cast_signed());
+    assert_eq!(status(&world, "a").correction_ms, 0);
 }
 
 #[test]
@@ -120,7 +95,7 @@ fn writes_right_after_a_step_keep_their_time() {
     let mut written = Vec::new();
     for number in 0..20 {
         let (kept, gone) = (format!("kept{number}"), format!("gone{number}"));
-        written.push((kept.clone(), world.moment().wall_ms));
+        written.push((kept.clone(), world.moment_of("a").wall_ms));
         for (name, value) in [(&kept, Some("v")), (&gone, Some("v")), (&gone, None)] {
             world.put("a", name, value);
         }
@@ -152,7 +127,9 @@ fn writes_keep_their_order_when_a_clock_is_set_back_too_far() {
         let entry = replica.get(name.as_bytes()).unwrap();
         entry.stamp.time.millis()
     });
-    assert!((first..first + 200).contains(&second), "{first}, {second}");
+    assert!(first < second, "{first}, {second}");
+    world.put("a", "second", Some("again"));
+    assert_eq!(value_and_skew(&world, "a", "second", 0).0, "again");
 }
 
 /// Gives a region's copies of counters and accounts later stamps, as earlier releases could.

@@ -19,5 +19,6 @@ mod sizes;
 mod stalled_clocks;
 mod status;
 mod steps_back;
-mod store_time;
 mod transactions;
+mod upgrades;
+mod write_clock;

@@ -19,8 +19,8 @@ fn peer(world: &World, region: &str) -> PeerStatus {
 }
 
 #[test]
-fn a_clock_follows_one_that_is_ahead_if_that_is_plausible() {
-    for (ahead, correction) in [(249, 0), (250, 250), (10_000, 10_000), (10_001, 0)] {
+fn a_region_that_starts_beside_a_clock_that_is_ahead_follows_it() {
+    for (ahead, correction) in [(249, 0), (250, 250), (10_000, 10_000), (10_001, 10_001)] {
         let mut world = World::new(&["a", "b"]);
         world.ahead_ms.insert("a".into(), ahead);
         world.run(5 * SECOND);

@@ -31,6 +31,23 @@ fn a_backlog_of_several_packets_becomes_visible_at_once() {
 }
 
 #[test]
+fn a_link_that_is_slower_than_the_writes_delivers_whole_transactions() {
+    let mut world = World::with_packets_of(200, &["a", "b"]);
+    world.run(Duration::from_secs(3));
+    world.act("a", |a, now| a.write(now, transactions_key(), Some(Bytes::new()), Time::ZERO));
+    for round in 0..200_u32 {
+        (0..50).for_each(|it| world.put("a", &format!("key{it}"), Some(&round.to_string())));
+        world.run(GAP);
+        let values: Vec<_> = world.pairs["b"].contents().into_iter().map(|it| it.1.value).collect();
+        if round >= 20 {
+            assert_eq!(values, vec![values[0].clone(); 50]);
+            let shown: u32 = str::from_utf8(values[0].as_ref().unwrap()).unwrap().parse().unwrap();
+            assert!(round - shown <= 20, "round {shown} in round {round}");
+        }
+    }
+}
+
+#[test]
 fn a_long_transfer_stays_invisible_through_a_partition_and_a_restart() {
     for restarts in [None, Some("a"), Some("b")] {
         let mut world = World::with_packets_of(1, &["a", "b"]);

@@ -9,6 +9,8 @@ use super::keys::{Scan, scan_reply};
 use super::sets::check_size;
 use super::strings::{OVERFLOW, check_reply};
 use super::{Call, Outcome, Stop, WRONG_TYPE, integer, wrong_arity};
+use crate::generation::Generation;
+use crate::hash::field_counter;
 use crate::queue::Arguments;
 use crate::scan::Position;
 use crate::view::{Content, View};
@@ -44,12 +46,12 @@ fn set_fields(
         return Err(wrong_arity(name).into());
     }
     check_size(key, arguments.rest(1).step_by(2), "field")?;
-    prepare(call, key)?;
+    let generation = prepare(call, key)?;
     let mut added = 0;
     for (field, value) in arguments.rest(1).step_by(2).zip(arguments.rest(2).step_by(2)) {
         let is_new = call.keys.view().field(key, field).is_none();
         if is_new || replaces {
-            call.keys.set_field(key, field, Some(value));
+            call.keys.set_field(key, field, Some((generation, value)));
         }
         added += usize::from(is_new);
     }
@@ -59,11 +61,12 @@ fn set_fields(
 pub(super) fn hincrby(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
     let (key, field, by) = (&arguments[0], &arguments[1], integer(&arguments[2])?);
     check_size(key, core::iter::once(field), "field")?;
-    prepare(call, key)?;
-    let before = call.keys.view().field(key, field).map_or(Some(0), |text| parse_i64(&text));
+    let generation = prepare(call, key)?;
+    let before = call.keys.view().field(key, field).map_or(Some(0), |it| parse_i64(&it.0));
     let before = before.ok_or("ERR hash value is not an integer")?;
     let after = before.checked_add(by).ok_or(OVERFLOW)?;
-    call.keys.add_to_field(key, field, by).ok_or(OVERFLOW)?;
+    call.keys.has_hashes = true;
+    call.keys.add_to(key, &field_counter(key, field), generation, by).ok_or(OVERFLOW)?;
     call.out.integer(after);
     Ok(())
 }
@@ -72,9 +75,10 @@ pub(super) fn hincrby(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outc
 pub(super) fn hdel(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
     let key = &arguments[0];
     check_size(key, arguments.rest(1), "field")?;
-    let (exists, mut removed) = (exists(call.keys.view(), key)?, 0);
+    check_type(call.keys.view(), key)?;
+    let mut removed = 0;
     for field in arguments.rest(1) {
-        removed += usize::from(exists && call.keys.view().field(key, field).is_some());
+        removed += usize::from(call.keys.view().field(key, field).is_some());
         call.keys.set_field(key, field, None);
     }
     call.out.count(removed);
@@ -104,9 +108,9 @@ fn read_fields(
     reply: impl Fn(Option<&[u8]>, &mut Encoder<'_>),
 ) -> Outcome {
     let (key, view) = (&arguments[0], call.keys.view());
-    let exists = exists(view, key)?;
+    check_type(view, key)?;
     for field in arguments.rest(1) {
-        reply(view.field(key, field).filter(|_| exists).as_deref(), &mut call.out);
+        reply(view.field(key, field).map(|it| it.0).as_deref(), &mut call.out);
         check_reply(&call.out)?;
     }
     Ok(())
@@ -152,30 +156,22 @@ pub(super) fn hscan(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcom
     Ok(())
 }
 
-/// Prepares to write a field.
-fn prepare(call: &mut Call<'_, '_>, key: &[u8]) -> Outcome {
-    let view = call.keys.view();
-    let emptiness_matters =
-        view.get_expiry(key).is_some() || view.is_deleted(key) || view.replica.has_old_peer();
-    if !exists(view, key)? || emptiness_matters && !call.keys.exists(key) {
-        // Its reclaimer would delete an expired hash's expiry, and leave the fields.
-        if call.keys.replica.has_old_peer() {
-            return Err(
-                "ERR hashes need the same release in every region: upgrade the others".into()
-            );
-        }
-        call.keys.try_vacate(key)?;
+/// Returns the generation for a new field.
+fn prepare(call: &mut Call<'_, '_>, key: &[u8]) -> Result<Generation, Stop> {
+    check_type(call.keys.view(), key)?;
+    // Its reclaimer would delete an expired hash's expiry, and leave the fields.
+    if call.keys.replica.has_old_peer() && !call.keys.exists(key) {
+        return Err("ERR hashes need the same release in every region: upgrade the others".into());
     }
-    Ok(())
+    Ok(call.keys.join_collection(key)?)
 }
 
-/// An empty hash counts unless it has expired: finding a field means passing all removed ones.
-fn exists(view: View<'_>, key: &[u8]) -> Result<bool, Stop> {
+/// Fails if a key has another type. A hash may be empty: finding a field passes all removed ones.
+fn check_type(view: View<'_>, key: &[u8]) -> Outcome {
     let has_members = view.members(key, None).next().is_some();
     match (View { has_hashes: has_members, ..view }).content_or_set(key) {
-        Content::Set if !has_members => Ok(true),
-        Content::Missing => Ok(false),
-        Content::Hash => Ok(true),
+        Content::Set if !has_members => Ok(()),
+        Content::Missing | Content::Hash => Ok(()),
         Content::Text(_) | Content::Number(_) | Content::Set => Err(WRONG_TYPE.into()),
     }
 }
@@ -185,5 +181,6 @@ fn fields<'a>(
     key: &[u8],
     after: Option<&[u8]>,
 ) -> Result<impl Iterator<Item = (&'a [u8], Cow<'a, [u8]>)> + use<'a>, Stop> {
-    Ok(exists(view, key)?.then(|| view.fields(key, after)).into_iter().flatten())
+    check_type(view, key)?;
+    Ok(view.fields(key, after).map(|(name, (text, _))| (name, text)))
 }

@@ -3,8 +3,11 @@
 use kv_commands::write_list;
 use stdx::glob::glob_match;
 
+use super::strings::owned_text;
 use super::{Call, Outcome, SYNTAX, Stop, integer, invalid_expiry, is, quoted};
 use crate::is_reserved;
+use crate::keyspace::Keyspace;
+use crate::lifetime::FOREVER;
 use crate::queue::Arguments;
 use crate::scan::Position;
 use crate::view::Content;
@@ -14,6 +17,12 @@ const SCAN_COUNT_MAX: usize = 100_000;
 
 /// Names that `FLUSHALL` examines in one batch.
 const FLUSH_COUNT: usize = 10_000;
+
+/// The bytes that renaming a hash or set writes, all in one log record.
+const RENAME_BYTES_MAX: usize = 32 << 20;
+
+/// The approximate size of a register without its name and value.
+const REGISTER_BYTES: usize = 64;
 
 /// What a time is counted from.
 #[derive(Clone, Copy, PartialEq)]
@@ -72,18 +81,21 @@ pub(super) fn expire(
         return Err("ERR GT and LT options at the same time are not compatible".into());
     }
     let (key, now_ms) = (&arguments[0], call.keys.now_ms());
-    let base_ms = if base == Base::Epoch { 0 } else { now_ms };
+    let base_ms = if base == Base::Epoch { 0 } else { call.keys.write_ms() };
     let deadline = integer(&arguments[1])?.checked_mul(unit_ms);
     let deadline = deadline.and_then(|it| it.checked_add(base_ms));
     let deadline = deadline.ok_or_else(|| invalid_expiry(call))?;
+    // Finding the deadline of a collection means passing its removed elements.
     let applies = call.keys.exists(key)
-        && match call.keys.view().deadline(key) {
-            None => !xx && !gt,
-            Some(old) => !(nx || gt && deadline <= old || lt && deadline >= old),
-        };
-    if applies && deadline <= now_ms {
+        && (arguments.len() == 2
+            || match call.keys.view().deadline(key) {
+                None => !xx && !gt,
+                Some(old) => !(nx || gt && deadline <= old || lt && deadline >= old),
+            });
+    if applies && (deadline <= base_ms || deadline == now_ms) {
         call.keys.delete(key)?;
     } else if applies {
+        // A time that has passed only by this region's clock must not delete the key everywhere.
         call.keys.expire(key, deadline);
     }
     call.out.integer(applies.into());
@@ -94,9 +106,72 @@ pub(super) fn persist(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outc
     let (key, view) = (&arguments[0], call.keys.view());
     let applies = view.exists(key) && view.deadline(key).is_some();
     if applies {
-        call.keys.persist(key);
+        call.keys.expire(key, FOREVER);
     }
     call.out.integer(applies.into());
+    Ok(())
+}
+
+/// `RENAME` and `RENAMENX`.
+pub(super) fn rename(
+    call: &mut Call<'_, '_>,
+    arguments: Arguments<'_>,
+    is_conditional: bool,
+) -> Outcome {
+    let (source, target, view) = (&arguments[0], &arguments[1], call.keys.view());
+    let deadline = view.deadline(source);
+    let applies = source != target && !(is_conditional && view.exists(target));
+    match view.content(source) {
+        Content::Missing => return Err("ERR no such key".into()),
+        _ if !applies => {}
+        Content::Hash | Content::Set => move_collection(call.keys, source, target, deadline)?,
+        Content::Text(_) | Content::Number(_) => {
+            let value = owned_text(call, source)?.unwrap_or_default();
+            call.keys.set(target, &value, deadline)?;
+            call.keys.delete(source)?;
+        }
+    }
+    if is_conditional {
+        call.out.integer(applies.into());
+    } else {
+        call.out.ok();
+    }
+    Ok(())
+}
+
+/// Moves the fields and members of a key. Only deleting the target may take several batches.
+fn move_collection(
+    keys: &mut Keyspace<'_>,
+    source: &[u8],
+    target: &[u8],
+    deadline: Option<i64>,
+) -> Outcome {
+    let view = keys.view();
+    let fields = view.fields(source, None).map(|(name, (text, _))| (name, Some(text.into_owned())));
+    let members = view.members(source, None).map(|(name, _)| (name, None));
+    let (mut elements, mut bytes) = (Vec::new(), 0);
+    for (name, text) in fields.chain(members) {
+        bytes += source.len() + target.len() + 2 * (name.len() + REGISTER_BYTES);
+        bytes += text.as_ref().map_or(0, Vec::len);
+        if bytes > RENAME_BYTES_MAX {
+            return Err(format!("ERR RENAME would write more than {RENAME_BYTES_MAX} bytes").into());
+        }
+        elements.push((name.to_vec(), text));
+    }
+    keys.delete(target)?;
+    let generation = keys.start(target, FOREVER)?;
+    for (name, text) in elements {
+        if let Some(text) = text {
+            keys.set_field(target, &name, Some((generation, &text)));
+            keys.set_field(source, &name, None);
+        } else {
+            keys.set_member(target, &name, Some(generation));
+            keys.set_member(source, &name, None);
+        }
+    }
+    if let Some(deadline) = deadline {
+        keys.expire(target, deadline);
+    }
     Ok(())
 }
 

@@ -31,17 +31,17 @@ pub(super) fn srem(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
 
 pub(super) fn sismember(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
     let (key, view) = (&arguments[0], call.keys.view());
-    let is_member = may_exist(view, key)? && view.is_member(key, &arguments[1]);
-    call.out.integer(is_member.into());
+    check_type(view, key)?;
+    call.out.integer(view.is_member(key, &arguments[1]).into());
     Ok(())
 }
 
 pub(super) fn smismember(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
     let (key, view) = (&arguments[0], call.keys.view());
-    let exists = may_exist(view, key)?;
+    check_type(view, key)?;
     call.out.array(arguments.len() - 1);
     for name in arguments.rest(1) {
-        call.out.integer((exists && view.is_member(key, name)).into());
+        call.out.integer(view.is_member(key, name).into());
     }
     Ok(())
 }
@@ -64,10 +64,8 @@ pub(super) fn combine(
         if how == Combination::Union {
             result.extend(members(view, key, None)?);
         } else {
-            let exists = may_exist(view, key)?;
-            result.retain(|it| {
-                (exists && view.is_member(key, it)) == (how == Combination::Intersection)
-            });
+            check_type(view, key)?;
+            result.retain(|it| view.is_member(key, it) == (how == Combination::Intersection));
         }
     }
     call.out.set(result.len());
@@ -94,18 +92,14 @@ pub(super) fn sscan(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcom
 fn change(call: &mut Call<'_, '_>, arguments: Arguments<'_>, is_in: bool) -> Outcome {
     let key = &arguments[0];
     check_size(key, arguments.rest(1), "member")?;
-    let view = call.keys.view();
-    let has_history = || view.head(key).expiry.is_some() || view.is_deleted(key);
-    let is_missing = !may_exist(view, key)? || has_history() && !call.keys.exists(key);
-    if is_missing && is_in {
-        call.keys.try_vacate(key)?;
-    }
+    check_type(call.keys.view(), key)?;
+    let generation = is_in.then(|| call.keys.join_collection(key)).transpose()?;
     let mut changed = 0;
     for name in arguments.rest(1) {
         changed += usize::from(call.keys.view().is_member(key, name) != is_in);
-        call.keys.set_member(key, name, is_in);
+        call.keys.set_member(key, name, generation);
     }
-    call.out.count(if is_missing && !is_in { 0 } else { changed });
+    call.out.count(changed);
     Ok(())
 }
 
@@ -125,11 +119,10 @@ pub(super) fn check_size<'a>(
     Ok(())
 }
 
-/// Whether the members of a key, if it has any, are visible.
-fn may_exist(view: View<'_>, key: &[u8]) -> Result<bool, Stop> {
+/// Fails if a key has another type. A set may be empty.
+fn check_type(view: View<'_>, key: &[u8]) -> Outcome {
     match view.content_or_set(key) {
-        Content::Missing => Ok(false),
-        Content::Set => Ok(true),
+        Content::Missing | Content::Set => Ok(()),
         Content::Text(_) | Content::Number(_) | Content::Hash => Err(WRONG_TYPE.into()),
     }
 }
@@ -139,6 +132,6 @@ fn members<'a>(
     key: &[u8],
     after: Option<&[u8]>,
 ) -> Result<impl Iterator<Item = &'a [u8]> + use<'a>, Stop> {
-    let cells = may_exist(view, key)?.then(|| view.members(key, after));
-    Ok(cells.into_iter().flatten().map(|cell| cell.name))
+    check_type(view, key)?;
+    Ok(view.members(key, after).map(|(name, _)| name))
 }

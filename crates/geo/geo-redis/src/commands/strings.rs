@@ -8,6 +8,7 @@ use super::{
     Call, NOT_AN_INTEGER, Outcome, SYNTAX, Stop, WRONG_TYPE, integer, invalid_expiry, is,
     wrong_arity,
 };
+use crate::lifetime::FOREVER;
 use crate::queue::Arguments;
 use crate::view::{Content, Counter};
 
@@ -82,15 +83,16 @@ pub(super) fn set(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome 
     let deadline = match expiry(options, "KEEPTTL")? {
         None => None,
         Some(Expiry::Time(option, amount)) => Some(deadline(call, option, amount)?),
-        Some(Expiry::Flag) => {
-            let view = call.keys.view();
-            view.deadline(key).filter(|_| view.exists(key))
-        }
+        Some(Expiry::Flag) => call.keys.view().deadline(key),
     };
     let old = if get { owned_text(call, key)? } else { None };
     let applies = !(nx || xx) || call.keys.view().exists(key) == xx;
-    if applies {
-        write(call, key, value, deadline)?;
+    if applies && nx && value == b"0" && call.keys.replica.has_generations() {
+        // Rate limiters open a window like this. A string would overwrite another region's block.
+        let generation = call.keys.start(key, deadline.unwrap_or(FOREVER))?;
+        call.keys.add_to(key, &Counter::of(key), generation, 0).ok_or(OVERFLOW)?;
+    } else if applies {
+        call.keys.set(key, value, deadline)?;
     }
     if applies && !get {
         call.out.ok();
@@ -109,28 +111,6 @@ pub(super) fn take(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
         None => {}
     }
     call.out.optional_bulk(old.as_deref());
-    Ok(())
-}
-
-/// `RENAME` and `RENAMENX`.
-pub(super) fn rename(
-    call: &mut Call<'_, '_>,
-    arguments: Arguments<'_>,
-    is_conditional: bool,
-) -> Outcome {
-    let (source, target, view) = (&arguments[0], &arguments[1], call.keys.view());
-    let value = text(view.content(source)).map_err(|_| "ERR the geo store renames only strings")?;
-    let (value, deadline) = (value.ok_or("ERR no such key")?.into_owned(), view.deadline(source));
-    let applies = source != target && !(is_conditional && view.exists(target));
-    if applies {
-        call.keys.set(target, &value, deadline)?;
-        call.keys.delete(source)?;
-    }
-    if is_conditional {
-        call.out.integer(applies.into());
-    } else {
-        call.out.ok();
-    }
     Ok(())
 }
 
@@ -173,7 +153,8 @@ pub(super) fn getex(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcom
     };
     match expiry {
         None => {}
-        Some(Expiry::Flag) => call.keys.persist(key),
+        Some(Expiry::Flag) if call.keys.view().deadline(key).is_none() => {}
+        Some(Expiry::Flag) => call.keys.expire(key, FOREVER),
         Some(Expiry::Time(option, amount)) => {
             let deadline = deadline(call, option, amount)?;
             call.keys.expire(key, deadline);
@@ -194,39 +175,27 @@ pub(super) fn incr(call: &mut Call<'_, '_>, arguments: Arguments<'_>, sign: i64)
     }
     let before = match call.keys.view().content(key) {
         Content::Set | Content::Hash => return Err(WRONG_TYPE.into()),
-        Content::Text(text) => parse_i64(text).ok_or(NOT_AN_INTEGER)?,
-        Content::Number(number) => number,
-        Content::Missing => {
-            call.keys.try_vacate(key)?;
-            0
-        }
+        Content::Text(text) => Some(parse_i64(text).ok_or(NOT_AN_INTEGER)?),
+        Content::Number(number) => Some(number),
+        Content::Missing => None,
     };
-    let after = before.checked_add(by).ok_or(OVERFLOW)?;
-    call.keys.add_to(&Counter::of(key), by).ok_or(OVERFLOW)?;
+    let after = before.unwrap_or(0).checked_add(by).ok_or(OVERFLOW)?;
+    let generation = match before {
+        Some(_) => call.keys.join_counter(key),
+        None => call.keys.start(key, FOREVER)?,
+    };
+    call.keys.add_to(key, &Counter::of(key), generation, by).ok_or(OVERFLOW)?;
     call.out.integer(after);
     Ok(())
 }
 
 fn store(call: &mut Call<'_, '_>, key: &[u8], value: &[u8], deadline: Option<i64>) -> Outcome {
-    write(call, key, value, deadline)?;
+    call.keys.set(key, value, deadline)?;
     call.out.ok();
     Ok(())
 }
 
-fn write(call: &mut Call<'_, '_>, key: &[u8], value: &[u8], deadline: Option<i64>) -> Outcome {
-    if call.is_counting
-        && let (Some(first @ 1..), Some(deadline)) = (parse_i64(value), deadline)
-        && !call.keys.view().exists(key)
-    {
-        call.keys.try_vacate(key)?;
-        call.keys.add_to(&Counter::of(key), first).ok_or(OVERFLOW)?;
-        call.keys.expire(key, deadline);
-        return Ok(());
-    }
-    Ok(call.keys.set(key, value, deadline)?)
-}
-
-fn owned_text(call: &mut Call<'_, '_>, key: &[u8]) -> Result<Option<Vec<u8>>, Stop> {
+pub(super) fn owned_text(call: &mut Call<'_, '_>, key: &[u8]) -> Result<Option<Vec<u8>>, Stop> {
     Ok(text(call.keys.view().content(key))?.map(Cow::into_owned))
 }
 
@@ -263,7 +232,7 @@ fn expiry<'a>(
 fn deadline(call: &Call<'_, '_>, option: &[u8], amount: &[u8]) -> Result<i64, Stop> {
     let unit_ms = if is(&option[..1], "E") { 1_000 } else { 1 };
     let is_relative = option.len() == 2;
-    let base_ms = if is_relative { call.keys.now_ms() } else { 0 };
+    let base_ms = if is_relative { call.keys.write_ms() } else { 0 };
     let positive = Some(integer(amount)?).filter(|amount| *amount > 0);
     let deadline = positive.and_then(|amount| amount.checked_mul(unit_ms)?.checked_add(base_ms));
     deadline.ok_or_else(|| invalid_expiry(call))

@@ -8,7 +8,9 @@ use crate::region::{Region, heal};
 const STATE: &str = "KEYS *; DBSIZE; GET a; SMEMBERS a; HGETALL a; PTTL a; GET b; SMEMBERS b; \
                      HGETALL b; PTTL b";
 
-const WRITES: [&str; 15] = [
+const WRITES: [&str; 17] = [
+    "SET _ 0 PX 50 NX",
+    "SET _ 1 PX 60",
     "HSET _ f 1 g text",
     "HINCRBY _ f 2",
     "HINCRBY _ h 1",
@@ -34,9 +36,14 @@ fn write(random: &mut Prng) -> String {
 fn regions_converge_and_reclaim_everything_that_was_deleted() {
     for seed in 0..200 {
         let mut random = Prng::from_seed(seed);
-        let mut regions = [0, 1, 2].map(Region::new);
+        let mut regions = [0, 1, 2].map(Region::without_generations);
+        // Some stores have generations from the start, some from an upgrade on, and some never.
+        let upgrade_ms = [10, 10, 500, 2_000][random.index(4)];
         let mut horizon_ms = 0;
         for ms in (10..1_000).step_by(10) {
+            if ms == upgrade_ms {
+                regions.iter_mut().for_each(Region::enable_generations);
+            }
             let at = random.index(3);
             match random.below(8) {
                 0 => {

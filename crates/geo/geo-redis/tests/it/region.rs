@@ -3,9 +3,13 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use geo_core::{Change, Identity, Incarnation, Origin, Replica, Space};
+use geo_core::{
+    Change, Down, Horizon, Identity, Incarnation, Origin, Replica, Space, Time, Vector,
+    generations_key,
+};
 use geo_redis::{
-    Cursors, DEFAULT_USER, Keyspace, Login, Pipeline, Proof, Reclaimer, Route, Session, Staged,
+    Cursors, DEFAULT_USER, Keyspace, Login, Pipeline, Proof, Reclaimer, Route, Session, Settings,
+    Staged,
 };
 use resp::{Decoder, Encoder, Limits, Protocol, Value, ValueDecoder, encode_request};
 
@@ -23,16 +27,36 @@ pub(crate) struct Region {
 
 impl Region {
     pub(crate) fn new(number: u64) -> Self {
+        let mut region = Self::without_generations(number);
+        region.enable_generations();
+        region
+    }
+
+    /// A region of a store in which another runs an earlier release.
+    pub(crate) fn without_generations(number: u64) -> Self {
         let incarnation = Incarnation::new(number + 1);
         let login = Login { name: DEFAULT_USER.into(), proof: Proof::Trusted };
+        let settings = Settings { has_local_conditions: true, ..Settings::default() };
+        let session =
+            Session::new(1, String::new(), login, Arc::default()).with_settings(Arc::new(settings));
         Self {
             replica: Replica::new(Identity::new("r", Origin::new(incarnation, 1), number + 1, 0)),
             log: Vec::new(),
             cursors: Cursors::default(),
             reclaimer: Reclaimer::new(incarnation),
             is_catching_up: false,
-            session: Session::new(1, String::new(), login, Arc::default()),
+            session,
         }
+    }
+
+    pub(crate) fn enable_generations(&mut self) {
+        let change = self.replica.write(0, generations_key(), Some(vec![1].into()), Time::ZERO);
+        self.replica.commit(change);
+    }
+
+    /// The version vector of all that it has.
+    pub(crate) fn known(&self) -> Vector {
+        self.replica.table().all().map(|row| (row.stamp.origin, row.stamp.time)).collect()
     }
 
     /// Runs a function as one batch, `ms` after the start, and commits its writes.
@@ -89,13 +113,34 @@ impl Region {
     }
 
     pub(crate) fn reclaim(&mut self, ms: u64, horizon_ms: u64) {
-        let mut reclaimer = self.reclaimer.clone();
-        while self.batch(ms, |keys| reclaimer.step(keys, START_MS + horizon_ms).is_behind) {}
+        self.reclaim_without(ms, horizon_ms, None);
+    }
+
+    /// Reclaims while a region that may have the writes of `absent` is unreachable.
+    pub(crate) fn reclaim_without(&mut self, ms: u64, horizon_ms: u64, absent: Option<Vector>) {
+        self.replica.take(Down {
+            start: 1,
+            number: 1,
+            changes: Vec::new(),
+            drops: Vec::new(),
+            known: Some(Arc::new(self.known())),
+            correction_ms: 0,
+            shift: None,
+            confirmed: true,
+        });
+        while self.replica.merge(usize::MAX, |_, _| {}) {}
+        let (mut reclaimer, time_ms) = (self.reclaimer.clone(), START_MS + horizon_ms);
+        let horizon = Horizon { time_ms, stamps_ms: time_ms, absent };
+        while self.batch(ms, |keys| reclaimer.step_to(keys, &horizon).is_behind) {}
         self.reclaimer = reclaimer;
     }
 
     pub(crate) fn live_registers(&self) -> usize {
-        Space::ALL.iter().map(|it| self.replica.table().live(*it)).sum()
+        Space::ALL
+            .iter()
+            .filter(|it| **it != Space::Region)
+            .map(|it| self.replica.table().live(*it))
+            .sum()
     }
 }
 

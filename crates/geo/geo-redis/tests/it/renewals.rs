@@ -1,4 +1,5 @@
-//! A write to an expired key starts a new one, and overrides no concurrent write.
+//! While a region runs an earlier release, a write to an expired key renews it, and overrides no
+//! concurrent write.
 
 use crate::region::{Region, heal};
 
@@ -23,7 +24,7 @@ fn renewing_an_expired_key_loses_no_concurrent_write() {
         let [before, first, second, at_us, query, expected] = words[..] else {
             panic!("{case}");
         };
-        let (mut eu, mut us) = (Region::new(0), Region::new(1));
+        let (mut eu, mut us) = (Region::without_generations(0), Region::without_generations(1));
         eu.run(0, before);
         heal(&mut [&mut eu, &mut us]);
         eu.run(10, first);
@@ -40,7 +41,7 @@ fn renewing_an_expired_key_loses_no_concurrent_write() {
 
 #[test]
 fn a_set_that_is_renewed_all_the_time_is_reclaimed_meanwhile() {
-    let mut eu = Region::new(0);
+    let mut eu = Region::without_generations(0);
     eu.run(0, "SET k old PX 5");
     for ms in (10..1_000).step_by(10) {
         let replies = eu.run(ms, &format!("SADD k {ms}; PEXPIRE k 5; SMEMBERS k"));
@@ -59,7 +60,7 @@ fn removing_from_an_expired_key_keeps_what_another_region_has_extended() {
         ("SET k v", "GET k", "v"),
         ("INCRBY k 7", "GET k", "7"),
     ] {
-        let (mut eu, mut us) = (Region::new(0), Region::new(1));
+        let (mut eu, mut us) = (Region::without_generations(0), Region::without_generations(1));
         eu.run(0, &format!("{create}; PEXPIRE k 5"));
         heal(&mut [&mut eu, &mut us]);
         us.run(3, "EXPIRE k 900");
@@ -71,7 +72,7 @@ fn removing_from_an_expired_key_keeps_what_another_region_has_extended() {
 
 #[test]
 fn a_region_that_catches_up_replaces_no_expired_key() {
-    let (mut eu, mut us) = (Region::new(0), Region::new(1));
+    let (mut eu, mut us) = (Region::without_generations(0), Region::without_generations(1));
     eu.run(0, "SADD s a; INCRBY n 100; PEXPIRE s 5; PEXPIRE n 5");
     heal(&mut [&mut eu, &mut us]);
     eu.run(3, "EXPIRE s 900; EXPIRE n 900");
@@ -89,7 +90,7 @@ fn a_region_that_catches_up_replaces_no_expired_key() {
 fn a_set_of_several_steps_is_reclaimed_whole_also_if_it_was_renewed() {
     let members: Vec<String> = (0..10_000).map(|it| it.to_string()).collect();
     for (then, left) in [("PING", 0), ("SADD k new", 1)] {
-        let mut eu = Region::new(0);
+        let mut eu = Region::without_generations(0);
         eu.run(0, &format!("SADD k {}; PEXPIRE k 5", members.join(" ")));
         eu.run(10, then);
         eu.reclaim(2_000, 1_500);

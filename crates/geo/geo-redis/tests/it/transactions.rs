@@ -16,7 +16,7 @@ fn a_transaction_runs_in_one_batch_however_many_its_commands_need() {
 #[test]
 fn a_refused_command_discards_the_transaction() {
     let mut eu = Region::new(0);
-    for refused in ["NOPE", "GET", "SET k v NX", "SET @k v", "WATCH k", "INFO"] {
+    for refused in ["NOPE", "GET", "APPEND k v", "SET @k v", "WATCH k", "INFO"] {
         let replies = eu.run(0, &format!("MULTI; SET a 1; {refused}; SET b 1; EXEC; DBSIZE"));
         assert!(replies.contains("QUEUED; EXECABORT") && replies.ends_with("; 0"), "{replies}");
     }
@@ -39,7 +39,7 @@ fn a_transaction_that_writes_too_much_is_rolled_back() {
 
 #[test]
 fn a_transaction_that_must_wait_for_the_region_to_catch_up_is_rolled_back() {
-    let mut eu = Region::new(0);
+    let mut eu = Region::without_generations(0);
     eu.run(0, "INCR hits; PEXPIRE hits 5");
     eu.is_catching_up = true;
     let replies = eu.run(10, "MULTI; INCR total; INCR hits; EXEC; GET total");

@@ -71,7 +71,7 @@ pub enum HubMessage {
     Missing(usize, Vector),
     /// Requests a snapshot with every write that the region has acknowledged.
     Snapshot(Reply<Snapshot>),
-    /// Steps store time to this region's wall clock. Internal.
+    /// Sets the write clock back to this region's wall clock. Internal.
     #[doc(hidden)]
     ConfirmClock(Reply<Result<i64, &'static str>>),
 }

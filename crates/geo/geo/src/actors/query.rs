@@ -16,6 +16,7 @@ use geo_core::{
     Access, AccountError, Applied, Change, Down, GAP, Identity, Key, LostWrites, Moment, Record,
     Replica, Session, Share, Space, Time, Up, member,
 };
+use geo_redis::View;
 use parking_lot::Mutex;
 use stdx::Instant;
 use tokio::sync::mpsc;
@@ -87,7 +88,7 @@ pub struct Query {
     hub: Arc<std::sync::OnceLock<ActorRef<HubMessage>>>,
     journal: Option<Arc<dyn Journal>>,
     wall: Wall,
-    /// The reading that the replica's store time belongs to. A later one may follow a step.
+    /// The reading that the replica's write clock belongs to. A later one may follow a step.
     wall_ms: u64,
     sweep: Sweep,
     pub(crate) gauges: Gauges,
@@ -279,7 +280,7 @@ impl Query {
                 Step::Write(change, None, Answer::Done)
             }
             Operation::Member(set, name, is_in) => {
-                let value = is_in.then(Bytes::new);
+                let value = is_in.then(|| View::new(replica, wall).member_value(&set, wall));
                 let change = replica.write(wall, member(&set, &name), value, after);
                 Step::Write(change, None, Answer::Done)
             }
@@ -599,6 +600,7 @@ impl Actor for Query {
                 self.retry(context);
                 self.inquire(context);
                 self.take_back(context);
+                self.continue_count();
                 self.sweep.is_due = true;
                 let myself = context.myself().clone();
                 context.tell_after(&myself, GAP, QueryMessage::Tick)?;

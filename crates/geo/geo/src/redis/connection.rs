@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use bytes::buf::Limit;
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use geo_core::{Access, VALUE_BYTES_MAX};
-use geo_redis::{Action, Info, Pipeline, Route, Session};
+use geo_redis::{Action, Details, Info, Pipeline, Route, Session};
 use listen::grpc::Peer;
 use listen::{Held, ReadHalf, Stream, WriteHalf};
 use resp::{Decoder, Encoder, Limits, Request};
@@ -217,10 +217,8 @@ impl Connection {
             Action::Done | Action::Close => {}
             Action::Random(digits) => self.out().bulk(passwords::random_hex(digits).as_bytes()),
             Action::Info => {
-                let info = self.info(Info::wants(request, "keyspace")).await?;
-                let memory =
-                    (resident_bytes().unwrap_or(0), self.frontend.settings.memory_bytes_max);
-                info.write_with_memory(request, memory, &mut self.out());
+                let (info, details) = self.info(request).await?;
+                info.write_with(request, &details, &mut self.out());
             }
             Action::SignIn(name, password) => {
                 let login = authenticator.sign_in(&self.peer, name, password).await;
@@ -253,24 +251,35 @@ impl Connection {
         Ok(())
     }
 
-    async fn info(&self, counts_keys: bool) -> io::Result<Info> {
+    async fn info(&self, request: &Request<'_>) -> io::Result<(Info, Details)> {
         let frontend = &self.frontend;
         let health = frontend.hub.ask(HubMessage::Health).await;
         let health = health.map_err(io::Error::other)?;
-        let keys = frontend.local.transact(Mode::Read, |keys| keys.view().key_counts());
+        // Clients send a plain `INFO` on every connection, so only the named section is exact.
+        let is_exact = request.iter().skip(1).any(|it| it.eq_ignore_ascii_case(b"keyspace"));
+        let keys = frontend.local.transact(Mode::Read, move |keys| {
+            if is_exact { keys.view().key_counts() } else { keys.recent_key_counts() }
+        });
+        let tombstone_bytes = frontend.local.tombstone_bytes().await;
         let peers = &health.status.peers;
-        Ok(Info {
+        let info = Info {
             region: health.status.region.to_string(),
             port: self.peer.local.map_or(0, |address| address.port()),
             uptime_s: frontend.started.elapsed().as_secs(),
             clients: frontend.statistics.clients.load(Ordering::Relaxed),
             commands: frontend.statistics.commands.load(Ordering::Relaxed),
             expired: frontend.expired.load(Ordering::Relaxed),
-            keys: if counts_keys { keys.await.ok() } else { None },
+            keys: if Info::wants(request, "keyspace") { keys.await.ok() } else { None },
             is_loading: health.access == Access::Loading,
             is_durable: frontend.is_durable,
             peers: (peers.iter().filter(|it| it.is_heard).count(), peers.len()),
-        })
+        };
+        let details = Details {
+            memory: (resident_bytes().unwrap_or(0), frontend.settings.memory_bytes_max),
+            tombstones: (health.status.deleted, tombstone_bytes),
+            peers: health.status.peers,
+        };
+        Ok((info, details))
     }
 
     /// Reloads the users. Fails if the client's credentials have been revoked.

@@ -27,8 +27,8 @@ const STOPPED: &str = "ERR the script interpreter has failed: no write of the sc
 
 #[derive(Default)]
 struct Scripts {
-    /// The scripts by digest, and whether each increments keys.
-    cache: HashMap<String, (Script, bool)>,
+    /// The scripts by digest.
+    cache: HashMap<String, Script>,
     order: VecDeque<Script>,
     bytes: usize,
     /// Started by the first script.
@@ -117,16 +117,15 @@ impl Scripts {
             self.load(call, &script)?;
             self.find(script.sha().as_bytes())
         };
-        let (script, is_counting) = found.ok_or("NOSCRIPT No matching script. Please use EVAL.")?;
+        let script = found.ok_or("NOSCRIPT No matching script. Please use EVAL.")?;
         call.is_read_only |= script.flags()?.is_some_and(Flags::no_writes);
-        call.is_counting = is_counting;
         let inputs = words[2..].iter().map(|it| it.to_vec()).collect();
         let reply = self.run(call, script, Some((inputs, count)))?;
         call.out().raw(&reply);
         Ok(())
     }
 
-    fn find(&self, sha: &[u8]) -> Option<(Script, bool)> {
+    fn find(&self, sha: &[u8]) -> Option<Script> {
         self.cache.get(&str::from_utf8(sha).ok()?.to_ascii_lowercase()).cloned()
     }
 
@@ -143,7 +142,7 @@ impl Scripts {
             self.bytes -= oldest.source().len();
             self.cache.remove(oldest.sha());
         }
-        self.cache.insert(script.sha().to_owned(), (script.clone(), increments(script.source())));
+        self.cache.insert(script.sha().to_owned(), script.clone());
         self.order.push_back(script.clone());
         Ok(())
     }
@@ -177,12 +176,6 @@ impl Scripts {
             worker.answers.send(answer).map_err(|_| STOPPED)?;
         }
     }
-}
-
-/// Whether a script names `INCR` or `INCRBY` in a string.
-fn increments(source: &[u8]) -> bool {
-    let mut words = source.split(|byte| b"'\"".contains(byte));
-    words.any(|it| it.eq_ignore_ascii_case(b"incr") || it.eq_ignore_ascii_case(b"incrby"))
 }
 
 impl Worker {

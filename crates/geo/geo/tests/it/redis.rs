@@ -384,3 +384,36 @@ async fn client_quotas_apply() {
         assert!(format!("{reply:?}").contains("--client-memory"), "{reply:?}");
     }
 }
+
+#[tokio::test]
+async fn info_shows_the_lag_of_each_peer_and_the_memory_of_tombstones() {
+    go_virtual();
+    let regions = pair().await;
+    let mut eu = Redis::of(&regions[0]).await;
+    partition(&regions, true);
+    eu.ask("SET kept v EX 600; SET gone v; DEL gone").await;
+    sleep(Duration::from_secs(5)).await;
+    let info = eu.ask("INFO").await;
+    for line in ["region0:name=us,state=offline,", "\ntombstones:1\r", "db0:keys=1,expires=1,"] {
+        assert!(info.contains(line), "{info}");
+    }
+    for zero in ["outbound_changes=0", "outbound_lag_ms=0", "used_memory_tombstones:0"] {
+        assert!(info.contains(&zero[..zero.len() - 1]) && !info.contains(zero), "{info}");
+    }
+}
+
+#[tokio::test]
+async fn native_writes_share_the_deadline_of_a_redis_key() {
+    go_virtual();
+    let region = start("eu", &[], None).await;
+    let (mut redis, mut stub) = (Redis::of(&region).await, region.client(0).stub().unwrap());
+    redis.ask("INCR n; SADD s a; EXPIRE n 5; EXPIRE s 5").await;
+    for (count, expected) in [(2, "2; 2; 5; 5"), (1, "1; 1; -1; -1")] {
+        let added = stub.add(pb::AddRequest { counter: "n".into(), amount: 1 }).await;
+        assert_eq!(added.unwrap().into_inner().total, count);
+        let (set, add) = ("s".into(), vec!["b".into()]);
+        stub.change_set(pb::ChangeSetRequest { set, add, ..Default::default() }).await.unwrap();
+        assert_eq!(redis.ask("GET n; SCARD s; TTL n; TTL s").await, expected);
+        sleep(Duration::from_secs(6)).await;
+    }
+}

@@ -15,13 +15,22 @@ async fn the_hits_of_rate_limiters_add_up_after_a_partition() {
     go_virtual();
     let regions = pair_with(true).await;
     let mut clients = [Redis::of(&regions[0]).await, Redis::of(&regions[1]).await];
-    // The three ways in which libraries open a window.
-    for script in [
-        "local n = redis.call('incr', KEYS[1]) \
+    // The three ways in which libraries open a window. Of two concurrent `SET`s, one hit is lost.
+    for (script, expected) in [
+        (
+            "local n = redis.call('incr', KEYS[1]) \
          if n == 1 then redis.call('expire', KEYS[1], 600) end return n",
-        "redis.call('set', KEYS[1], 0, 'EX', 600, 'NX') return redis.call('incrby', KEYS[1], 1)",
-        "if redis.call('PTTL', KEYS[1]) > 0 then return redis.call('INCR', KEYS[1]) end \
+            "6; 0",
+        ),
+        (
+            "redis.call('set', KEYS[1], 0, 'EX', 600, 'NX') return redis.call('incrby', KEYS[1], 1)",
+            "6; 0",
+        ),
+        (
+            "if redis.call('PTTL', KEYS[1]) > 0 then return redis.call('INCR', KEYS[1]) end \
          redis.call('SET', KEYS[1], 1, 'EX', 600) return 1",
+            "5; 0",
+        ),
     ] {
         partition(&regions, true);
         for redis in &mut clients {
@@ -31,7 +40,7 @@ async fn the_hits_of_rate_limiters_add_up_after_a_partition() {
         }
         partition(&regions, false);
         for redis in &mut clients {
-            redis.await_replies("GET k; EXPIRE k 600 NX", "6; 0").await;
+            redis.await_replies("GET k; EXPIRE k 600 NX", expected).await;
         }
         clients[0].ask("DEL k").await;
         clients[1].await_replies("EXISTS k", "0").await;
@@ -76,4 +85,20 @@ async fn another_region_never_shows_a_part_of_a_transaction() {
         us.ask("GET last").await
     };
     assert_eq!(testkit::clock::within("the transaction arrives", watch).await, "1");
+}
+
+#[tokio::test]
+async fn a_script_that_also_increments_stores_a_number_once() {
+    go_virtual();
+    let regions = pair().await;
+    let mut clients = [Redis::of(&regions[0]).await, Redis::of(&regions[1]).await];
+    partition(&regions, true);
+    for redis in &mut clients {
+        let script = "redis.call('setex', KEYS[1], 600, 21) return redis.call('incr', 'n')";
+        assert_eq!(eval(redis, script).await, "1");
+    }
+    partition(&regions, false);
+    for redis in &mut clients {
+        redis.await_replies("MGET k n", "[21 2]").await;
+    }
 }

@@ -82,7 +82,8 @@ async fn a_stamp_from_the_future_poisons_nothing() {
     clients[2].put("l", "from the future").await.unwrap();
     sleep(LATENCY).await;
     regions[2].clock_ms.store(0, Ordering::Relaxed);
-    // In another region, before the first value can have replicated.
+    // A write that has seen the first value replaces it.
+    all_see(&clients, "k", "from the future", REMOTE * 2).await;
     clients[0].put("k", "now").await.unwrap();
     sleep(REMOTE * 2).await;
     all_see(&clients, "k", "now", REMOTE).await;

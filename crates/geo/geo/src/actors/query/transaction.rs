@@ -164,33 +164,56 @@ impl Query {
         }
         let wall = self.wall_ms;
         for operation in operations {
-            if let Some(key) = operation.creates()
-                && View::new(&self.replica, wall).has_stale_deadline(key)
+            let is_due = |view: View<'_>, key| {
+                let is_counter = matches!(operation, Operation::Add(..));
+                view.has_stale_deadline(key) || is_counter && view.has_deadline_beyond_zero(key)
+            };
+            if let Some(key) = self.renews(operation)
+                && is_due(View::new(&self.replica, wall), key)
                 && self.refusal(Mode::Write).is_none()
             {
                 let Transactions { staged, cursors, .. } = &mut self.transactions;
                 let mut keys = Keyspace::new(&mut self.replica, staged, cursors, wall);
                 if keys.view().has_stale_deadline(key) {
                     keys.vacate(key);
-                    let changes = keys.into_changes();
+                }
+                if matches!(operation, Operation::Add(..)) {
+                    keys.share_deadline(key);
+                }
+                let changes = keys.into_changes();
+                if !changes.is_empty() {
                     self.log(context, changes, None);
                 }
             }
         }
     }
 
+    /// The key to whose generation zero an operation adds.
+    pub(super) fn renews<'a>(&self, operation: &'a Operation) -> Option<&'a [u8]> {
+        let joins = matches!(operation, Operation::Member(..)) && self.replica.has_generations();
+        operation.creates().filter(|_| !joins)
+    }
+
+    /// Advances the count of keys that `INFO` has started, if there is one.
+    pub(super) fn continue_count(&mut self) {
+        let cursors = &mut self.transactions.cursors;
+        if cursors.is_counting() {
+            Keyspace::new(&mut self.replica, &mut Staged::new(), cursors, self.wall_ms)
+                .continue_count();
+        }
+    }
+
     /// The part of a counter's durable total that has expired.
     pub(super) fn expired_count(&self, counter: &[u8]) -> i64 {
-        if self.is_expired(counter) {
-            return self.replica.count(counter);
-        }
-        0
+        let visible = View::new(&self.replica, self.wall_ms).count(counter);
+        self.replica.count(counter).saturating_sub(visible)
     }
 
     /// Runs a native read, without the keys that have expired.
     pub(super) fn read_unexpired(&self, operation: Operation, session: &mut Session) -> Answer {
-        // A counter that a Redis client has deleted keeps its parts, with or without expiries.
-        if !self.has_expiries() && !matches!(operation, Operation::Names(..)) {
+        // The registers of a counter or set have their own deadlines, and a deleted counter keeps
+        // its parts.
+        if !self.has_expiries() && matches!(operation, Operation::Get(_) | Operation::List(..)) {
             return self.read(operation, session);
         }
         let view = View::new(&self.replica, self.wall_ms);
@@ -200,10 +223,7 @@ impl Query {
                 self.read(Operation::Get(key), session);
                 Answer::Value(None)
             }
-            Operation::Count(key) if view.is_expired(&key) => Answer::Number(0),
-            Operation::Members(key, _) if view.is_expired(&key) => {
-                Answer::Entries(Vec::new(), false)
-            }
+            Operation::Count(key) => Answer::Number(view.count(&key)),
             Operation::Members(key, after) => {
                 let read = |after| self.read(Operation::Members(key.clone(), after), session);
                 filtered_page(after, read, |name| view.is_member(&key, name))

@@ -1,0 +1,177 @@
+//! Every write belongs to a generation of its key, which has its own deadline.
+
+use crate::region::{Region, heal};
+
+/// Runs each case: common writes at 0 ms; in a partition, writes in `eu` and `us`, each after its
+/// time; and after healing a query at its time, with the reply. Reclaiming must not change that.
+fn check(cases: &[&str]) {
+    for case in cases {
+        let words: Vec<_> = case.split(" | ").collect();
+        let [before, writes @ .., query, expected] = &words[..] else {
+            panic!("{case}");
+        };
+        let timed = |text: &'_ str| {
+            let (ms, commands) = text.split_once(' ').unwrap();
+            (ms.parse::<u64>().unwrap(), commands.to_owned())
+        };
+        let (mut eu, mut us) = (Region::new(0), Region::new(1));
+        eu.run(0, before);
+        heal(&mut [&mut eu, &mut us]);
+        for write in writes {
+            let (name, write) = write.split_once(' ').unwrap();
+            let ((ms, commands), region) =
+                (timed(write), if name == "eu" { &mut eu } else { &mut us });
+            assert!(!region.run(ms, &commands).contains("ERR"), "{case}");
+        }
+        let (ms, query) = timed(query);
+        for _ in 0..3 {
+            heal(&mut [&mut eu, &mut us]);
+            assert_eq!([eu.run(ms, &query), us.run(ms, &query)], [*expected; 2], "{case}");
+            us.reclaim(ms, ms - 1);
+        }
+    }
+}
+
+#[test]
+fn a_missed_extension_erases_nothing() {
+    check(&[
+        "HSET k a 1; PEXPIRE k 10 | eu 5 EXPIRE k 60 | us 20 HSET k b 2; EXPIRE k 60 | 30 HGETALL k | [a 1 b 2]",
+        "HINCRBY k n 5; PEXPIRE k 10 | eu 5 PERSIST k | us 20 HINCRBY k n 1 | 30 HGET k n | 6",
+        "SADD k a; PEXPIRE k 10 | eu 5 PERSIST k | us 20 SADD k b; PEXPIRE k 5 | 30 SMEMBERS k; TTL k | [a]; -1",
+        "INCRBY k 7; PEXPIRE k 10 | eu 5 EXPIRE k 60 | us 20 INCR k | 30 GET k; TTL k | 8; -1",
+        "SET k 7 PX 10; INCR k | eu 5 EXPIRE k 60 | us 20 INCR k; EXPIRE k 9 | 30 GET k; TTL k | 9; 60",
+        "SET k v PX 10 | eu 5 EXPIRE k 60 | us 20 SET k 0 EX 9 NX | 30 GET k; DBSIZE | v; 1",
+    ]);
+}
+
+#[test]
+fn a_new_window_has_no_writes_of_an_expired_one() {
+    check(&[
+        "PING | eu 1 INCRBY k 5; PEXPIRE k 10 | us 20 INCR k; EXPIRE k 60 | 30 GET k; TTL k | 1; 60",
+        "INCR k; PEXPIRE k 10 | eu 5 INCRBY k 5 | us 20 INCR k; EXPIRE k 60 | 30 GET k | 1",
+        "SET k 1 PX 10 | eu 5 INCRBY k 5 | us 20 SET k 1 EX 60; INCR k | 30 GET k; TTL k | 2; 60",
+        "SET k 0 PX 10 NX | eu 5 INCRBY k 5 | us 20 SET k 0 EX 60 NX; INCR k | 30 GET k | 1",
+        "SADD k a; PEXPIRE k 10 | eu 5 SADD k b | us 20 SADD k c; EXPIRE k 60 | 30 SMEMBERS k | [c]",
+        "HSET k a 1; PEXPIRE k 10 | eu 5 HINCRBY k n 5 | us 20 HINCRBY k n 1 | 30 HGETALL k | [n 1]",
+    ]);
+}
+
+#[test]
+fn opening_a_window_neither_cancels_a_block_nor_doubles_a_value() {
+    check(&[
+        "PING | eu 1 SET k 100 EX 86400 | us 5 SET k 0 PX 10 NX; INCR k | 9 GET k; TTL k | 101; 86400",
+        "PING | eu 1 SET k 100 EX 86400 | us 5 SET k 0 PX 10 NX; INCR k | 30 GET k; TTL k | 100; 86400",
+        "PING | eu 1 SET k 0 EX 60 NX; INCR k | us 5 SET k 0 EX 60 NX; INCR k | 30 GET k; TTL k | 2; 60",
+        "PING | eu 1 SETEX k 60 21 | us 5 SETEX k 60 21 | 30 GET k | 21",
+    ]);
+}
+
+#[test]
+fn a_key_stays_only_if_a_region_wrote_it_without_an_expiry() {
+    check(&[
+        "SET k 7 PX 5 | eu 10 SET k 10 EX 9 | us 20 INCR k | 30 GET k; TTL k | 11; -1",
+        "SET k 7 PX 5 | eu 10 SET k 10 | us 20 INCR k; EXPIRE k 9 | 30 GET k; TTL k | 11; -1",
+        "PING | eu 1 SADD k a; PEXPIRE k 20 | us 5 SADD k b | 30 SMEMBERS k; TTL k | [b]; -1",
+        "PING | eu 1 SADD k a; PEXPIRE k 20 | us 5 SADD k b; PEXPIRE k 20 | 30 DBSIZE | 0",
+        "PING | eu 1 SET k 1; INCR k; PEXPIRE k 20 | us 5 SET k 1 PX 20 | 30 DBSIZE | 0",
+        "SADD k a | eu 1 PEXPIRE k 20 | us 5 SADD k b | 30 DBSIZE | 0",
+        "HSET k a 1; PEXPIRE k 20 | eu 1 DEL k; HSET k b 1 | us 5 HSET k c 1 | 30 HKEYS k | [b]",
+    ]);
+}
+
+#[test]
+fn an_expiry_covers_every_generation_that_its_region_shows() {
+    for write in ["SADD k _", "HSET k _ v", "HINCRBY k _ 1", "INCR k"] {
+        let (mut eu, mut us) = (Region::new(0), Region::new(1));
+        eu.run(0, &write.replace('_', "a"));
+        us.run(5, &write.replace('_', "b"));
+        heal(&mut [&mut eu, &mut us]);
+        assert_eq!(eu.run(10, "PEXPIRE k 10; PEXPIRE k 50; PTTL k"), "1; 1; 50");
+        assert_eq!([eu.run(60, "EXISTS k"), eu.run(61, "EXISTS k")], ["1", "0"], "{write}");
+        eu.reclaim(2_000, 1_000);
+        assert_eq!(eu.live_registers(), 0, "{write}");
+    }
+}
+
+#[test]
+fn a_key_that_is_created_again_and_again_takes_no_more_registers() {
+    for cycle in [
+        "INCR k; EXPIRE k 60; DEL k",
+        "SADD k a; EXPIRE k 60; SREM k a",
+        "HINCRBY k n 1; EXPIRE k 60; HDEL k n",
+        "SET k 1 EX 60; INCR k",
+    ] {
+        let mut eu = Region::new(0);
+        let rows = |ms| {
+            eu.run(ms, cycle);
+            eu.replica.table().len()
+        };
+        let rows: Vec<_> = (0..50).map(rows).collect();
+        assert_eq!(rows[5], rows[49], "{cycle}");
+    }
+}
+
+#[test]
+fn keys_of_earlier_releases_keep_their_meaning_and_lose_no_extension() {
+    for (create, add, query, expected) in [
+        ("SADD k a", "SADD k b", "SMEMBERS k", "[a b]"),
+        ("HSET k a 1", "HSET k b 2", "HGETALL k", "[a 1 b 2]"),
+        ("INCRBY k 7", "INCR k", "GET k", "8"),
+    ] {
+        let (mut eu, mut us) = (Region::without_generations(0), Region::without_generations(1));
+        eu.run(0, &format!("{create}; PEXPIRE k 5"));
+        eu.run(10, &format!("{create}; PEXPIRE k 10"));
+        heal(&mut [&mut eu, &mut us]);
+        eu.enable_generations();
+        us.enable_generations();
+        eu.run(15, "PEXPIRE k 85");
+        us.run(30, &format!("{add}; PEXPIRE k 70"));
+        heal(&mut [&mut eu, &mut us]);
+        assert_eq!([eu.run(100, query), us.run(100, query)], [expected; 2]);
+        assert_eq!(eu.run(101, "DBSIZE"), "0");
+        (1..4).for_each(|it| eu.reclaim(it * 1_000 + 500, it * 1_000));
+        assert_eq!(eu.live_registers(), 0, "{create}");
+    }
+}
+
+#[test]
+fn an_outage_retains_only_the_keys_from_before_it() {
+    let mut eu = Region::new(0);
+    eu.run(0, "INCR old; PEXPIRE old 50");
+    let (absent, before) = (eu.known(), eu.live_registers());
+    for ms in 10..40 {
+        let writes = "INCR c#; SADD s# a; HSET h# a 1; HINCRBY h# n 1; SET v# 1 PX 9; INCR v#";
+        let expiries = "PEXPIRE c# 9; PEXPIRE s# 9; PEXPIRE h# 9; SET z# 0 PX 9 NX; INCR old";
+        eu.run(ms, &format!("{writes}; {expiries}").replace('#', &ms.to_string()));
+    }
+    eu.reclaim_without(2_000, 1_000, Some(absent));
+    assert_eq!(eu.live_registers(), before);
+}
+
+#[test]
+fn hashes_and_sets_are_renamed_with_their_expiry() {
+    for mut eu in [Region::new(0), Region::without_generations(0)] {
+        eu.run(0, "HSET h a 1; HINCRBY h n 2; EXPIRE h 60; SADD s x y; SET old v EX 9");
+        assert_eq!(
+            eu.run(0, "RENAME h old; HGETALL old; TTL old; EXISTS h"),
+            "OK; [a 1 n 2]; 60; 0"
+        );
+        assert_eq!(eu.run(0, "RENAMENX s old; RENAME s s; RENAMENX s h"), "0; OK; 1");
+        assert_eq!(eu.run(0, "SMEMBERS h; TTL h; RENAME s t"), "[x y]; -1; ERR no such key");
+        assert_eq!(eu.run(0, "RENAME h old; SMEMBERS old; TTL old; DBSIZE"), "OK; [x y]; -1; 1");
+    }
+}
+
+#[test]
+#[expect(clippy::redundant_closure_for_method_calls, reason = "a path would fix the lifetime")]
+fn a_large_store_is_counted_in_steps() {
+    let mut eu = Region::new(0);
+    eu.run(0, "SET a 1; INCR b; EXPIRE b 9");
+    assert_eq!(eu.batch(0, |keys| keys.recent_key_counts()), (2, 1));
+    let writes: Vec<_> = (0..3_000).map(|it| format!("SET k{it} v EX 60")).collect();
+    eu.run(0, &writes.join(";"));
+    assert!(eu.batch(0, |keys| keys.recent_key_counts()).0 <= 1_024);
+    (0..2).for_each(|_| eu.batch(0, |keys| keys.continue_count()));
+    assert_eq!(eu.batch(0, |keys| keys.recent_key_counts()), (3_002, 3_001));
+    assert_eq!(eu.batch(0, |keys| keys.view().key_counts()), (3_002, 3_001));
+}
