@@ -135,6 +135,30 @@ pub fn doubt_about_point<'a>(cells: impl Iterator<Item = Cow<'a, [u8]>>) -> Opti
     ))
 }
 
+/// Whether a column's points separate thousands, because it has cells like both `45.000` and `800`.
+///
+/// A program that writes three decimals would write `800.000`, and any other would write `45`.
+pub fn has_thousands_points<'a>(column: impl Iterator<Item = &'a [u8]>) -> bool {
+    let (mut has_padded, mut has_bare) = (false, false);
+    for cell in column {
+        let digits = cell.strip_prefix(b"-").unwrap_or(cell);
+        match evidence(cell) {
+            Evidence::Is(Decimal::Point) => return false,
+            Evidence::LikelyPoint => has_padded |= cell.ends_with(b"0"),
+            // Programs that pad their decimals often write a plain zero.
+            Evidence::None if digits == b"0" || digits.is_empty() => {}
+            Evidence::None if digits.iter().all(u8::is_ascii_digit) => {
+                if digits.len() > 3 {
+                    return false;
+                }
+                has_bare = true;
+            }
+            Evidence::None | Evidence::Open | Evidence::Is(Decimal::Comma) => {}
+        }
+    }
+    has_padded && has_bare
+}
+
 /// Detects the decimal separator of some cells.
 ///
 /// # Errors
@@ -193,6 +217,16 @@ mod tests {
         check(&["0,123"], b'\t', Some(Decimal::Comma));
         check(&["1.234"], b'\t', Some(Decimal::Point));
         check(&["1.234.567"], b';', Some(Decimal::Comma));
+    }
+
+    #[test]
+    fn padded_groups_beside_bare_integers_are_thousands() {
+        let is_grouped = |cells: &str| has_thousands_points(cells.split(' ').map(str::as_bytes));
+        assert!(is_grouped("45.000 1.200 800"));
+        assert!(is_grouped("-1.250 -7"));
+        for other in ["45.000 1.200", "1.234 800", "45.000 0", "45.000 800 0.5", "45.000 8 1200"] {
+            assert!(!is_grouped(other), "{other}");
+        }
     }
 
     #[test]

@@ -190,8 +190,17 @@ fn detect_table(
         let cells = take.iter().filter_map(move |&at| row.get(at));
         cells.map(|cell| Cow::Borrowed(&**cell))
     });
+    let has_thousands = |&at: &usize| {
+        sniff::has_thousands_points(points.iter().filter_map(|row| row.get(at)).map(|it| &**it))
+    };
     let decimal = match reading.decimal {
         Some(decimal) => decimal,
+        None if table.delimiter == Some(b';')
+            && take.iter().any(has_thousands)
+            && sniff::doubt_about_point(taken.clone()).is_some() =>
+        {
+            Decimal::Comma
+        }
         None => sniff::decimal(taken.clone(), table.delimiter)?,
     };
     // Semicolons are typical where a point separates thousands.

@@ -237,6 +237,18 @@ fn files_may_have_their_columns_in_another_order() {
 }
 
 #[test]
+fn padded_groups_beside_bare_integers_are_thousands_between_semicolons() {
+    let world = World::new();
+    let centers = |text: &str| {
+        run(&inspect(&world.write("p.csv", text), &Reading::default()).unwrap(), 1).0.centers
+    };
+    assert_eq!(
+        centers("a;b\n45.000;1\n1.200;2\n800;3\n"),
+        centers("a,b\n45000,1\n1200,2\n800,3\n")
+    );
+}
+
+#[test]
 fn what_is_missing_or_wrong_is_named_with_its_place() {
     let world = World::new();
     let check = |text: &str, part: &str| refused(&world, "p.csv", text, part);
