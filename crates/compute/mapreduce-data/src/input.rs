@@ -29,8 +29,8 @@ pub use small_files::{
     Contents, Place, find_record, group_splits, group_splits_into, input_digest, read_columns_like,
     read_contents, read_contents_like,
 };
-pub use source::open_range;
 pub(crate) use source::{local_row_groups, parquet_columns};
+pub use source::{open_range, parquet_metadata, parquet_size};
 
 #[cfg(feature = "parquet")]
 pub(crate) use parquet::{

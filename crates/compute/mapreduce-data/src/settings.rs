@@ -26,14 +26,26 @@ pub const BATCHES: &str = "mapreduce_job_batches";
 /// The number of map tasks, in a job with [`BATCHES`].
 #[doc(hidden)]
 pub const MAPS: &str = "mapreduce_job_maps";
+/// The CSV text that means null, in a streaming job that reads a table.
+#[doc(hidden)]
+pub const NULL: &str = "mapreduce_input_null";
+/// If set, a batch job's program runs one task after another, and so keeps what it has loaded.
+pub(crate) const RESIDENT: &str = "mapreduce_job_resident";
+/// The side files that workers read in place, as JSON: each name, path and digest.
+#[doc(hidden)]
+pub const LINKED_FILES: &str = "mapreduce_job_linked_files";
+/// The map tasks of a batch job that share a row group, as JSON: each first task and their number.
+#[doc(hidden)]
+pub const ROW_RANGES: &str = "mapreduce_job_row_ranges";
 /// For a join, the arguments of the `groupby` that alone reads its output, as JSON.
 pub(crate) const NEXT_GROUPBY: &str = "mapreduce_job_next_groupby";
 /// The schema and other decisions of a table job, as JSON. Set by [`crate::plan_job`].
 pub(crate) const PLAN: &str = "mapreduce_input_plan";
 
 /// Every setting.
-pub(crate) const ALL: [&str; 12] = [
+pub(crate) const ALL: [&str; 13] = [
     BATCHES,
+    NULL,
     NEXT_GROUPBY,
     HEADER,
     ROWS,
@@ -51,3 +63,12 @@ pub(crate) const ALL: [&str; 12] = [
 pub const FILES_DIRECTORY: &str = "files";
 /// The file that collects the standard error of streaming programs, inside an attempt's directory.
 pub const STDERR_FILE: &str = "stderr";
+
+/// Which of how many equal ranges of its split's rows a map task takes, given [`ROW_RANGES`].
+#[doc(hidden)]
+#[must_use]
+pub fn row_range(setting: Option<&str>, task: u32) -> Option<(u32, u32)> {
+    let shared: Vec<(u32, u32)> = serde_json::from_str(setting?).ok()?;
+    let own = |(first, count): (u32, u32)| Some((task.checked_sub(first)?, count));
+    shared.into_iter().filter_map(own).find(|(index, count)| index < count)
+}

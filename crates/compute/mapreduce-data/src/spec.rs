@@ -153,6 +153,14 @@ impl FunctionSpec {
         names.iter().any(|name| self.setting(name).is_some())
     }
 
+    /// Whether the job has a resident program, linked side files or a null marker. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_program_settings(&self) -> bool {
+        let names = [settings::RESIDENT, settings::LINKED_FILES, settings::NULL];
+        names.iter().any(|name| self.setting(name).is_some())
+    }
+
     /// The same job with one of the [`settings`].
     #[must_use]
     pub fn with_setting(&self, name: &str, value: &str) -> Self {

@@ -33,6 +33,7 @@ mod input;
 mod map_only;
 mod program;
 mod report;
+mod resident;
 mod secondary;
 
 pub use command_line::split as split_command;

@@ -23,6 +23,7 @@ mod layout;
 mod manifest;
 mod mapper;
 pub(crate) mod number;
+pub(crate) mod refine;
 mod sample;
 mod scan;
 pub(crate) mod time;
@@ -132,6 +133,9 @@ pub struct Schema {
     /// with each number of decimals that a file gives their seconds.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     time_digits: BTreeSet<(usize, u32)>,
+    /// Whether a CSV file has numbers like `1.234` whose point may well separate thousands.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    has_doubtful_points: bool,
     /// The columns whose type the user has declared. Only needed during planning.
     #[serde(skip)]
     declared: BTreeSet<usize>,
@@ -247,6 +251,11 @@ impl Schema {
     /// Whether a table without names has columns beyond those in its files.
     pub(crate) const fn has_partitions(&self) -> bool {
         self.columns.len() > self.positional
+    }
+
+    /// Whether a file with a fixed set of columns lacks one. Only known during planning.
+    pub(crate) const fn has_gaps(&self) -> bool {
+        !self.gaps.is_empty()
     }
 
     /// The column names.

@@ -58,9 +58,14 @@ impl Client {
     ) -> Result<String, Error> {
         let is_plain = files.is_empty() && request.reduces > 0 && !request.function.has_settings();
         let format = if is_plain { limits::FORMAT } else { limits::FORMAT_SETTINGS };
+        let format = if request.function.has_schema() { limits::FORMAT_TYPES } else { format };
         let message = SubmitRequest {
             files,
-            format: if request.function.has_schema() { limits::FORMAT_TYPES } else { format },
+            format: if request.function.has_program_settings() {
+                limits::FORMAT_PROGRAMS
+            } else {
+                format
+            },
             request: encode(request)?,
         };
         let mut client = self.connected().await?;

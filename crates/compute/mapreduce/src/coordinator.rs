@@ -14,6 +14,7 @@ mod peer;
 mod plan;
 pub(crate) mod publish;
 mod rerun;
+mod row_ranges;
 mod running;
 mod service;
 mod state;

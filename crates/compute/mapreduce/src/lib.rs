@@ -11,6 +11,7 @@
 //!
 //! `examples/mr_jobs.rs` is such a binary.
 
+mod checkpoint;
 pub mod cli;
 pub mod client;
 mod compat;
@@ -25,6 +26,7 @@ mod side_files;
 mod spec;
 mod timeline;
 pub mod verify;
+mod widening;
 mod wire;
 pub mod worker;
 

@@ -80,6 +80,9 @@ pub(crate) struct Details {
     /// know this field refuses the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) together: Option<MapInput>,
+    /// Whether the attempt checks the task's determinism, and so must really run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_audit: bool,
     /// The workers' addresses, by their id in hexadecimal.
     pub(crate) addresses: BTreeMap<String, String>,
 }

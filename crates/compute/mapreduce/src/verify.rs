@@ -125,7 +125,11 @@ fn compare_file(
 
 /// Compares a file or object that several maps read, split by split.
 fn compare_parts(maps: &[Input], columns: Option<&[String]>) -> Result<Found, InputError> {
-    for Input { split, read, .. } in maps {
+    // Maps with the same split have each counted a range of its rows.
+    for ranges in maps.chunk_by(|a, b| a.split == b.split && a.read.digest == b.read.digest) {
+        let Input { split, read, .. } = &ranges[0];
+        let sum = ranges.iter().fold(Tally::default(), |sum, range| sum.plus(range.read));
+        let read = &Tally { digest: read.digest, ..sum };
         for split in split.splits() {
             let found = compare_len(split)?;
             if !matches!(found, Found::Same) {

@@ -6,6 +6,7 @@
 
 mod address;
 mod attempt;
+mod checkpoint;
 mod fetch;
 mod http;
 mod outputs;

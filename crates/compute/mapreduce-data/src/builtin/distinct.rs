@@ -11,7 +11,7 @@ use crate::function::{
 };
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::{Format, Split};
-use crate::table::{Decoder, Field, Layout, are_recorded};
+use crate::table::{Decoder, Dialect, Field, Layout, are_recorded};
 
 pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
     Ok(Arc::new(Distinct { table: read_plan(arguments.args)? }))
@@ -29,6 +29,10 @@ impl Job for Distinct {
 
     fn split_mapper(&self, split: &Split, _: &TaskContext) -> Result<Box<dyn Mapper>, TaskError> {
         let open = |table: &VerbatimPlan| Decoder::open(Arc::new(table.schema.clone()), split);
+        if let Some(table) = self.table.as_ref().filter(|table| table.is_normalized) {
+            let names = table.schema.names().map(str::to_owned).collect();
+            return Ok(Box::new(RowKeys { decoder: open(table)?, names }));
+        }
         Ok(Box::new(LineKeys(self.table.as_ref().map(open).transpose()?)))
     }
 
@@ -57,7 +61,10 @@ impl Job for Distinct {
             return Ok((lines, Args::new()));
         }
         match verbatim::classify(plan, &lines) {
-            Ok(Lines::Table(splits, table)) => Ok((splits, plan_args(&table))),
+            Ok(Lines::Table(splits, mut table)) => {
+                table.normalize(&splits);
+                Ok((splits, plan_args(&table)))
+            }
             Ok(Lines::Plain | Lines::Mismatched) => Ok((lines, Args::new())),
             // A file that is refused as a table still has lines, but a job's table must stay one.
             Err(TaskError::Spec(_) | TaskError::Input(InputError::Unsupported { .. }))
@@ -77,6 +84,23 @@ impl Mapper for LineKeys {
     fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
         if !self.0.as_ref().is_some_and(|decoder| decoder.is_header(record.position)) {
             out.emit(record.bytes, b"")?;
+        }
+        Ok(())
+    }
+}
+
+/// Emits each row as a key, in JSON with all of the table's columns and their common types.
+struct RowKeys {
+    decoder: Decoder,
+    names: Vec<String>,
+}
+
+impl Mapper for RowKeys {
+    fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
+        let row = self.decoder.decode(record.position, record.bytes).map_err(UserError::Input)?;
+        if let Some(row) = row {
+            let line = Dialect::Json.row(self.names.iter().map(String::as_str), &row);
+            out.emit(&line.map_err(UserError::Input)?, b"")?;
         }
         Ok(())
     }

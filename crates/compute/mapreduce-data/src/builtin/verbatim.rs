@@ -17,6 +17,9 @@ pub(super) struct VerbatimPlan {
     dialect: Dialect,
     /// `None` if the inputs record no types. The next job then infers them, with its own options.
     pub(super) fields: Option<Vec<Field>>,
+    /// Whether rows are decoded and written again, so that equal rows become equal lines.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(super) is_normalized: bool,
 }
 
 /// What a job's lines are.
@@ -28,6 +31,14 @@ pub(super) enum Lines {
 }
 
 impl VerbatimPlan {
+    /// Normalizes the rows of Parquet files that differ in their columns or types.
+    pub(super) fn normalize(&mut self, splits: &[Split]) {
+        let is_parquet = splits.iter().all(|split| split.format == Format::Parquet);
+        if is_parquet && (self.schema.has_casts() || self.schema.has_gaps()) {
+            (self.is_normalized, self.fields) = (true, Some(self.schema.fields()));
+        }
+    }
+
     pub(super) fn header(&self) -> Option<Vec<u8>> {
         let names = self.schema.names().take(self.schema.stored_columns());
         self.dialect.header(names).filter(|_| self.schema.is_named())
@@ -71,5 +82,8 @@ pub(super) fn classify(plan: &InputPlan<'_>, lines: &[Split]) -> Result<Lines, T
     let count = if is_parquet { schema.columns().len() } else { schema.stored_columns() };
     let fields = is_typed.then(|| (0..count).map(|at| schema.uncast_field(at)).collect());
     let schema = Arc::unwrap_or_clone(schema);
-    Ok(Lines::Table(splits, Box::new(VerbatimPlan { schema, dialect, fields })))
+    Ok(Lines::Table(
+        splits,
+        Box::new(VerbatimPlan { schema, dialect, fields, is_normalized: false }),
+    ))
 }

@@ -11,11 +11,14 @@ use crate::input::Found;
 use crate::input::plan::is_url;
 use crate::split::Format;
 
-/// Each format, the directory of its log, and part of the name of a file in there.
-const LAKES: [(&str, &str, &str); 3] = [
-    ("a Delta Lake", "_delta_log", ""),
-    ("an Iceberg", "metadata", ".metadata.json"),
-    ("a Hudi", ".hoodie", ""),
+/// Recognizes the name of a file in a table's log.
+type IsLog = fn(&str) -> bool;
+
+/// Each format, the directory of its log, and the files in there.
+const LAKES: [(&str, &str, IsLog); 3] = [
+    ("a Delta Lake", "_delta_log", |_| true),
+    ("an Iceberg", "metadata", is_iceberg_metadata),
+    ("a Hudi", ".hoodie", |_| true),
 ];
 /// The most folders in object stores that are inspected, outermost first. Each takes three
 /// requests.
@@ -41,8 +44,8 @@ pub(super) fn check(inputs: &[String], found: &[Found]) -> Result<(), InputError
     let (remote, local): (Vec<&str>, Vec<&str>) =
         directories.map(|((_, directory), _)| directory).partition(|it| is_url(it));
     for directory in local.into_iter().chain(remote.into_iter().take(FOLDERS_MAX)) {
-        for (format, log, part) in LAKES {
-            if names(&format!("{directory}/{log}/"))?.iter().any(|name| name.contains(part)) {
+        for (format, log, is_log) in LAKES {
+            if names(&format!("{directory}/{log}/"))?.iter().any(|name| is_log(name)) {
                 return Err(InputError::Unsupported {
                     location: directory.to_owned(),
                     reason: format!(
@@ -55,6 +58,18 @@ pub(super) fn check(inputs: &[String], found: &[Found]) -> Result<(), InputError
         }
     }
     Ok(())
+}
+
+/// Whether a file is named like `v3.metadata.json`, `00003-UUID.metadata.json` or
+/// `UUID.metadata.json`, possibly with `.gz` before or after that extension.
+fn is_iceberg_metadata(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    name.split_once(".metadata.json").is_some_and(|(stem, _)| {
+        let stem = stem.strip_suffix(".gz").unwrap_or(stem);
+        let version = stem.strip_prefix('v').unwrap_or(stem);
+        version.starts_with(|it: char| it.is_ascii_digit()) && !version.contains('.')
+            || version.len() == 36 && version.bytes().all(|it| it == b'-' || it.is_ascii_hexdigit())
+    })
 }
 
 /// The files in a directory; none if it is missing, or if the reader may only read the data.

@@ -1,5 +1,6 @@
 //! Reading Parquet rows as JSON Lines, in batches of columns, or as numbers.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read};
 
 use parquet::errors::ParquetError;
@@ -81,6 +82,30 @@ pub(super) fn columns(split: &Split) -> Result<Vec<Field>, InputError> {
         Ok(nodes.iter().map(|node| types::field(node)).collect())
     });
     columns.map_err(|error| InputError::io(&split.location, error))
+}
+
+/// See [`super::parquet_size`].
+pub(super) fn size(split: &Split) -> Result<(u64, u64), InputError> {
+    let chunks = Chunks::open(&split.location, split.file_len)?;
+    let size = guarded(|| {
+        let reader = TableFile::open(chunks, chosen(split))?;
+        let add = |sum: u64, count: i64| sum.saturating_add(u64::try_from(count).unwrap_or(0));
+        Ok(reader.metadata().row_groups().iter().fold((0, 0), |(rows, bytes), group| {
+            (add(rows, group.num_rows()), add(bytes, group.compressed_size()))
+        }))
+    });
+    size.map_err(|error| InputError::io(&split.location, error))
+}
+
+/// See [`super::parquet_metadata`].
+pub(super) fn key_values(location: &str, len: u64) -> Result<BTreeMap<String, String>, InputError> {
+    let chunks = Chunks::open(location, len)?;
+    let pairs = guarded(|| {
+        let reader = TableFile::open(chunks, |_| false)?;
+        let pairs = reader.metadata().file_metadata().key_value_metadata().into_iter().flatten();
+        Ok(pairs.map(|it| (it.key.clone(), it.value.clone().unwrap_or_default())).collect())
+    });
+    pairs.map_err(|error| InputError::io(location, error))
 }
 
 /// The rows of a split's row groups as lines.

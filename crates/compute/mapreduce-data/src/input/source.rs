@@ -1,5 +1,6 @@
 //! Bytes of a split, decompressed.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom};
 use std::ops::Range;
@@ -80,6 +81,35 @@ pub(crate) fn parquet_columns(split: &Split) -> Result<Vec<Field>, InputError> {
 #[cfg(not(feature = "parquet"))]
 pub(crate) fn parquet_columns(split: &Split) -> Result<Vec<Field>, InputError> {
     Err(no_parquet(&split.location))
+}
+
+/// The rows and the stored bytes of a Parquet split. Internal.
+///
+/// # Errors
+///
+/// When it can't be read.
+#[doc(hidden)]
+pub fn parquet_size(split: &Split) -> Result<(u64, u64), InputError> {
+    #[cfg(feature = "parquet")]
+    return super::parquet::size(split);
+    #[cfg(not(feature = "parquet"))]
+    Err(no_parquet(&split.location))
+}
+
+/// The key-value metadata in the footer of a Parquet file with `len` bytes. Internal.
+///
+/// # Errors
+///
+/// When it can't be read.
+#[doc(hidden)]
+pub fn parquet_metadata(location: &str, len: u64) -> Result<BTreeMap<String, String>, InputError> {
+    #[cfg(feature = "parquet")]
+    return super::parquet::key_values(location, len);
+    #[cfg(not(feature = "parquet"))]
+    {
+        let _ = len;
+        Err(no_parquet(location))
+    }
 }
 
 /// For each row group of a split that has rows, its first row and the stored bytes of these columns.

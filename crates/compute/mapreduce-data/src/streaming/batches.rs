@@ -5,6 +5,7 @@
 //! `docs/internals/mapreduce-data.md` has the protocol.
 
 use core::ops::Range;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -19,8 +20,10 @@ use crate::split::{Format, Split};
 use crate::streaming::command_line;
 use crate::streaming::frames::{Framed, Target};
 use crate::streaming::program::Program;
+use crate::streaming::resident::Pool;
 use crate::table::{
     Decoder, Field, Kind, RowMapper, RowOf, RowView, Rows, Scan, ScanOptions, Schema, TableMapper,
+    refine,
 };
 use crate::{input, settings};
 
@@ -39,6 +42,7 @@ pub(super) fn resolve(spec: &StreamingSpec, tables: &str) -> Result<Arc<dyn Job>
     Ok(Arc::new(BatchJob {
         map: command_line::split(&spec.map)?,
         reduce: command_line::split(reduce)?,
+        pool: env.contains_key(settings::RESIDENT).then(Arc::default),
         env,
         names: tables.split('\n').map(|it| if it == "*" { Vec::new() } else { list(it) }).collect(),
         tables: read_plan::<Vec<Table>>(&spec.env)?.unwrap_or_default().into(),
@@ -50,6 +54,8 @@ struct BatchJob {
     map: Vec<String>,
     reduce: Vec<String>,
     env: Args,
+    /// The idle programs, if they are resident.
+    pool: Option<Arc<Pool>>,
     /// The columns that the user chose of each table; none for all.
     names: Vec<Vec<String>>,
     /// One for all inputs, or one for each. Empty until the job is planned.
@@ -61,6 +67,9 @@ struct Table {
     schema: Schema,
     /// The indexes of the chosen columns; `None` for all.
     chosen: Option<Vec<usize>>,
+    /// The columns, by index, of which a larger sample tells more than the schema does.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    refined: BTreeMap<usize, Field>,
 }
 
 impl Table {
@@ -69,16 +78,21 @@ impl Table {
     }
 
     fn fields(&self) -> Vec<Field> {
-        self.columns().into_iter().map(|at| self.schema.field(at)).collect()
+        let field = |at| self.refined.get(&at).cloned().unwrap_or_else(|| self.schema.field(at));
+        self.columns().into_iter().map(field).collect()
     }
 }
 
 impl BatchJob {
-    fn start(&self, command: &[String], context: &TaskContext) -> Result<Framed, UserError> {
+    fn start(&self, command: &[String], context: &TaskContext) -> Result<Running, UserError> {
         let mut env = self.env.clone();
         env.insert("mapreduce_task_partition".to_owned(), context.task.to_string());
         env.insert("mapreduce_job_reduces".to_owned(), context.partitions.to_string());
-        Program::start(command, &env, context).map(Framed::new)
+        let program = match &self.pool {
+            Some(pool) => pool.begin(command, &env, context)?,
+            None => Framed::new(Program::start(command, &env, context)?),
+        };
+        Ok(Running { program: Some(program), command: command.to_vec(), pool: self.pool.clone() })
     }
 }
 
@@ -93,9 +107,13 @@ impl Job for BatchJob {
         context: &TaskContext,
     ) -> Result<Box<dyn Mapper>, TaskError> {
         let mut mapper = BatchMapper {
-            program: Running(Some(self.start(&self.map, context).map_err(TaskError::user)?)),
+            program: self.start(&self.map, context).map_err(TaskError::user)?,
             tables: Arc::clone(&self.tables),
             row_number: self.env.get(ROW_NUMBER).cloned(),
+            range: settings::row_range(
+                self.env.get(settings::ROW_RANGES).map(String::as_str),
+                context.task,
+            ),
             names: Vec::new(),
             texts: Vec::new(),
         };
@@ -104,7 +122,7 @@ impl Job for BatchJob {
     }
 
     fn reducer(&self, context: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
-        Ok(Box::new(Running(Some(self.start(&self.reduce, context)?))))
+        Ok(Box::new(self.start(&self.reduce, context)?))
     }
 
     fn partitioner(&self) -> Box<dyn Partitioner> {
@@ -130,6 +148,7 @@ impl Job for BatchJob {
             let options = ScanOptions {
                 names: names.clone(),
                 are_names_required: true,
+                null: self.env.get(settings::NULL).cloned(),
                 ..plan.scan_options()
             };
             let mut scan = Scan::read(splits, options, plan.cancel)?;
@@ -138,7 +157,9 @@ impl Job for BatchJob {
             let chosen: Result<Vec<usize>, _> =
                 names.iter().map(|name| schema.find(name)).collect();
             let chosen = Some(chosen.map_err(SpecError::Task)?).filter(|it| !it.is_empty());
-            tables.push(Table { schema, chosen });
+            let mut table = Table { schema, chosen, refined: BTreeMap::new() };
+            table.refined = refine::columns(&table.schema, &table.columns(), &splits, plan.cancel)?;
+            tables.push(table);
             all.extend(splits);
         }
         let schemas: Vec<&Schema> = tables.iter().map(|table| &table.schema).collect();
@@ -164,16 +185,23 @@ impl Partitioner for ByNumber {
     }
 }
 
-/// A program, until it is finished.
-struct Running(Option<Framed>);
+/// A program, until its task is finished.
+struct Running {
+    program: Option<Framed>,
+    command: Vec<String>,
+    pool: Option<Arc<Pool>>,
+}
 
 impl Running {
     const fn get(&mut self) -> &mut Framed {
-        self.0.as_mut().expect("nothing is sent after the end")
+        self.program.as_mut().expect("nothing is sent after the end")
     }
 
     fn end(&mut self, target: Target<'_>) -> Result<(), UserError> {
-        self.0.take().map_or(Ok(()), |program| program.finish(target))
+        let Some(program) = self.program.take() else { return Ok(()) };
+        let Some(pool) = &self.pool else { return program.finish(target) };
+        pool.keep(self.command.clone(), program.finish_task(target)?);
+        Ok(())
     }
 }
 
@@ -203,6 +231,8 @@ struct BatchMapper {
     tables: Arc<[Table]>,
     /// See [`ROW_NUMBER`].
     row_number: Option<String>,
+    /// See [`settings::row_range`].
+    range: Option<(u32, u32)>,
     /// The columns of the current split that are sent to the program.
     names: Vec<String>,
     /// One for each split of text so far. Their notes are counted at the end.
@@ -280,13 +310,21 @@ impl Mapper for BatchMapper {
             "columns": table.fields(),
             "parquet": stored,
             "in_place": in_place,
+            "range": self.range,
             "partitions": input::partitions(&split.location),
         });
         self.program.get().push(0, description.to_string().as_bytes());
         if !is_parquet {
             let (columns, is_whole) = (table.columns(), table.chosen.is_none());
-            let rows =
-                QuotedRows { columns: columns.clone(), is_whole, bytes: Vec::new(), count: 0 };
+            let untyped = |field: Field| (field.kind == Kind::Null).then_some(field.name);
+            let rows = QuotedRows {
+                columns: columns.clone(),
+                untyped: table.fields().into_iter().map(untyped).collect(),
+                is_json: split.format == Format::JsonLines,
+                is_whole,
+                bytes: Vec::new(),
+                count: 0,
+            };
             let decoder = Decoder::open(Arc::new(table.schema.clone()), split)?;
             self.texts.push(TableMapper::new(rows, decoder, |at| columns.contains(&at)));
         }
@@ -303,6 +341,9 @@ impl Mapper for BatchMapper {
 /// Rows as CSV in which every value is quoted, and a null is an empty field.
 struct QuotedRows {
     columns: Vec<usize>,
+    /// For each column, its name if only nulls were sampled. The program reads it as text.
+    untyped: Vec<Option<String>>,
+    is_json: bool,
     /// Whether the program expects every value of a row.
     is_whole: bool,
     bytes: Vec<u8>,
@@ -325,6 +366,14 @@ impl RowMapper for QuotedRows {
                 continue;
             }
             cell.check_utf8().map_err(UserError::Input)?;
+            if let Some(name) = &self.untyped[at]
+                && matches!(refine::kind(&cell, self.is_json), Kind::Number | Kind::Boolean)
+            {
+                return Err(UserError::Input(format!(
+                    "the column `{name}` is null in all sampled rows, so its type is unknown: \
+                     declare it with --schema (in Python, schema=)"
+                )));
+            }
             // Quoting each run between quotes doubles those.
             for run in cell.text().split(|byte| *byte == b'"') {
                 self.bytes.push(b'"');

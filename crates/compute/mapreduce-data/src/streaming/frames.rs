@@ -7,6 +7,8 @@ use crate::limits;
 use crate::streaming::program::{Program, Sink};
 
 const HEADER_BYTES: usize = 16;
+/// The number of the frames that delimit the tasks of a [resident](super::resident) program.
+pub(super) const TASK_BOUNDARY: u64 = u64::MAX;
 
 /// A running program that reads and writes frames.
 pub(super) struct Framed {
@@ -36,11 +38,19 @@ impl Framed {
     }
 
     pub(super) fn send(&mut self, target: Target<'_>) -> Result<(), UserError> {
-        self.program.pump(&mut Frames { partial: &mut self.partial, target })
+        self.program.pump(&mut Frames { partial: &mut self.partial, target, is_complete: false })
+    }
+
+    /// Ends the task of a resident program, and returns the program for the next one.
+    pub(super) fn finish_task(mut self, target: Target<'_>) -> Result<Program, UserError> {
+        self.push(TASK_BOUNDARY, &[]);
+        let mut frames = Frames { partial: &mut self.partial, target, is_complete: false };
+        self.program.pump(&mut frames)?;
+        self.program.finish_task(&mut frames)
     }
 
     pub(super) fn finish(mut self, target: Target<'_>) -> Result<(), UserError> {
-        let mut frames = Frames { partial: &mut self.partial, target };
+        let mut frames = Frames { partial: &mut self.partial, target, is_complete: false };
         self.program.pump(&mut frames)?;
         self.program.finish(&mut frames)?;
         match self.partial.is_empty() {
@@ -77,6 +87,7 @@ pub(crate) fn cut(
 struct Frames<'a, 'b> {
     partial: &'a mut Vec<u8>,
     target: Target<'b>,
+    is_complete: bool,
 }
 
 impl Sink for Frames<'_, '_> {
@@ -90,10 +101,18 @@ impl Sink for Frames<'_, '_> {
     fn line(&mut self, frame: &[u8]) -> Result<(), Stopped> {
         let number = u64::from_le_bytes(*frame.first_chunk().expect("a frame has a header"));
         let bytes = &frame[HEADER_BYTES..];
+        if number == TASK_BOUNDARY && bytes.is_empty() {
+            self.is_complete = true;
+            return Ok(());
+        }
         match &mut self.target {
             Target::Shuffle(out) => out.emit(&number.to_be_bytes(), bytes),
             Target::File(out) => out.write_binary(bytes, number),
         }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.is_complete
     }
 
     fn count(&mut self, group: &str, name: &str, amount: i64) {

@@ -8,7 +8,7 @@ use crate::function::InputPlan;
 use crate::settings;
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::{Format, Split};
-use crate::table::{self, Decoder, Dialect, Header, Scan, Schema};
+use crate::table::{self, Decoder, Dialect, Header, Scan, ScanOptions, Schema};
 
 /// A file of this size would usually be split, so users are told why it was not.
 const NOTABLE_BYTES: u64 = 1 << 20;
@@ -18,6 +18,7 @@ const NOTABLE_BYTES: u64 = 1 << 20;
 pub(super) struct Input {
     header: Header,
     rows: Option<Dialect>,
+    null: Option<String>,
     schema: Option<Arc<Schema>>,
 }
 
@@ -38,13 +39,15 @@ impl Input {
         Ok(Self {
             header: env.get(settings::HEADER).map_or(Ok(Header::Auto), |text| text.parse())?,
             rows: env.get(settings::ROWS).map(|text| text.parse()).transpose()?,
+            null: env.get(settings::NULL).cloned(),
             schema: read_plan(env)?.map(Arc::new),
         })
     }
 
     pub(super) fn plan(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
         if self.rows.is_some() {
-            let mut scan = Scan::read(plan.splits, plan.scan_options(), plan.cancel)?;
+            let options = ScanOptions { null: self.null.clone(), ..plan.scan_options() };
+            let mut scan = Scan::read(plan.splits, options, plan.cancel)?;
             scan.assume_header();
             let (schema, splits) = scan.finish()?;
             Schema::check_declared(&[&schema], plan.types)?;
@@ -52,6 +55,10 @@ impl Input {
         }
         if !plan.types.is_empty() || plan.decimal.is_some() {
             let text = "--schema and --decimal are for tables: add --rows csv, tsv or jsonl";
+            return Err(SpecError::Task(text.to_owned()).into());
+        }
+        if self.null.is_some() {
+            let text = "a null marker is for tables: add --rows csv, tsv or jsonl";
             return Err(SpecError::Task(text.to_owned()).into());
         }
         let splits = match plan.header {

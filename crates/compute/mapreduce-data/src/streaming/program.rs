@@ -45,6 +45,11 @@ pub(crate) trait Sink {
     fn line(&mut self, line: &[u8]) -> Result<(), Stopped>;
     fn count(&mut self, group: &str, name: &str, amount: i64);
     fn status(&mut self, text: &str);
+
+    /// Whether a resident program has written all output of its task.
+    fn is_complete(&self) -> bool {
+        false
+    }
 }
 
 /// A running program. Dropping it kills it, and the programs that it started.
@@ -83,7 +88,7 @@ impl fmt::Debug for Program {
 enum Until {
     /// All input was written, or the program closed its standard input.
     Sent,
-    /// Standard output and standard error are both closed.
+    /// The task's output is complete, or standard output and standard error are both closed.
     Ended,
 }
 
@@ -157,10 +162,7 @@ impl Program {
             let line = core::mem::take(&mut self.partial);
             sink.line(&line)?;
         }
-        self.errors.finish(&mut |report| pass_on(report, sink));
-        self.save_errors().map_err(|error| {
-            UserError::Failed(format!("cannot write {}: {error}", self.log.display()))
-        })?;
+        self.finish_errors(sink)?;
         let status = self.wait()?;
         if !status.success() {
             return Err(UserError::Exit {
@@ -170,6 +172,45 @@ impl Program {
             });
         }
         Ok(())
+    }
+
+    /// Makes a resident program work for another attempt.
+    pub(super) fn assign(&mut self, context: &TaskContext) {
+        self.log = context.dir.join(settings::STDERR_FILE);
+        self.cancel = context.cancel.clone();
+        self.errors = Errors::default();
+    }
+
+    /// Drains the output of a resident program's task. Fails if the program exits instead.
+    pub(super) fn finish_task(mut self, sink: &mut dyn Sink) -> Result<Self, UserError> {
+        self.run(Until::Ended, sink)?;
+        if !sink.is_complete() {
+            self.finish(sink)?;
+            return Err(UserError::new("the program exited before the end of its task"));
+        }
+        self.read_errors(sink)?;
+        self.finish_errors(sink)?;
+        Ok(self)
+    }
+
+    /// Closes the input of an idle program, which tells it to exit.
+    pub(super) fn close_input(&mut self) {
+        self.stdin = None;
+    }
+
+    /// Waits for the program to exit, and kills it at the deadline.
+    pub(super) fn stop_by(mut self, deadline: Instant) {
+        while !self.is_reaped && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(1));
+            self.is_reaped = matches!(self.child.try_wait(), Ok(Some(_)));
+        }
+    }
+
+    fn finish_errors(&mut self, sink: &mut dyn Sink) -> Result<(), UserError> {
+        self.errors.finish(&mut |report| pass_on(report, sink));
+        self.save_errors().map_err(|error| {
+            UserError::Failed(format!("cannot write {}: {error}", self.log.display()))
+        })
     }
 
     /// Appends standard error to the attempt's log, which all its programs share.
@@ -209,7 +250,9 @@ impl Program {
         loop {
             let done = match until {
                 Until::Sent => self.stdin.is_none() || sent == self.input.len(),
-                Until::Ended => self.stdout.is_none() && self.stderr.is_none(),
+                Until::Ended => {
+                    sink.is_complete() || (self.stdout.is_none() && self.stderr.is_none())
+                }
             };
             if done {
                 self.input.clear();

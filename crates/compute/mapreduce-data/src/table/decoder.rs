@@ -104,6 +104,11 @@ impl Decoder {
         if self.casts.iter().any(|cast| cast.decimal == Some(Decimal::Comma)) {
             out.count("table", "splits that were read with decimal commas (see --decimal)", 1);
         }
+        if self.schema.has_doubtful_points && self.fields().is_some() {
+            let name = "splits in which the point of numbers like 1.234 was read as a decimal point \
+                        (see --decimal)";
+            out.count("table", name, 1);
+        }
         if let Ok(titles @ 1..) = i64::try_from(self.titles) {
             out.count("table", "rows above a header that were skipped as titles", titles);
         }

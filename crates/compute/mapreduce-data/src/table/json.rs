@@ -59,7 +59,6 @@ pub(super) fn flat_members<'a>(
 }
 
 /// The elements of an array; `None` if the text is anything else.
-#[cfg(feature = "parquet")]
 pub(crate) fn elements(text: &[u8]) -> Option<Vec<Cell<'_>>> {
     let mut rest = text.trim_ascii().strip_prefix(b"[")?.strip_suffix(b"]")?.trim_ascii();
     let mut elements = Vec::new();

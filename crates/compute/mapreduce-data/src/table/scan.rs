@@ -79,6 +79,8 @@ struct File<'a> {
     is_recorded: bool,
     /// As [`Layout::has_quoted_decimals`].
     has_quoted_decimals: bool,
+    /// As in [`Schema`].
+    has_doubtful_points: bool,
 }
 
 #[derive(Debug)]
@@ -363,6 +365,7 @@ impl<'a> File<'a> {
             titles: 0,
             is_recorded: false,
             has_quoted_decimals: false,
+            has_doubtful_points: false,
         }
     }
 

@@ -108,6 +108,22 @@ fn types_survive_jobs_that_pass_lines_on() {
 }
 
 #[test]
+fn distinct_compares_rows_of_parquet_files_by_value() {
+    let world = &mut World::new();
+    let mut file = |name: &str, rows: &str, schema: &str| {
+        let input = [world.write("a.csv", rows)];
+        convert(world, &typed("convert", &[PARQUET], schema), &input, name)
+    };
+    let inputs = [
+        file("old.parquet", "at\n2020-02-03 04:00\n", "at:timestamp(3)"),
+        file("new.parquet", "at,team\n2020-02-03 04:00,\n2020-02-03 04:00,B\n", "at:timestamp(9)"),
+    ];
+    let at = r#"{"at":"2020-02-03 04:00:00.000000000","team":"#;
+    let expected = [format!("{at}\"B\"}}"), format!("{at}null}}")];
+    assert_eq!(world.lines(&builtin("distinct", &[]), &inputs), expected);
+}
+
+#[test]
 fn null_and_empty_lists_stay_apart() {
     let world = &mut World::new();
     let input = [copy(world, "int96", "int96.parquet")];

@@ -17,12 +17,14 @@ fn a_directory_with_a_transaction_log_is_refused_by_name() {
     for (log, name) in [
         ("_delta_log/00000000000000000000.json", "Delta Lake"),
         ("metadata/v1.metadata.json", "Iceberg"),
+        ("metadata/00003-9c12d441-03fe-4693-9a96-a0705ddf69c1.gz.metadata.json", "Iceberg"),
         (".hoodie/hoodie.properties", "Hudi"),
     ] {
         let world = World::new();
         let files = ["a", "b"].map(|it| world.write(&format!("lake/t/data/y=1/{it}.parquet"), ""));
         let at = |path: &str| vec![world.path(path).display().to_string()];
         world.write("lake/t/metadata/README", "");
+        world.write("lake/t/metadata/logo.png.metadata.json", "{}");
         find_inputs(&at("lake")).unwrap();
         world.write(&format!("lake/t/{log}"), "{}");
         let pattern = at("lake/t/*/*/a.parquet");
@@ -31,6 +33,27 @@ fn a_directory_with_a_transaction_log_is_refused_by_name() {
             assert!(error.contains(name), "{inputs:?}: {error}");
         }
         find_inputs(&files[..1]).unwrap();
+    }
+}
+
+#[test]
+fn points_between_semicolons_separate_thousands_or_are_reported() {
+    let world = &mut World::new();
+    let job = builtin("groupby", &[("agg", "sum(n)")]);
+    let note = "table:splits in which the point of numbers like 1.234 was read as a decimal point \
+                (see --decimal)";
+    for (rows, sum, notes) in [
+        ("a;45.000\nb;1.200\nc;800\n", "47000", 0),
+        ("a;45.000\nb;1.200\n", "46.2", 1),
+        ("a;45.000\nb;0.5\nc;800\n", "845.5", 0),
+    ] {
+        let input = [world.write("a.csv", format!("item;n\n{rows}"))];
+        check(world, &job, &input, &format!("sum(n)\n{sum}\n"));
+        assert_eq!(counter(world, &job, &input, note), notes, "{rows}");
+    }
+    for (rows, notes) in [("a\t45.000\nb\t800\n", 1), ("a\t45.000\nb\t1.200\n", 0)] {
+        let input = [world.write("a.tsv", format!("item\tn\n{rows}"))];
+        assert_eq!(counter(world, &job, &input, note), notes, "{rows}");
     }
 }
 

@@ -15,9 +15,9 @@ use crate::cli::absolute;
 use crate::cli::step::StepArgs;
 use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
-use crate::side_files;
 use crate::spec::{JobRequest, TaskOptions};
 use crate::wire::v1::SideFile;
+use crate::{checkpoint, side_files};
 
 /// A `groupby` task emits each of its groups once, so larger splits shrink the shuffle: from ten
 /// million pairs to two for 1 GB with a million groups. Such a task still takes about a second.
@@ -43,6 +43,10 @@ pub(crate) struct JobArgs {
     /// Replace an earlier job's output once this job has succeeded
     #[arg(long)]
     overwrite: bool,
+    /// Reuse the finished map tasks of an interrupted --map job with this output, if its input,
+    /// options and --file files are unchanged. Changes to other files are not noticed
+    #[arg(long)]
+    resume: bool,
     /// Input format [default: by extension: .csv, .tsv, .jsonl, .parquet, otherwise text]
     #[arg(long, value_name = "FORMAT")]
     format: Option<FormatName>,
@@ -153,7 +157,12 @@ impl JobArgs {
                 request.overwrite = true;
                 request.options.output.separator = b'\t';
             }
-            jobs.push(Step { request, files: side_files::read(&step.files)? });
+            let (function, files) = side_files::read(request.function, &step.files)?;
+            request.function = checkpoint::enable(function, &files, step.reduces);
+            if self.resume && request.function.setting(checkpoint::PROGRAMS).is_some() {
+                request.function = request.function.with_setting(checkpoint::RESUME, "true");
+            }
+            jobs.push(Step { request, files });
         }
         // Otherwise this would be noticed only after the earlier steps have run.
         if jobs.len() > 1 && !self.overwrite && publish::has_output(&*storage::open(&output)?)? {

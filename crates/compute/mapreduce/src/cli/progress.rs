@@ -129,10 +129,26 @@ impl Bar {
     }
 }
 
+/// The rows that a running map stage has read, their rate, and the time left.
+fn pace(maps: &StageView, elapsed: Duration) -> String {
+    let mut words = format!(", {} rows", HumanCount(maps.records));
+    if maps.done == maps.total || elapsed.is_zero() {
+        return words;
+    }
+    let rate = u128::from(maps.records) * 1_000 / elapsed.as_millis().max(1);
+    words += &format!(", {}/s", HumanCount(u64::try_from(rate).unwrap_or(u64::MAX)));
+    let left = elapsed.as_secs_f64() * (f64::from(maps.total) / maps.progress - 1.0);
+    if let Ok(left) = Duration::try_from_secs_f64(left) {
+        words += &format!(", {:#} left", HumanDuration(left));
+    }
+    words
+}
+
 fn line(status: &Status, view: &View) -> String {
     let workers = view.workers.iter().filter(|w| w.state != "lost").count();
+    let pace = pace(&view.maps, status.elapsed);
     format!(
-        "{}: map {}/{}, {} read; reduce {}/{}, {} written; {} attempts running on {workers} \
+        "{}: map {}/{}, {} read{pace}; reduce {}/{}, {} written; {} attempts running on {workers} \
          workers, {} failed, {:.1} s",
         status.summary.id,
         view.maps.done,

@@ -23,6 +23,7 @@ use crate::client::Client;
 use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
 use crate::spec::{JobRequest, State, Status, new_id, rerun_id};
+use crate::{checkpoint, widening};
 
 /// Arguments of `run`.
 #[derive(Args, Clone, Debug)]
@@ -116,9 +117,12 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
     let job = async {
         let processes = Processes { program: &program, args: &args, workers, scratch: &scratch };
         let result = processes.run(fleet, &steps, &mut started, asked).await;
-        let claims = if result.is_err() { claims } else { Vec::new() };
+        let is_abandoned = result.is_err();
+        let has_succeeded =
+            matches!(&result, Ok((it, _)) if it.summary.state == State::Ended(Outcome::Succeeded));
         let cleanup = tokio::task::spawn_blocking(move || {
-            claims.iter().for_each(abandon);
+            claims.iter().filter(|_| is_abandoned).for_each(abandon);
+            claims.iter().filter(|_| !has_succeeded).for_each(mention_checkpoints);
             scratch.leave();
         });
         cleanup.await.context("cannot remove the run's temporary files")?;
@@ -163,6 +167,18 @@ fn abandon((storage, id): &Claim) {
             storage.location()
         ),
         Err(error) => tracing::warn!("cannot remove attempt files: {}", error.line()),
+    }
+}
+
+/// Tells the user that an unfinished step can be resumed.
+fn mention_checkpoints((storage, _): &Claim) {
+    match checkpoint::count(&**storage) {
+        Ok(0) => {}
+        Ok(count) => note!(
+            "note: {} keeps the results of finished map tasks ({count}): add --resume to reuse them",
+            storage.location()
+        ),
+        Err(error) => tracing::warn!(%error, "cannot list the job's checkpoints"),
     }
 }
 
@@ -304,6 +320,15 @@ async fn run_steps<'s>(
             note!(
                 "note: `{key}` has text after its first rows: running the job again with --schema '{key}:text'"
             );
+            status = follow(client, &job).await?;
+        }
+        if let State::Ended(Outcome::Failed(JobError::Publish { message })) = &status.summary.state
+            && message == widening::SCHEMAS_DIFFER
+        {
+            note!("note: {message}: casting their files to one");
+            let function = request.function.with_setting(checkpoint::CONTINUES, &job);
+            let cast = JobRequest { id: Some(rerun_id(&job)), function, ..request.clone() };
+            let job = client.submit_with(&cast, files.clone()).await?;
             status = follow(client, &job).await?;
         }
         if steps.peek().is_none() || status.summary.state != State::Ended(Outcome::Succeeded) {

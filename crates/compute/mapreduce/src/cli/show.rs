@@ -12,7 +12,7 @@ use crate::cli::To;
 use crate::coordinator::{history, publish};
 use crate::error::Error;
 use crate::spec::{State, Status};
-use crate::verify;
+use crate::{checkpoint, verify};
 
 /// Arguments of `status`.
 #[derive(Args, Clone, Debug)]
@@ -211,6 +211,13 @@ pub(crate) fn conclusion(status: &Status, output: &str, took: Duration) {
     }
     say!("  receipt {output}/{}", publish::RECEIPT);
     say!("  timeline {output}/{}", publish::TIMELINE);
+    let (group, name) = checkpoint::REUSED;
+    if let Some(reused) = receipt.counters.get(&format!("{group}:{name}")) {
+        note!(
+            "note: resumed an unfinished job: reused {reused} of {} map tasks",
+            receipt.plan.maps
+        );
+    }
     // The job may have read its table otherwise than the user meant.
     for (name, value) in &receipt.counters {
         if let Some(what) = name.strip_prefix("table:") {

@@ -29,7 +29,8 @@ pub(super) struct StepArgs {
     /// Set an environment variable for the programs; may be repeated
     #[arg(long, value_name = "NAME=VALUE", requires = "map")]
     env: Vec<String>,
-    /// Copy this file into the programs' working directory on every worker; may be repeated
+    /// Copy this file into the programs' working directory on every worker; may be repeated.
+    /// Beyond 32 MiB in total, the largest are linked instead, so workers must reach their paths
     #[arg(long = "file", value_name = "PATH", requires = "map")]
     pub(super) files: Vec<PathBuf>,
     /// Read the inputs as one table and pass its rows to the mapper in this format
@@ -47,8 +48,8 @@ pub(super) struct StepArgs {
     /// Decimal separator of the numbers in CSV tables [default: detected]
     #[arg(long, value_name = "MARK", value_parser = ["point", "comma"])]
     decimal: Option<String>,
-    /// An argument of the job, such as --arg pattern=error
-    #[arg(long = "arg", value_name = "NAME=VALUE", conflicts_with = "map")]
+    /// An argument of the job, such as --arg pattern=error. With --map, only null=TEXT
+    #[arg(long = "arg", value_name = "NAME=VALUE")]
     arguments: Vec<String>,
     /// Number of reduce tasks and output files; 0 runs a map-only job [default: one per slot; for
     /// `submit`, one per CPU of this machine]
@@ -138,11 +139,19 @@ impl StepArgs {
 
     fn code(&self, registry: &Registry) -> Result<FunctionSpec, Error> {
         if let Some(map) = &self.map {
+            let mut env = pairs("--env", &self.env)?;
+            for (name, value) in pairs("--arg", &self.arguments)? {
+                if name != "null" {
+                    return Err(Error::new(format!("--arg {name} cannot be used with --map"))
+                        .hint("pass it in the program's command line, or with --env"));
+                }
+                env.insert(settings::NULL.to_owned(), value);
+            }
             return Ok(FunctionSpec::Streaming(StreamingSpec {
                 map: map.clone(),
                 reduce: self.reduce.clone(),
                 combine: self.combine.clone(),
-                env: pairs("--env", &self.env)?,
+                env,
             }));
         }
         let name = self.job.clone().unwrap_or_default();

@@ -13,9 +13,9 @@ use crate::coordinator::history::History;
 use crate::coordinator::publish;
 use crate::coordinator::rerun::Rerun;
 use crate::error::Error;
-use crate::limits;
 use crate::spec::{JobRequest, JobSpec};
 use crate::wire::v1::SideFile;
+use crate::{checkpoint, limits};
 
 /// The event loop waits this long to learn whether a job that was just planned holds its claim.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
@@ -84,7 +84,8 @@ pub(super) async fn give_back(spec: &JobSpec) {
         if publish::claimant(&*storage)?.is_some_and(|claimant| claimant != job) {
             return Ok(());
         }
-        publish::release(&*storage)
+        publish::release(&*storage)?;
+        checkpoint::prune(&*storage, &job)
     });
     match released.await {
         Ok(Ok(())) => {}

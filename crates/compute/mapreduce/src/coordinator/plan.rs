@@ -6,15 +6,21 @@ use std::path::Path;
 use mapreduce_core::Plan;
 use mapreduce_data::storage::{self, Storage};
 use mapreduce_data::{
-    Cancel, FunctionSpec, Registry, Split, group_splits, group_splits_into, limits as data_limits,
-    plan_job, plan_waves, settings,
+    Cancel, FunctionSpec, InputOptions, Registry, Split, group_splits, group_splits_into,
+    limits as data_limits, plan_job, plan_waves, settings,
 };
 
-use crate::coordinator::publish;
+use crate::coordinator::{publish, row_ranges};
 use crate::error::{Context as _, Error};
 use crate::spec::{JobRequest, JobSpec, MapInput, new_id, wall_ms};
 use crate::wire::v1::SideFile;
-use crate::{limits, side_files};
+use crate::{checkpoint, limits, side_files};
+
+/// Job setting: the mapper may be slow, so its tasks should be many. The value is the least input of
+/// one, in bytes.
+const TASK_BYTES_MIN: &str = "mapreduce_job_task_bytes_min";
+/// The tasks that such a job has for each slot. An interruption costs at most one of them.
+const TASKS_PER_SLOT: u64 = 32;
 
 /// Plans a job's inputs and prepares its output directory.
 pub(crate) fn plan(
@@ -35,54 +41,93 @@ pub(crate) fn plan(
     // Resolve the job's code first, so that an unknown job touches nothing.
     let function = request.function.resolve(registry);
     function.context(format!("cannot run the job `{}`", request.function.label()))?;
-    let splits = find_inputs(&request)?;
+    let (splits, options) = find_inputs(&request)?;
     refuse_own_output(&*storage, &splits)?;
     let (partitions, cancel) = (request.reduces.max(1), Cancel::new());
-    let planned =
-        plan_job(&request.function, registry, &splits, &request.input, partitions, &cancel);
+    let planned = plan_job(&request.function, registry, &splits, &options, partitions, &cancel);
     let (mut function, splits) = planned.context("cannot plan the job")?;
-    // A query engine takes up to a second to start, so the files of a batch job share few tasks.
-    let groups = match function.has_batches() {
-        true => group_splits_into(splits, &request.input, request.input.splits_min),
-        false => group_splits(splits, &request.input),
-    };
-    let splits: Result<Vec<MapInput>, _> = groups.into_iter().map(MapInput::try_from).collect();
-    let splits = splits.context("cannot assign the inputs to map tasks")?;
-    let maps = u32::try_from(splits.len()).context("too many splits")?;
+    let splits = map_tasks(&function, splits, &options)?;
+    let fingerprint = checkpoint::fingerprint(&request, &function, &splits);
+    let is_map_only = request.reduces == 0 || function.is_convert();
+    let reduces =
+        if is_map_only { map_only_files(&request, splits.len()) } else { request.reduces };
+    let fresh = checkpoint::Plan { fingerprint, token: id.clone(), splits, reduces };
+    let earlier = fresh.earlier(&*storage, &function)?;
+    let is_fresh = earlier.is_none();
+    let work = earlier.unwrap_or(fresh);
+    request.reduces = work.reduces;
+    let maps = u32::try_from(work.splits.len()).context("too many splits")?;
     if function.has_batches() {
         function = function.with_setting(settings::MAPS, &maps.to_string());
     }
-    if request.reduces == 0 || function.is_convert() {
+    if let Some(ranges) = row_ranges::setting(&work.splits) {
+        function = function.with_setting(settings::ROW_RANGES, &ranges);
+    }
+    if is_map_only {
         function = function.with_setting(settings::MAP_ONLY, &maps.to_string());
-        let slots = u32::try_from(request.input.splits_min).unwrap_or(u32::MAX);
-        let files = if request.reduces == 0 { slots } else { request.reduces };
-        request.reduces = maps.min(files).clamp(1, data_limits::PARTITIONS_MAX);
+    }
+    let has_checkpoints = function.setting(checkpoint::PROGRAMS).is_some();
+    if has_checkpoints {
+        function = function.with_setting(checkpoint::TOKEN, &work.token);
     }
     // The output is touched last, when nothing about the job itself can fail any more.
     publish::prepare(&*storage, &id, request.overwrite)?;
-    request.function = side_files::stage(&*storage, function, files).inspect_err(|_| {
+    let stage = || {
+        if is_fresh && has_checkpoints {
+            checkpoint::clear(&*storage)?;
+            work.save(&*storage)?;
+        }
+        side_files::stage(&*storage, function, files)
+    };
+    request.function = stage().inspect_err(|_| {
         if let Err(error) = publish::abandon(&*storage, &id) {
             tracing::warn!("cannot release the output: {}", error.line());
         }
     })?;
-    let is_plain = splits.iter().all(|input| input.single().is_some());
+    let splits = work.splits;
+    let format = format(&request.function, &splits);
     let plan = Plan { maps, reduces: request.reduces, seed: stdx::random_id() };
-    Ok(JobSpec {
-        format: if request.function.has_schema() {
-            limits::FORMAT_TYPES
-        } else if request.function.has_settings() {
-            limits::FORMAT_SETTINGS
-        } else if is_plain {
-            limits::FORMAT
-        } else {
-            limits::FORMAT_TOGETHER
-        },
-        id,
-        request,
-        splits,
-        plan,
-        submitted_ms: wall_ms(),
-    })
+    Ok(JobSpec { format, id, request, splits, plan, submitted_ms: wall_ms() })
+}
+
+/// Assigns the splits to map tasks.
+fn map_tasks(
+    function: &FunctionSpec,
+    splits: Vec<Split>,
+    options: &InputOptions,
+) -> Result<Vec<MapInput>, Error> {
+    // A query engine takes up to a second to start, so the files of a batch job share few tasks.
+    let groups = match function.has_batches() {
+        true => group_splits_into(splits, options, options.splits_min),
+        false => group_splits(splits, options),
+    };
+    let groups = row_ranges::divide(groups, options, function.setting(row_ranges::ALLOWED));
+    let groups = groups.context("cannot plan the job")?;
+    let splits: Result<Vec<MapInput>, _> = groups.into_iter().map(MapInput::try_from).collect();
+    splits.context("cannot assign the inputs to map tasks")
+}
+
+/// The oldest format that can describe a job.
+fn format(function: &FunctionSpec, splits: &[MapInput]) -> u32 {
+    if function.has_program_settings() {
+        limits::FORMAT_PROGRAMS
+    } else if function.has_schema() {
+        limits::FORMAT_TYPES
+    } else if function.has_settings() {
+        limits::FORMAT_SETTINGS
+    } else if splits.iter().all(|input| input.single().is_some()) {
+        limits::FORMAT
+    } else {
+        limits::FORMAT_TOGETHER
+    }
+}
+
+/// The number of output files of a job that keeps its rows in input order.
+fn map_only_files(request: &JobRequest, maps: usize) -> u32 {
+    let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+    let files =
+        if request.reduces == 0 { count(request.input.splits_min) } else { request.reduces };
+    count(maps).min(files).clamp(1, data_limits::PARTITIONS_MAX)
 }
 
 fn check_limits(request: &JobRequest) -> Result<(), Error> {
@@ -107,15 +152,29 @@ fn check_limits(request: &JobRequest) -> Result<(), Error> {
     Ok(())
 }
 
-fn find_inputs(request: &JobRequest) -> Result<Vec<Split>, Error> {
-    plan_waves(&request.inputs, &request.input).map_err(|error| {
+/// The job's splits, and the options with which they were cut.
+fn find_inputs(request: &JobRequest) -> Result<(Vec<Split>, InputOptions), Error> {
+    let mut options = request.input.clone();
+    let least = request.function.setting(TASK_BYTES_MIN).map(str::parse::<u64>).transpose();
+    let least = least.context(format!("{TASK_BYTES_MIN} is not a number"))?;
+    let mut plan = || {
+        if let Some(least) = least {
+            let files = mapreduce_data::find_inputs(&request.inputs)?;
+            let total: u64 = files.iter().map(|file| file.len).sum();
+            let tasks = TASKS_PER_SLOT.saturating_mul(options.splits_min.max(1) as u64);
+            options.split_bytes = options.split_bytes.min(least.max(total.div_ceil(tasks)));
+        }
+        plan_waves(&request.inputs, &options)
+    };
+    let splits = plan().map_err(|error| {
         let advice = error.advice();
         let error = Error::new("cannot use the inputs").because(error);
         match advice {
             Some(advice) => error.hint(advice),
             None => error,
         }
-    })
+    })?;
+    Ok((splits, options))
 }
 
 /// Refuses an input that is inside the output, which overwriting would delete.

@@ -31,8 +31,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Context as _, Error};
-use crate::limits;
 use crate::spec::MapInput;
+use crate::{checkpoint, limits};
 
 /// The folder for everything that isn't output.
 pub(crate) const META: &str = "_kontiki";
@@ -245,6 +245,7 @@ pub(crate) fn abandon(storage: &dyn Storage, job: &str) -> Result<(), Error> {
     storage.remove(&diagnostics(storage)?)?;
     storage.remove_folder(PENDING)?;
     storage.remove_folder(&logs(job))?;
+    checkpoint::prune(storage, job)?;
     Ok(release(storage)?)
 }
 
@@ -404,7 +405,8 @@ fn publish_once(
     let json = write_inputs(inputs).context("cannot write the list of inputs")?;
     storage.replace(INPUTS, &json)?;
     storage.replace(SUCCESS, b"")?;
-    if let Err(error) = keep_logs_of(storage, Some(job)).and_then(|()| release(storage)) {
+    let cleaned = keep_logs_of(storage, Some(job)).and_then(|()| checkpoint::clear(storage));
+    if let Err(error) = cleaned.and_then(|()| release(storage)) {
         tracing::warn!(%error, "cannot remove attempt files");
     }
     Ok(())

@@ -13,6 +13,7 @@ use crate::coordinator::history::{EntryContent, History};
 use crate::coordinator::peer::Peer;
 use crate::coordinator::{publish, state};
 use crate::spec::{Details, JobSpec, State, Status};
+use crate::widening;
 use crate::wire::encode;
 use crate::wire::v1::{Envelope, coordinator_message};
 
@@ -51,7 +52,8 @@ impl Running {
         let details = match message {
             ToWorker::Assign(assignment) => {
                 let sources = assignment.sources.iter().map(|source| source.worker);
-                encode(&self.details(Some(assignment.task), sources, addresses))
+                let details = self.details(Some(assignment.task), sources, addresses);
+                encode(&Details { is_audit: self.job.is_audit(assignment.attempt), ..details })
             }
             ToWorker::Moved { source, .. } => {
                 encode(&self.details(None, [source.worker].into_iter(), addresses))
@@ -94,6 +96,7 @@ impl Running {
             output: spec.request.output.clone(),
             split,
             together,
+            is_audit: false,
             addresses: addresses.collect(),
         }
     }
@@ -122,12 +125,14 @@ impl Running {
         let table = functions
             .and_then(|job| Some((job.output_layout()?, job.output_fields().unwrap_or_default())));
         let storage = Arc::clone(&self.storage);
+        let function = self.spec.request.function.clone();
         tokio::task::spawn_blocking(move || {
             if let Err(error) = mapreduce_core::check_receipt(&receipt) {
                 tracing::error!(error, "the receipt is inconsistent");
             }
-            let result =
-                publish::publish(&*storage, &job, splits, columns, table.as_ref(), receipt);
+            let result = widening::check(&*storage, &job, &function, &receipt).and_then(|()| {
+                publish::publish(&*storage, &job, splits, columns, table.as_ref(), receipt)
+            });
             let _gone = inputs.blocking_send(Input::Published { job, result });
         });
     }

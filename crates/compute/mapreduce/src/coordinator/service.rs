@@ -131,7 +131,7 @@ impl Coordinator for Service {
         request: Request<SubmitRequest>,
     ) -> Result<Response<SubmitReply>, Status> {
         let request = request.into_inner();
-        if ![limits::FORMAT, limits::FORMAT_SETTINGS, limits::FORMAT_TYPES]
+        if ![limits::FORMAT, limits::FORMAT_SETTINGS, limits::FORMAT_TYPES, limits::FORMAT_PROGRAMS]
             .contains(&request.format)
         {
             return Err(Status::invalid_argument("unknown format: run the same version"));

@@ -100,7 +100,7 @@ impl State {
         let found = found.ok_or_else(|| Error::new(format!("the store has no {key}")))?;
         // Decode the version alone first: the rest of another format may not parse.
         let Version { format } = wire::decode(&found.value)?;
-        let newest = limits::FORMAT_TYPES;
+        let newest = limits::FORMAT_PROGRAMS;
         if !(limits::FORMAT..=newest).contains(&format) {
             return Err(Error::new(format!(
                 "job {id} has format {format}, but this program supports up to {newest}"

@@ -15,10 +15,11 @@ use stdx::error::describe;
 
 use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
-use crate::side_files;
 use crate::spec::{Details, MapInput};
+use crate::worker::checkpoint::Checkpoint;
 use crate::worker::fetch::Extents;
 use crate::worker::outputs::Output;
+use crate::{checkpoint, side_files, widening};
 
 /// The inputs of an attempt.
 #[derive(Debug)]
@@ -52,6 +53,7 @@ pub(crate) fn execute(mut work: Work) -> Ended {
     let outcome = catch_unwind(AssertUnwindSafe(|| {
         if let Some(names) = work.details.function.setting(settings::FILES) {
             side_files::fetch(&*storage::open(&work.details.output)?, names, &work.dir)?;
+            side_files::link(&work.details.function, &work.dir)?;
         }
         match extents {
             None => map(&work),
@@ -147,8 +149,8 @@ fn user_failure(record: Option<u64>, source: &UserError, work: &Work) -> Failure
 }
 
 fn map(work: &Work) -> Result<(Report, Option<Output>), TaskError> {
-    let splits = work.reads.as_ref().map(MapInput::splits);
-    let Some((split, more)) = splits.and_then(<[_]>::split_first) else {
+    let splits = work.reads.as_ref().map_or(&[][..], MapInput::splits);
+    let Some((split, more)) = splits.split_first() else {
         unreachable!("the session refuses a map without a split");
     };
     let task = MapTask {
@@ -161,8 +163,23 @@ fn map(work: &Work) -> Result<(Report, Option<Output>), TaskError> {
         skip: work.assignment.skip.iter().copied().collect::<BTreeSet<_>>(),
         compression: work.details.options.compression,
     };
-    let output = run_map_of(&task, more, &work.progress, &work.cancel)?;
-    let report = Report::Map(map_done(&output));
+    let run = || run_map_of(&task, more, &work.progress, &work.cancel);
+    let output = match Checkpoint::of(&work.job_id, &work.details, &task, splits)? {
+        Some(checkpoint) => checkpoint.reuse_or(run, &work.progress, &work.cancel)?,
+        None => run()?,
+    };
+    let mut done = map_done(&output);
+    let ranges = work.details.function.setting(settings::ROW_RANGES);
+    if let Some((index, count)) = settings::row_range(ranges, task.task) {
+        // The digest covers the whole row group, and the counts only this task's part of it.
+        let share = |all: u64| {
+            let upto = |index: u32| all.saturating_mul(index.into()) / u64::from(count);
+            upto(index + 1) - upto(index)
+        };
+        (done.input.records, done.input.bytes) =
+            (share(done.input.records), share(done.input.bytes));
+    }
+    let report = Report::Map(done);
     Ok((report, Some(Output { file: output.file, extents: output.extents })))
 }
 
@@ -193,6 +210,9 @@ fn map_done(output: &MapOutput) -> MapDone {
 
 fn reduce(work: &Work, mut extents: Extents) -> Result<(Report, Option<Output>), TaskError> {
     let storage = storage::open(&work.details.output)?;
+    if let Some(earlier) = work.details.function.setting(checkpoint::CONTINUES) {
+        widening::fetch(&*storage, earlier, work.assignment.task.index, &work.dir)?;
+    }
     let file = publish::attempt_file(
         &work.job_id,
         &work.details.function,

@@ -12,7 +12,7 @@ use mapreduce_core::{
     Assignment, AttemptId, Epoch, Failure, FromWorker, Held, HeldState, Progress as Said, Source,
     Stage, Tally, TaskId, ToWorker, WorkerId,
 };
-use mapreduce_data::{Cancel, FunctionSpec, Job, Progress, storage};
+use mapreduce_data::{Cancel, FunctionSpec, Job, Progress, settings, storage};
 use stdx::error::describe;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -68,6 +68,8 @@ struct Running {
     sources: Arc<Sources>,
     /// For a reduce: the total that the maps wrote for it.
     expected: Tally,
+    /// For a batch job's map: the number of tasks that share its rows.
+    row_ranges: Option<u32>,
     /// Whether its result is sent to an object store.
     uploads: bool,
     /// It runs a program, which a scheduler may signal together with the worker.
@@ -252,7 +254,7 @@ impl Worker {
         }
         Ok(Hello {
             format: limits::FORMAT,
-            job_format: limits::FORMAT_TYPES,
+            job_format: limits::FORMAT_PROGRAMS,
             worker: self.id.0,
             slots: self.config.slots,
             address: self.address.address.clone(),
@@ -396,6 +398,7 @@ impl Worker {
                 .sources
                 .iter()
                 .fold(Tally::default(), |all, source| all.plus(source.tally)),
+            row_ranges: row_ranges(&details.function, task),
             uploads: storage::is_remote(&details.output),
             shares_signals: self.is_scheduled
                 && matches!(details.function, FunctionSpec::Streaming(_)),
@@ -403,14 +406,13 @@ impl Worker {
         for source in &assignment.sources {
             running.sources.put(*source, address_of(&details, source));
         }
-        let maps = details.maps;
         let extents = (task.stage == Stage::Reduce).then(|| {
             Fetcher {
                 me: self.id,
                 job: job_id.to_owned(),
                 attempt: assignment.attempt,
                 partition: task.index,
-                maps,
+                maps: details.maps,
                 dir: dir.clone(),
                 root: self.config.dir.clone(),
                 sources: Arc::clone(&running.sources),
@@ -426,8 +428,8 @@ impl Worker {
             job,
             assignment: assignment.clone(),
             reads,
+            maps: details.maps,
             details,
-            maps,
             dir,
             progress: Arc::clone(&running.progress),
             cancel: running.cancel.clone(),
@@ -618,12 +620,14 @@ fn progress_of(running: &Running) -> Said {
     let now = running.progress.snapshot();
     let part = |done: u64, all: u64| (done as f64 / all.max(1) as f64).min(1.0);
     match running.task.stage {
-        Stage::Map => Said {
-            part: part(now.input_bytes, now.total_bytes),
-            records: now.input_records,
-            bytes: now.input_bytes,
-            status: now.status,
-        },
+        Stage::Map => {
+            let ranges = u64::from(running.row_ranges.unwrap_or(1));
+            let (read, bytes) = (now.input_records / ranges, now.input_bytes / ranges);
+            let records = running.row_ranges.and_then(|_| rows_mapped(&now.status)).unwrap_or(read);
+            let mapped = if records < read { part(records, read) } else { 1.0 };
+            let part = part(now.input_bytes, now.total_bytes) * mapped;
+            Said { part, records, bytes, status: now.status }
+        }
         Stage::Reduce => {
             // Merging reads everything. Before that, fetching reads what is not left in place.
             let fetched = part(now.input_bytes, running.expected.bytes);
@@ -637,6 +641,17 @@ fn progress_of(running: &Running) -> Said {
             Said { part, records: now.output_records, bytes: now.output_bytes, status: now.status }
         }
     }
+}
+
+/// See [`Running::row_ranges`].
+fn row_ranges(function: &FunctionSpec, task: TaskId) -> Option<u32> {
+    let range = settings::row_range(function.setting(settings::ROW_RANGES), task.index);
+    function.has_batches().then(|| range.map_or(1, |(_, count)| count))
+}
+
+/// The count in a batch program's status that ends with `mapped N rows`.
+fn rows_mapped(status: &str) -> Option<u64> {
+    status.strip_suffix(" rows")?.rsplit_once("mapped ")?.1.parse().ok()
 }
 
 async fn send(

@@ -14,6 +14,7 @@ mod lab;
 mod objects;
 mod pipelines;
 mod receipts;
+mod resuming;
 mod small_files;
 mod stopping;
 mod tables;

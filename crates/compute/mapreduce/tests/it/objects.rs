@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::lab::{Lab, Process, count, eventually, failed, succeeded};
 
 #[path = "../../../mapreduce-data/tests/it/stores.rs"]
-mod stores;
+pub(crate) mod stores;
 
 use stores::{Request, Store};
 

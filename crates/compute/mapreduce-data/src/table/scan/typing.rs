@@ -42,7 +42,19 @@ impl File<'_> {
                 || (fits(at, Decimal::Point) && texts(at).flatten().any(is_separator))
         };
         let has_text = |at: &usize| self.columns[*at].kind == Kind::Text;
-        if chosen.is_none() && !(0..self.columns.len()).filter(has_text).any(is_formatted) {
+        let mut numbers =
+            (0..self.columns.len()).filter(|at| self.columns[*at].kind == Kind::Number);
+        let cells = numbers.clone().flat_map(texts).map(Cow::Borrowed);
+        let is_doubtful = chosen.is_none() && sniff::doubt_about_point(cells).is_some();
+        let is_grouped = is_doubtful && numbers.any(|at| sniff::has_thousands_points(texts(at)));
+        // Semicolons are typical where a point separates thousands. Both signs together decide, and
+        // one alone is reported.
+        let has_thousands = is_grouped && delimiter == b';';
+        self.has_doubtful_points = is_doubtful && is_grouped != (delimiter == b';');
+        if chosen.is_none()
+            && !has_thousands
+            && !(0..self.columns.len()).filter(has_text).any(is_formatted)
+        {
             return;
         }
         let numeric = (0..self.columns.len()).filter(|at| {
@@ -54,7 +66,12 @@ impl File<'_> {
             let cells = columns.iter().flat_map(|at| texts(*at)).map(Cow::Borrowed);
             sniff::decimal(cells, Some(delimiter)).ok()
         };
-        let common = chosen.or_else(|| detect(&numeric));
+        let detected = detect(&numeric);
+        let cells = numeric.iter().flat_map(|at| texts(*at)).map(Cow::Borrowed);
+        let is_open = sniff::doubt_about_point(cells).is_some() && detected == Some(Decimal::Point);
+        self.has_doubtful_points &= is_open;
+        let common =
+            if has_thousands && is_open { Some(Decimal::Comma) } else { chosen.or(detected) };
         let notation = |&at: &usize| {
             let decimal = common.or_else(|| detect(&[at]))?;
             // Beside decimal commas, `1.234` is an integer.
@@ -150,6 +167,8 @@ impl Scan<'_> {
                 }
             }
         }
+        schema.has_doubtful_points =
+            self.files.iter().any(|file| file.has_doubtful_points && !file.is_recorded);
         schema.declare(&self.options.types);
         for at in 0..schema.columns.len() {
             let is_number = schema.columns[at].kind == Kind::Number && schema.is_inferred(at);
