@@ -19,18 +19,30 @@ import tempfile
 import uuid
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import IO, Any, NamedTuple
+from typing import IO, TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
+if TYPE_CHECKING or __package__:
+    from . import _schemas as schemas
+else:
+    import kontiki_schemas as schemas
+
 # A table's number among the job's tables, and some of its rows.
 Part = tuple[int, pa.Table]
+Frames = Iterator[tuple[int, bytes]]
 Hashes = NDArray[np.uint64]
 
 HEADER = struct.Struct("<QQ")
+# The number of the frames before and after each task's input, and after its output.
+TASK_BOUNDARY = 2**64 - 1
+# Without a reducer, the mappers' schemas sort before their rows, as if they were another table.
+SCHEMAS, ROWS = 0, 1
+# The rows that are decoded to learn the size of a file's strings and lists.
+PROBED_ROWS = 64
 # Tables are shuffled in pieces of about this size. The engine takes at most 64 MiB.
 FRAME_BYTES = 4 << 20
 DECODED_ROWS_MAX = 128 << 10
@@ -50,9 +62,12 @@ _LOSSY = re.compile("UUID|JSON")
 _BYTES = (pa.string(), pa.large_string(), pa.binary(), pa.large_binary())
 
 
-def read_frames(source: IO[bytes]) -> Iterator[tuple[int, bytes]]:
+def read_frames(source: IO[bytes]) -> Frames:
+    """The frames up to the end of the task or file."""
     while header := source.read(HEADER.size):
         number, length = HEADER.unpack(header)
+        if number == TASK_BOUNDARY and not length:
+            return
         yield number, source.read(length)
 
 
@@ -79,22 +94,14 @@ def _write_table(out: IO[bytes], number: int, table: pa.Table) -> None:
         write_frame(out, number, _to_ipc(table))
 
 
-def _read_tables(source: IO[bytes], stride: int = 1) -> Iterator[Part]:
-    for number, data in read_frames(source):
+def _read_tables(frames: Frames, stride: int = 1) -> Iterator[Part]:
+    for number, data in frames:
         _report(f"read {len(data)} bytes")
         yield number // stride, pa.ipc.open_stream(data).read_all()
 
 
 def _report(status: str) -> None:
     os.write(2, f"reporter:status:{status}\n".encode())
-
-
-def concat(tables: list[pa.Table]) -> pa.Table:
-    """One table. Empty ones count only if all are, because pandas guesses their types."""
-    filled = [table for table in tables if len(table)]
-    if not filled:
-        return max(tables, key=lambda table: table.num_columns) if tables else pa.table({})
-    return pa.concat_tables(filled, promote_options="permissive")
 
 
 def _arrow_type(planned: dict[str, Any], kind: str = "text") -> pa.DataType:
@@ -125,12 +132,16 @@ def _arrow_type(planned: dict[str, Any], kind: str = "text") -> pa.DataType:
     )
 
 
+class _Number(str):
+    """A JSON number, with all its digits."""
+
+
 def _parse(texts: Any, target: pa.DataType) -> Any:
     """The values that the engine spells as these strings."""
     import pyarrow.compute as pc
 
     if pa.types.is_nested(target):
-        exact = json.JSONDecoder(parse_float=str, parse_int=str).decode
+        exact = json.JSONDecoder(parse_float=_Number, parse_int=_Number).decode
         return _from_json([text and exact(text) for text in texts.to_pylist()], target)
     if target in (pa.binary(), pa.uuid()):
         decode: Any = base64.b64decode if target == pa.binary() else lambda it: uuid.UUID(it).bytes
@@ -142,8 +153,20 @@ def _parse(texts: Any, target: pa.DataType) -> Any:
     return texts if target == pa.string() else pc.ascii_trim_whitespace(texts).cast(target)
 
 
+def _fits(value: Any, target: pa.DataType) -> bool:
+    """Whether a JSON value has this type's form. The type may come from a sample."""
+    if pa.types.is_struct(target):
+        return type(value) is dict and all(target.get_field_index(key) >= 0 for key in value)
+    if pa.types.is_nested(target):
+        return type(value) is (dict if pa.types.is_map(target) else list)
+    return type(value) is str if target == pa.string() else isinstance(value, str | bool)
+
+
 def _from_json(values: list[Any], target: pa.DataType) -> pa.Array:
     """Nested values in the JSON output of a built-in job, with numbers as strings."""
+    for value in values:
+        if value is not None and not _fits(value, target):
+            raise ValueError(f"found {value!r:.80}")
     if not pa.types.is_nested(target):
         return _parse(pa.array(values).cast(pa.string()), target)
     mask = pa.array([value is None for value in values], pa.bool_())
@@ -181,7 +204,11 @@ class Source:
         self.partitions = dict(description["partitions"])
         self.is_parquet = description["parquet"] is not None
         self.in_place = iter(description.get("in_place", ()))
+        # Which of how many ranges of the row group this task takes, if it shares that.
+        self.range: list[int] | None = description["range"]
         self.link: Path | None = None
+        # The decoded size of a row in the last batch.
+        self.row_bytes: int | None = None
         self.planned = {column["name"]: column for column in description["columns"]}
         self.stored = {column["name"]: column for column in description["parquet"] or ()}
         self.is_as_planned = all(self.stored.get(it["name"]) == it for it in self.planned.values())
@@ -202,6 +229,17 @@ class Source:
         return RowGroup(self.link or spare, first, rows, size, (tuple(self.planned), self.link))
 
     def decode(self, rows: int, data: bytes, batch_bytes: int) -> Iterator[pa.Table]:
+        """The rows of a frame that belong to this task."""
+        index, count = self.range or (0, 1)
+        skipped, left = rows * index // count, rows * (index + 1) // count
+        for table in self.decode_all(rows, data, batch_bytes):
+            if skipped < len(table):
+                yield table[skipped:left]
+            skipped, left = max(skipped - len(table), 0), left - len(table)
+            if left <= 0:
+                return
+
+    def decode_all(self, rows: int, data: bytes, batch_bytes: int) -> Iterator[pa.Table]:
         if not self.is_parquet:
             yield self.assemble(self.read_csv(data), rows)
         elif not self.stored.keys() & self.planned.keys():
@@ -235,10 +273,19 @@ class Source:
         types = {it.name: it.type for it in fields if it.name in self.planned}
         coded = [name for name in types if pa.types.is_dictionary(types[name])]
         file = pq.ParquetFile(pa.BufferReader(data), metadata=metadata, read_dictionary=coded)
-        fitting = rows * batch_bytes // max(metadata.row_group(0).total_byte_size, 1)
-        for batch in file.iter_batches(min(fitting + 1, DECODED_ROWS_MAX), use_threads=False):
+        # A dictionary or run-length encoding hides how long strings and lists are.
+        leaves = (file.schema.column(at) for at in range(len(file.schema)))
+        varies = any(it.physical_type == "BYTE_ARRAY" or it.max_repetition_level for it in leaves)
+        if self.row_bytes is None and varies and rows > PROBED_ROWS:
+            probe = next(file.iter_batches(PROBED_ROWS, use_threads=False))
+            self.row_bytes = probe.nbytes // len(probe)
+        row_bytes = max(metadata.row_group(0).total_byte_size // rows, self.row_bytes or 1)
+        fitting = min(max(batch_bytes // row_bytes, 1), DECODED_ROWS_MAX)
+        for batch in file.iter_batches(fitting, use_threads=False):
+            self.row_bytes = batch.nbytes // len(batch)
             columns = dict(zip(batch.schema.names, batch.columns, strict=True))
-            for name, target in types.items():
+            for name, saved_type in types.items():
+                target = _common(saved_type) if name in coded else saved_type
                 if columns[name].type != target and "_view" not in str(target):
                     values = columns[name].dictionary_encode() if name in coded else columns[name]
                     columns[name] = values.cast(target)
@@ -249,10 +296,11 @@ class Source:
         for field in self.schema:
             try:
                 arrays.append(self.column(field, columns.get(field.name), rows))
-            except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
+            except (ValueError, pa.ArrowNotImplementedError, pa.ArrowTypeError) as error:
                 raise ValueError(
                     f"{self.location}: the column {field.name!r} is not of the type {field.type}"
-                    f" ({error}): declare its type with schema="
+                    f" ({error}): declare its type with schema=, or the text of a missing value"
+                    " in CSV with null="
                 ) from None
         return pa.Table.from_arrays(arrays, names=self.schema.names)
 
@@ -362,7 +410,6 @@ def partition(table: pa.Table, names: list[str], count: int, seed: int = 0) -> l
 
 def _call(function: Any, *tables: Any, **named: Any) -> pa.Table | None:
     """The result of a function, or of a command that reads and writes Arrow IPC streams."""
-    _report("calling a function")
     if not callable(function):
         streams = b"".join(_to_ipc(_to_table(it)) for it in [*tables, *named.values()])
         output = subprocess.run(function, input=streams, stdout=subprocess.PIPE, check=True).stdout
@@ -390,11 +437,64 @@ def _to_table(result: Any) -> pa.Table | None:
                     column = pa.chunked_array([_restore(chunk, kind) for chunk in chunks])
                     table = table.set_column(at, table.field(at).name, column)
     elif isinstance(result, dict):
-        table = pa.table(result)
+        table = pa.table({name: _as_column(values) for name, values in result.items()})
     else:
         raise TypeError(f"a batch function must return a table or None, not {result!r:.200}")
-    columns = [it.cast(_VIEWS[it.type]) if it.type in _VIEWS else it for it in table.columns]
+    columns = [it if it.type == (to := _common(it.type)) else it.cast(to) for it in table.columns]
     return pa.Table.from_arrays(columns, names=table.schema.names)
+
+
+def _common(kind: pa.DataType) -> pa.DataType:
+    """The type that all engines take. Narrow codes would overflow when categories are combined."""
+    if pa.types.is_dictionary(kind):
+        return pa.dictionary(pa.int32(), _common(kind.value_type), kind.ordered)
+    return _VIEWS.get(kind, kind)
+
+
+def _as_column(values: Any) -> Any:
+    """An array of several dimensions, such as embeddings, has a list for each row."""
+    if not isinstance(values, np.ndarray) or values.ndim < 2:
+        return values
+    column = pa.array(values.ravel())
+    for size in reversed(values.shape[1:]):
+        column = pa.FixedSizeListArray.from_arrays(column, size)
+    return column
+
+
+def _storable(table: pa.Table) -> pa.Table:
+    """Parquet has durations, but not the intervals as which DuckDB returns them."""
+    for at, field in enumerate(table.schema):
+        if not pa.types.is_interval(field.type):
+            continue
+        values = table[at].to_pylist()
+        if any(it and (it.months or it.nanoseconds % 1000) for it in values):
+            raise TypeError(f"the interval {field.name!r} has months or nanoseconds: cast it")
+        micros = [it and it.days * 86_400_000_000 + it.nanoseconds // 1000 for it in values]
+        table = table.set_column(at, field.name, pa.array(micros, pa.duration("us")))
+    return table
+
+
+def _divide(table: pa.Table, bytes_max: int) -> Iterator[pa.Table]:
+    """Slices of at most about this size. A dictionary is shared, so slicing cannot shrink it."""
+    size = table.nbytes
+    # A small excess would otherwise leave a sliver, and a call for it.
+    if size <= bytes_max * 5 // 4:
+        yield table
+        return
+    shared = table.slice(0, 0).nbytes
+    step = max(len(table) * bytes_max // max(size - shared, 1), 1)
+    for start in range(0, len(table), step):
+        piece = table.slice(start, step)
+        is_skewed = 1 < len(piece) < len(table) and piece.nbytes - shared > 2 * bytes_max
+        yield from _divide(piece, bytes_max) if is_skewed else [piece]
+
+
+def _built(function: Any) -> Any:
+    """An instance, if the function is a class of callable objects."""
+    is_class = isinstance(function, type) and any("__call__" in vars(it) for it in function.__mro__)
+    if is_class:
+        _report("building a function")
+    return function() if is_class else function
 
 
 def _restore(array: pa.Array, kind: Any) -> pa.Array:
@@ -451,66 +551,119 @@ def configure_duckdb() -> None:
 
 
 class Task:
-    """One map or reduce task."""
+    """Runs a slot's map or reduce tasks, one after another."""
 
     def __init__(self, job: dict[str, Any], out: IO[bytes]) -> None:
-        self.mappers, self.reducer = pickle.loads(job["functions"])
+        self.mappers, self.reducer, self.declared = pickle.loads(job["functions"])
         self.names: list[str] = job["tables"]
         self.keys: list[list[str]] = job["partition_by"]
         self.batch_bytes: int = job["batch_bytes"]
+        self.batch_rows: int = job["batch_rows"] or sys.maxsize
         self.is_duckdb: bool = job["batches"] == "duckdb"
         self.out = out
-        settings = ("task_partition", "job_maps", "job_reduces")
-        self.number, self.maps, self.reduces = (
-            int(os.environ[f"mapreduce_{it}"]) for it in settings
+        self.maps, self.reduces = (
+            int(os.environ[f"mapreduce_job_{it}"]) for it in ("maps", "reduces")
         )
+        self.instances: dict[int, Any] = {}
         if self.is_duckdb or "duckdb" in sys.modules:
             configure_duckdb()
 
     def map(self, source: IO[bytes]) -> None:
+        for task, frames in self.tasks(source):
+            if self.reducer is None:
+                self.map_to_output(frames, task["task"] * self.reduces // self.maps)
+            else:
+                self.map_to_partitions(frames)
+
+    def reduce(self, source: IO[bytes]) -> None:
+        for task, frames in self.tasks(source):
+            parts = _read_tables(frames, self.reduces)
+            if "mapreduce_job_continues" in os.environ:
+                self.recast(Path(task["directory"]))
+            elif self.reducer is None:
+                self.copy(parts)
+            else:
+                self.collect(map(self.reduced, self.groups(self.checked(parts))))
+
+    def tasks(self, source: IO[bytes]) -> Iterator[tuple[dict[str, Any], Frames]]:
+        """Each task's description and input. Its output ends when the caller asks for the next."""
+        for _, description in read_frames(source):
+            task, frames = json.loads(description), read_frames(source)
+            os.environ["mapreduce_task_partition"] = str(task["task"])  # noqa: SIM112
+            yield task, frames
+            for _ in frames:
+                pass
+            sys.stdout.flush()
+            sys.stderr.flush()
+            write_frame(self.out, TASK_BOUNDARY, b"")
+            self.out.flush()
+
+    def function(self, function: Any) -> Any:
+        """A class is built at its first call in this process."""
+        if id(function) not in self.instances:
+            self.instances[id(function)] = _built(function)
+        return self.instances[id(function)]
+
+    def mapped(self, frames: Frames) -> Iterator[tuple[int, int, pa.Table]]:
+        """The table's number, the rows of the batch, and the mapper's result."""
+        done = 0
+        for number, rows, batch in self.batches(frames):
+            mapper = self.function(self.mappers[number])
+            # The engine shows this count, since it sends rows long before they are mapped.
+            _report(f"mapped {done} rows")
+            done += rows
+            result = _to_table(batch) if mapper is None else _call(mapper, batch)
+            if result is not None:
+                yield number, rows, result
+
+    def map_to_output(self, frames: Frames, target: int) -> None:
+        agreement = schemas.Agreement()
+        for _, _, result in self.mapped(frames):
+            table = self.finished(result)
+            agreement.add(table)
+            if len(table):
+                _write_table(self.out, ROWS * self.reduces + target, partition(table, [], 1)[0])
+        schema = agreement.schema.with_metadata({schemas.EVIDENCE: agreement.evidence()})
+        for other in range(self.reduces):
+            _write_table(
+                self.out, SCHEMAS * self.reduces + other, pa.Table.from_batches([], schema)
+            )
+
+    def map_to_partitions(self, frames: Frames) -> None:
         # Every reduce task learns the columns, even if it gets no rows.
         is_first = True
-        for number, rows, batch in self.batches(source):
-            mapper, keys = self.mappers[number], self.keys[number]
-            result = _to_table(batch) if mapper is None else _call(mapper, batch)
-            if result is None:
-                continue
+        for number, rows, result in self.mapped(frames):
+            keys = self.keys[number]
             hashable = [field.name for field in result.schema if _family(field.type)]
             if len(result) and not set(keys) <= set(hashable):
                 raise ValueError(
                     f"partition_by names {keys}; the mapper's flat columns are {hashable}"
                 )
-            if self.reducer is None:
-                parts = [result.slice(0, 0)] * self.reduces
-                parts[self.number * self.reduces // self.maps] = partition(result, [], 1)[0]
-            else:
-                # Attempts must agree, but hash aggregates come in any order, as do Polars' joins.
-                if len(result) * SMALL_RESULT <= rows or "polars" in sys.modules:
-                    result = _take(result, np.argsort(_hash_rows(result, hashable), kind="stable"))
-                parts = partition(result, keys, self.reduces)
-            for target, part in enumerate(parts):
+            # Attempts must agree, but hash aggregates come in any order, as do Polars' joins.
+            if len(result) * SMALL_RESULT <= rows or "polars" in sys.modules:
+                result = _take(result, np.argsort(_hash_rows(result, hashable), kind="stable"))
+            for target, part in enumerate(partition(result, keys, self.reduces)):
                 if len(part) or is_first:
                     _write_table(self.out, number * self.reduces + target, part)
             is_first = False
 
-    def batches(self, source: IO[bytes]) -> Iterator[tuple[int, int, Any]]:
+    def batches(self, frames: Frames) -> Iterator[tuple[int, int, Any]]:
         """The table's number, a row count and the mapper's argument: at least one, with columns."""
         held: list[Any] = []
         size = count = 0
         with tempfile.TemporaryDirectory(dir=".") as directory:
             spares = Path(os.path.relpath(directory))
-            for serial, (rows, data) in enumerate(read_frames(source)):
+            for serial, (rows, data) in enumerate(frames):
                 if rows == 0:
                     file = Source(json.loads(data))
                     if self.is_duckdb and "decimal256(" in str(file.schema.types):
                         raise TypeError("DuckDB rounds decimals over 38 digits: use batches=True")
                     continue
-                pieces: Iterable[Any] = file.decode(rows, data, self.batch_bytes)
-                if self.is_duckdb and file.is_as_planned:
-                    pieces = [file.row_group(rows, data, spares / f"{serial}.parquet")]
-                for piece in pieces:
+                for piece in self.pieces(file, rows, data, spares / f"{serial}.parquet"):
                     if held and (
-                        size + piece.nbytes > self.batch_bytes or piece.schema != held[0].schema
+                        size + piece.nbytes > self.batch_bytes
+                        or count + piece.num_rows > self.batch_rows
+                        or piece.schema != held[0].schema
                     ):
                         with self.opened(held) as batch:
                             yield file.table, count, batch
@@ -520,6 +673,21 @@ class Task:
             if len(file.schema):
                 with self.opened(held or [file.schema.empty_table()]) as batch:
                     yield file.table, count, batch
+
+    def pieces(self, file: Source, rows: int, data: bytes, spare: Path) -> Iterator[Any]:
+        """The rows of a frame, in pieces that are no larger than a batch."""
+        if (
+            self.is_duckdb
+            and file.is_as_planned
+            and self.batch_rows == sys.maxsize
+            and not file.range
+        ):
+            yield file.row_group(rows, data, spare)
+            return
+        for table in file.decode(rows, data, self.batch_bytes):
+            for piece in _divide(table, self.batch_bytes):
+                for start in range(0, len(piece), self.batch_rows):
+                    yield piece.slice(start, min(self.batch_rows, len(piece)))
 
     @contextlib.contextmanager
     def opened(self, pieces: list[Any]) -> Iterator[Any]:
@@ -544,13 +712,6 @@ class Task:
 
     def argument(self, table: pa.Table) -> Any:
         return sys.modules["duckdb"].from_arrow(table) if self.is_duckdb else table
-
-    def reduce(self, source: IO[bytes]) -> None:
-        parts = _read_tables(source, self.reduces)
-        if self.reducer is None:
-            self.write(table for _, table in parts)
-        else:
-            self.write(map(self.reduced, self.groups(self.checked(parts))))
 
     def checked(self, parts: Iterator[Part]) -> Iterator[Part]:
         """Refuses keys that an engine might compare as equal although their hashes differ."""
@@ -597,7 +758,7 @@ class Task:
                         hashes.update((int(found.min()), int(found.max())))
             for file, hashes in zip(files, seen, strict=True):
                 file.seek(0)
-                own = itertools.chain(empty.items(), _read_tables(file))
+                own = itertools.chain(empty.items(), _read_tables(read_frames(file)))
                 if len(hashes) > 1:
                     yield from self.groups(own, depth + 1)
                 elif hashes:
@@ -607,40 +768,79 @@ class Task:
     def reduced(self, parts: list[Part]) -> pa.Table | None:
         if not parts:
             return None
-        tables = [concat([it for own, it in parts if own == at]) for at in range(len(self.keys))]
+        tables = [
+            schemas.concat([it for own, it in parts if own == at]) for at in range(len(self.keys))
+        ]
         if self.is_duckdb and not all(table.num_columns for table in tables):
             raise ValueError("a relation needs columns: have mappers return no rows, not None")
         tables = list(map(self.argument, tables))
+        reducer = self.function(self.reducer)
+        _report("calling the reducer")
         if self.names:
-            return _call(self.reducer, **dict(zip(self.names, tables, strict=True)))
-        return _call(self.reducer, *tables)
+            return _call(reducer, **dict(zip(self.names, tables, strict=True)))
+        return _call(reducer, *tables)
 
-    def write(self, results: Iterable[pa.Table | None]) -> None:
-        """Writes one Parquet file, with the types of its first batch of results."""
-        writer = None
-        for table in self.coalesced(result for result in results if result is not None):
-            if writer is None:
-                writer = pq.ParquetWriter(OutputFile(self.out), table.schema)
-            try:
-                table = table if table.schema == writer.schema else table.cast(writer.schema)
-            except (ValueError, NotImplementedError) as error:
-                raise TypeError(
-                    "every result must have the same columns and types, but one has"
-                    f"\n{writer.schema}\nand another\n{table.schema}"
-                ) from error
-            writer.write_table(table, DECODED_ROWS_MAX)
-            write_frame(self.out, len(table), b"")
-        assert writer is not None
-        writer.close()
+    def finished(self, result: pa.Table) -> pa.Table:
+        """A function's result as it is to be stored."""
+        return schemas.declare(_storable(result), self.declared or ())
+
+    def copy(self, parts: Iterator[Part]) -> None:
+        """Writes the mappers' results, in the schema of all map tasks."""
+        agreement = schemas.Agreement()
+        for number, table in parts:
+            if number == ROWS:
+                self.write(itertools.chain([table], (it for _, it in parts)), agreement)
+                return
+            agreement.merge(table.schema, table.schema.metadata[schemas.EVIDENCE.encode()])
+        self.write([], agreement)
+
+    def collect(self, results: Iterable[pa.Table | None]) -> None:
+        """Writes the reducer's results. They wait on disk if large, as the last may widen them."""
+        agreement = schemas.Agreement()
+        held: list[pa.Table] = []
+        size = 0
+        with tempfile.TemporaryFile(dir=".") as spill:
+            for table in (self.finished(result) for result in results if result is not None):
+                agreement.add(table)
+                if size < self.batch_bytes:
+                    held.append(table)
+                    size += table.nbytes
+                else:
+                    _write_table(spill, 0, table)
+            spill.seek(0)
+            spilled = (table for _, table in _read_tables(read_frames(spill)))
+            first = (held.pop(0) for _ in range(len(held)))
+            self.write(itertools.chain(first, spilled), agreement)
+
+    def recast(self, directory: Path) -> None:
+        """Writes this task's earlier result again, in the schema of all reduce tasks."""
+        agreement = schemas.Agreement()
+        for footer in json.loads((directory / "schemas.json").read_bytes()):
+            schema = pa.ipc.read_schema(pa.py_buffer(base64.b64decode(footer["ARROW:schema"])))
+            agreement.merge(schema, footer[schemas.EVIDENCE])
+        with pq.ParquetFile(directory / "result.parquet") as file:
+            groups = range(file.num_row_groups)
+            self.write((file.read_row_group(at, use_threads=False) for at in groups), agreement)
+
+    def write(self, tables: Iterable[pa.Table], agreement: schemas.Agreement) -> None:
+        """Writes one Parquet file."""
+        agreement.add(self.finished(pa.table({})))
+        schema = agreement.schema
+        with pq.ParquetWriter(OutputFile(self.out), schema) as writer:
+            for table in self.coalesced(schemas.conform(it, schema) for it in tables if len(it)):
+                writer.write_table(table, DECODED_ROWS_MAX)
+                write_frame(self.out, len(table), b"")
+            writer.add_key_value_metadata({schemas.EVIDENCE: agreement.evidence()})
 
     def coalesced(self, tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
-        """At least one table, and no empty one beside others."""
+        """Joins small tables, which would each become a row group."""
         held: list[pa.Table] = []
         size = 0
         for table in tables:
-            if size >= self.batch_bytes and len(table):
-                yield concat(held)
-                held, size = [], 0
             held.append(table)
-            size += table.nbytes if len(table) else 0
-        yield concat(held)
+            size += table.nbytes
+            if size >= self.batch_bytes:
+                yield pa.concat_tables(held)
+                held, size = [], 0
+        if held:
+            yield pa.concat_tables(held)

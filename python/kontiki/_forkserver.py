@@ -1,7 +1,7 @@
 """A fork server for local batch tasks, which would each spend 0.4 s importing their libraries.
 
 The client starts it with its first job and keeps it for later ones. It never loads a job's code, so
-no state passes between tasks. A worker runs `_stub.py`, whose pipes and process group the forked
+no state passes between jobs. A worker runs `_stub.py`, whose pipes and process group the forked
 task takes over. If the server is gone, the stub becomes an ordinary task.
 """
 

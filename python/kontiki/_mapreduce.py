@@ -15,9 +15,8 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Literal, Protocol
 
-import cloudpickle
-
 from ._forkserver import SERVER
+from ._functions import dumps, fingerprint
 from ._program import KontikiError, program
 from ._task import BATCH_BYTES, hashable, row_decoder
 
@@ -31,6 +30,13 @@ _TASK = "kontiki_task.py"
 _JOB = "kontiki_job.pickle"
 _CLEANUP_SECONDS = 3
 _DETAILS = "hint: for details, see "
+_RESUMED = "note: resumed "
+# Notes on how a table was read, which may not be as the user meant.
+_GUESSED = "(see --decimal)"
+# The least input of a map task. A job without a reducer has many tasks, so that an interruption
+# costs little. One with a class or `batch_rows` is expected to be slow even on little input.
+_TASK_BYTES_MIN = 1 << 20
+_SLOW_TASK_BYTES_MIN = 4 << 10
 # A map task reads whole row groups, so small ones let all workers share a frame.
 _ROW_GROUP_ROWS = 50_000
 
@@ -40,6 +46,13 @@ class Frame(Protocol):
 
     @property
     def columns(self) -> Any: ...
+
+
+class ArrowSchema(Protocol):
+    """A `pyarrow.Schema`."""
+
+    @property
+    def types(self) -> Any: ...
 
 
 class Result:
@@ -67,7 +80,7 @@ class Result:
                         yield from rows.to_pylist()
             return
         manifest = self._metadata("manifest.json")
-        decode = row_decoder(manifest.get("columns", []), typed=True)
+        decode = row_decoder(manifest.get("columns", []), typed=True, exact=True)
         for file in manifest["files"]:
             with Path(self.location, file["name"]).open("rb") as lines:
                 while batch := lines.read(BATCH_BYTES) + lines.readline():
@@ -99,7 +112,7 @@ class Result:
         import pyarrow.parquet
 
         if paths := self._parquet_files():
-            from ._batches import concat
+            from ._schemas import concat
 
             return concat([pyarrow.parquet.ParquetFile(path).read() for path in paths])
         return pyarrow.table(self._columns())
@@ -140,20 +153,23 @@ def mapreduce(
     columns: Columns | Mapping[str, Columns] | None = None,
     partition_by: Columns | Mapping[str, Columns] | None = None,
     batch_bytes: int = 64 << 20,
+    batch_rows: int | None = None,
     schema: Mapping[str, str] | None = None,
-    output_schema: Mapping[str, str] | None = None,
+    output_schema: Mapping[str, str] | ArrowSchema | None = None,
+    null: str | None = None,
     typed: bool | None = None,
     with_path: bool = False,
     files: Location | Sequence[Location] = (),
     workers: int | None = None,
     reduces: int | None = None,
     overwrite: bool = False,
+    resume: bool | None = None,
     on: Literal["slurm", "kubernetes"] | None = None,
     python: str = sys.executable,
     options: Sequence[str] = (),
     verbose: bool = False,
 ) -> Result:
-    """Runs a job and waits for it. The functions must be deterministic.
+    """Runs a job and waits for it. With a reducer, the functions must be deterministic.
 
     Args:
         mapper: `mapper(record)` yields `(key, value)` pairs. A key is None, a number, a string,
@@ -173,20 +189,28 @@ def mapreduce(
             or pandas, a dict of arrays, or None. The output is Parquet. Implied by `columns`,
             `partition_by`, or a dict of named tables as `input`. The reducer gets those by name,
             and `mapper`, `columns` and `partition_by` may then be dicts too. With `"duckdb"`, the
-            functions take DuckDB relations, which scan Parquet faster.
+            functions take DuckDB relations, which scan Parquet faster. A function may be a class
+            of callable objects, which is built once in each worker.
         columns: The input columns to read; by default all.
         partition_by: Columns of the mapper's result. Rows that are equal in them reach the same
             call of the reducer, along with other keys. By default, one call gets all rows.
         batch_bytes: The approximate limit on the tables of one call.
+        batch_rows: The most rows in one call of the mapper. Set it for a slow function.
         schema: The types of some input columns, such as `{"code": "text", "day": "date"}`.
-        output_schema: The same for the output. Its readers get values of these types.
+        output_schema: The same for the output. Its readers get values of these types. In a batch
+            job, a `pyarrow.Schema` with some or all columns.
+        null: The text that means a missing value in CSV, such as "NA".
         typed: Whether dates, times, bytes and NaN in rows are Python's instead of strings. By
             default as for `rows`.
         with_path: Call `mapper(path, record)`. This starts one process for each file.
-        files: Modules and data files to copy into the functions' working directory.
+        files: Modules and data files for the functions' working directory. Beyond 32 MiB in total,
+            the largest are linked instead of copied, so workers must reach their paths.
         workers: Worker processes; by default one for each CPU.
         reduces: Reduce tasks; by default one for each worker.
         overwrite: Replace an earlier output once this job has succeeded.
+        resume: Whether to reuse the finished map tasks of an unfinished job with this output, if
+            its input, arguments and functions are the same. By default it does, unless changes
+            could go unnoticed: with a command as a function, another `python`, or on Kubernetes.
         on: Run the workers on a scheduler.
         python: The interpreter on the workers. It must be of the same minor version, with
             cloudpickle.
@@ -204,8 +228,13 @@ def mapreduce(
         raise ValueError("on= needs an output that the workers can reach")
     tables = list(input) if isinstance(input, Mapping) else []
     batches = batches or bool(tables) or columns is not None or partition_by is not None
-    if batches and (combiner or sort_by or rows or output_schema or with_path):
-        raise ValueError("combiner, sort_by, rows, output_schema and with_path are not for batches")
+    batches = batches or batch_rows is not None
+    if batch_rows is not None and batch_rows < 1:
+        raise ValueError("batch_rows must be at least 1")
+    if batches and (combiner or sort_by or rows or with_path):
+        raise ValueError("combiner, sort_by, rows and with_path are not for batches")
+    if output_schema and bool(batches) == isinstance(output_schema, Mapping):
+        raise TypeError("output_schema is a pyarrow.Schema in a batch job, and otherwise a dict")
     if not batches and not callable(mapper):
         raise ValueError("the mapper must be a function, except with batches=True")
     if reducer is None and (partition_by or len(tables) > 1):
@@ -224,7 +253,7 @@ def mapreduce(
         raise ValueError("on= needs files that the workers can reach: save the data frame first")
     shipped = [files] if isinstance(files, str | os.PathLike) else files
     is_chained = any(isinstance(one, Result) for one in inputs)
-    is_table = is_chained or has_frames or bool(schema)
+    is_table = is_chained or has_frames or bool(schema) or null is not None
     if rows is None:
         rows = is_table and not batches
     if output is None:
@@ -234,14 +263,13 @@ def mapreduce(
     else:
         result = Result(output)
 
+    mappers = _by_table(mapper, tables)
     functions = (
-        (_by_table(mapper, tables), reducer) if batches else (mapper, reducer, combiner, sort_by)
+        (mappers, reducer, output_schema) if batches else (mapper, reducer, combiner, sort_by)
     )
     path = [os.path.abspath(entry) for entry in sys.path]
-    job = {
-        "functions": cloudpickle.dumps(functions),
+    job: dict[str, Any] = {
         "version": sys.version_info[:2],
-        "path": path,
         "same_python": python == sys.executable,
         "rows": rows,
         "chained": is_chained,
@@ -270,11 +298,33 @@ def mapreduce(
             "tables": tables,
             "partition_by": keys,
             "batch_bytes": batch_bytes,
+            "batch_rows": batch_rows,
         }
         for names in _names_by_table(columns, tables):
             arguments.append(f"--batches={','.join(map(_quoted, names)) or '*'}")
-        arguments += ["--env=mapreduce_input_row_number=file_row_number"] * (batches == "duckdb")
-    if output_schema:
+        if batches == "duckdb" and batch_rows is None:
+            arguments.append("--env=mapreduce_input_row_number=file_row_number")
+        arguments.append("--env=mapreduce_job_resident=true")
+        arguments.append(f"--env=mapreduce_job_{'one_schema' if reducer else 'no_reducer'}=true")
+    is_slow = batches and (batch_rows or any(isinstance(it, type) for it in mappers))
+    if is_slow or reducer is None:
+        least = _SLOW_TASK_BYTES_MIN if is_slow else _TASK_BYTES_MIN
+        arguments.append(f"--env=mapreduce_job_task_bytes_min={least}")
+        if batches:
+            pace = "slow" if is_slow else "fast"
+            arguments.append(f"--env=mapreduce_job_divides_row_groups={pace}")
+    if reducer is None and not any(word.startswith("--audit") for word in options):
+        # A task's first result is final, so its mapper need not be deterministic.
+        arguments.append("--audit=0")
+    settings = fingerprint((job, python))
+    job |= {"functions": dumps(functions), "path": path}
+    digest = fingerprint(functions) if output is not None else None
+    if resume is None:
+        has_command = any(isinstance(it, list) for it in [*mappers, reducer])
+        is_elsewhere = python != sys.executable or on == "kubernetes"
+        resume = bool(digest) and not has_command and not is_elsewhere
+    arguments.append(f"--env=mapreduce_job_fingerprint={_JOB}:{settings}-{digest}")
+    if output_schema and isinstance(output_schema, Mapping):
         convert = ["convert", "--arg=output=jsonl", f"--schema={_declarations(output_schema)}"]
         arguments.append(f"--then={shlex.join(convert)}")
     for flag, value in [
@@ -282,6 +332,7 @@ def mapreduce(
         ("--name", getattr(mapper, "__name__", "python")),
         ("--rows", "jsonl" if rows else None),
         ("--schema", _declarations(schema) if schema else None),
+        ("--arg", None if null is None else f"null={null}"),
         ("--secondary-sort", "text" if sort_by else None),
         ("--workers", workers),
         ("--reduces", reduces),
@@ -291,12 +342,13 @@ def mapreduce(
         if value is not None:
             arguments.append(f"{flag}={value}")
     arguments += ["--overwrite"] * overwrite + ["--reuse-mapper"] * (not with_path)
+    arguments += ["--resume"] * resume
     arguments += ["--count-keys"] * (reducer is not None and sort_by is None and not batches)
     with tempfile.TemporaryDirectory(prefix="kontiki-") as directory:
         for number, one in enumerate(inputs):
             location = _location(one, Path(directory, f"frame-{number}.parquet"))
             arguments.append(f"--input={location}")
-        modules = [_TASK, "kontiki_batches.py"] if batches else [_TASK]
+        modules = [_TASK, "kontiki_batches.py", "kontiki_schemas.py"] if batches else [_TASK]
         for name in modules:
             source = Path(__file__).with_name(name.removeprefix("kontiki"))
             shutil.copyfile(source, Path(directory, name))
@@ -366,7 +418,11 @@ def _run(arguments: list[str], verbose: bool, keeps_output: bool) -> None:
         try:
             for line in process.stdout:
                 lines.append(line)
-                if verbose:
+                if (
+                    verbose
+                    or line.startswith(_RESUMED)
+                    or (line.startswith("note: ") and _GUESSED in line)
+                ):
                     sys.stderr.write(line)
         except BaseException:
             # Ctrl-C in a terminal has reached it too, and a second signal would skip its cleanup.
@@ -379,10 +435,13 @@ def _run(arguments: list[str], verbose: bool, keeps_output: bool) -> None:
     if process.returncode != 0:
         if not keeps_output and lines and lines[-1].startswith(_DETAILS):
             # The files that it names are removed with the temporary directory.
-            lines[-1] = "hint: pass output= to keep the job's history and logs"
+            lines[-1] = "hint: pass output= to keep the job's history and logs\n"
         start = next((at for at, line in enumerate(lines) if line.startswith("error: ")), None)
         if start is None:
             code = process.returncode
             how = f"was killed by signal {-code}" if code < 0 else f"ended with status {code}"
             lines.insert(0, f"kontiki {how}\n")
+        is_batch_job = any(word.startswith("--batches") for word in arguments)
+        if is_batch_job and any("made no progress" in line for line in lines[start:]):
+            lines.append("hint: if the mapper is slow, limit its calls with batch_rows=")
         raise KontikiError("".join(lines[start:]).strip().removeprefix("error: "))

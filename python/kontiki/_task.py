@@ -52,6 +52,9 @@ _CONTROL = re.compile(rb"[\x00-\x0b]")
 _CONTROL_BYTES = bytes(range(0x0C))
 _ESCAPED = re.compile(rb"\x0b(.)")
 _END = b"\x01"
+# A lone surrogate, which no valid text has, and a name.
+_DECIMAL_MARK = "\udfffdecimal:"
+_MARKED = re.compile(f'"{_DECIMAL_MARK}([-+.0-9E]+)"')
 _NINE = ord("9")
 _EXACT = Context(prec=MAX_PREC)
 # The types of pandas' missing values.
@@ -152,7 +155,8 @@ def _to_json(value: Any) -> Any:
     if isinstance(value, set | frozenset):
         return sorted(value, key=order)
     if isinstance(value, Decimal):
-        return str(value)
+        # The encoder has no way to write a number's own digits, so `_write_rows` unquotes them.
+        return f"{_DECIMAL_MARK}{value}" if value.is_finite() else str(value)
     raise TypeError(f"the output is JSON, which cannot hold {value!r}")
 
 
@@ -183,7 +187,10 @@ def _write_rows(results: Iterable[Any], out: BinaryIO) -> None:
             row = {"key": row[0], "value": row[1]}
         elif not isinstance(row, dict):
             raise TypeError(f"a result must be a (key, value) pair or a dict, not {row!r}")
-        out.write(_encode(row).encode(errors="backslashreplace") + b"\n")
+        line = _encode(row)
+        if _DECIMAL_MARK in line:
+            line = _MARKED.sub(r"\1", line)
+        out.write(line.encode(errors="backslashreplace") + b"\n")
 
 
 def _pack(key: Any, values: list[Any]) -> bytes:
@@ -241,18 +248,30 @@ def _converters(fields: Iterable[Any], typed: bool) -> dict[str, Convert]:
     return {name: one for name, kind in fields if (one := _converter(kind, typed))}
 
 
-def row_decoder(columns: list[dict[str, Any]], typed: bool) -> Callable[[bytes], list[Any]]:
-    """Decodes JSON Lines with these columns. Unless `typed`, only decimals differ from JSON."""
+def _exact_number(text: str) -> float | Decimal:
+    number = float(text)
+    is_exact = len(text) <= sys.float_info.dig or repr(number) == text
+    return number if is_exact or Decimal(repr(number)) == Decimal(text) else Decimal(text)
+
+
+def row_decoder(
+    columns: list[dict[str, Any]], typed: bool, exact: bool = False
+) -> Callable[[bytes], list[Any]]:
+    """Decodes JSON Lines with these columns. Unless `typed`, only decimals differ from JSON.
+
+    With `exact` and no columns, a number that a float would round is a `Decimal`.
+    """
+    parse_float = _exact_number if exact and not columns else None
     converters = _converters(((column["name"], column["type"]) for column in columns), typed)
     decimals = {column["name"] for column in columns if column["type"]["name"] == "decimal"}
 
     def decode(lines: bytes) -> list[Any]:
         array = b"[%b]" % lines.removesuffix(b"\n").replace(b"\n", b",")
-        rows: list[Any] = json.loads(array)
+        rows: list[Any] = json.loads(array, parse_float=parse_float)
         # A float has lost digits, so decimals are taken from a second pass.
-        exact = json.loads(array, parse_float=str) if decimals & converters.keys() else rows
+        texts = json.loads(array, parse_float=str) if decimals & converters.keys() else rows
         for name, convert in converters.items():
-            for row, source in zip(rows, exact if name in decimals else rows, strict=True):
+            for row, source in zip(rows, texts if name in decimals else rows, strict=True):
                 row[name] = convert(source.get(name))
         return rows
 

@@ -66,6 +66,27 @@ fn batch_jobs_run_query_engines_and_recompute_lost_output() {
 }
 
 #[test]
+fn batch_jobs_write_one_schema_with_the_types_of_their_input() {
+    if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
+        passes_its_tests("test_long_jobs.Schemas test_long_jobs.Types", |_, _| {});
+    }
+}
+
+#[test]
+fn an_unfinished_batch_job_resumes() {
+    if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
+        passes_its_tests("test_long_jobs.Resuming", |_, _| {});
+    }
+}
+
+#[test]
+fn slow_batch_jobs_get_bounded_calls_and_load_a_model_once() {
+    if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
+        passes_its_tests("test_long_jobs.Calls test_long_jobs.Guides", |_, _| {});
+    }
+}
+
+#[test]
 fn the_wheel_has_the_command_and_runs_mapreduce_jobs() {
     passes_its_tests("test_mapreduce test_types", |work, python| {
         let version = expect_code(Command::new(work.path("venv/bin/kontiki")).arg("--version"), 0);
@@ -97,6 +118,7 @@ fn the_sources_pass_ruff_and_mypy() {
         }
         command.args([".", "../xtask/src/schedulers", "../xtask/src/compat"]);
         command.args(["../docs/guide/tpch.py", "../xtask/bench/src/mapreduce/queries.py"]);
+        command.args(["../docs/guide/minhash.py", "../docs/guide/topics.py"]);
         command.env("RUFF_NO_CACHE", "true").env("MYPY_CACHE_DIR", cache.path());
         expect_code(&mut command, 0);
     }

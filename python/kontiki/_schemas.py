@@ -1,0 +1,164 @@
+"""One schema for tables whose functions chose different ones. It is shipped with batch jobs.
+
+Columns match by name. Types are widened where no value changes, and any other conflict is an error
+that names the column.
+"""
+
+import json
+from collections import Counter
+from collections.abc import Iterable, Iterator
+
+import pyarrow as pa
+
+# The metadata that says how much a schema tells. See `Agreement.evidence`.
+EVIDENCE = "kontiki:evidence"
+
+# A name, and how many earlier columns have it too.
+Column = tuple[str, int]
+
+
+def _columns(schema: pa.Schema) -> Iterator[Column]:
+    seen: Counter[str] = Counter()
+    for name in schema.names:
+        yield name, seen[name]
+        seen[name] += 1
+
+
+def _is_list(kind: pa.DataType) -> bool:
+    return isinstance(kind, pa.ListType | pa.LargeListType | pa.FixedSizeListType)
+
+
+def widen(one: pa.DataType, other: pa.DataType) -> pa.DataType:
+    """The type for the values of both. Raises `TypeError` if there is none."""
+    if one == other or pa.types.is_null(other):
+        return one
+    if pa.types.is_null(one):
+        return other
+    both = one, other
+    if any(map(pa.types.is_dictionary, both)):
+        values = widen(*(it.value_type if pa.types.is_dictionary(it) else it for it in both))
+        is_coded = all(map(pa.types.is_dictionary, both))
+        return pa.dictionary(pa.int32(), values) if is_coded else values
+    if all(map(pa.types.is_map, both)):
+        return pa.map_(widen(one.key_type, other.key_type), widen(one.item_type, other.item_type))
+    if all(map(_is_list, both)) and not any(map(pa.types.is_map, both)):
+        element = widen(one.value_type, other.value_type)
+        sizes = {getattr(it, "list_size", -1) for it in both}
+        if any(map(pa.types.is_large_list, both)):
+            return pa.large_list(element)
+        return pa.list_(element, sizes.pop() if len(sizes) == 1 else -1)
+    if all(map(pa.types.is_struct, both)):
+        members: dict[str, pa.DataType] = {}
+        for field in (*one, *other):
+            members[field.name] = widen(members.get(field.name, pa.null()), field.type)
+        return pa.struct(members)
+    if any(map(pa.types.is_decimal, both)):
+        if any(map(pa.types.is_floating, both)):
+            raise TypeError("a float would round the decimals")
+        # Arrow leaves too few digits for the largest integers.
+        both = tuple(pa.decimal128(20, 0) if pa.types.is_integer(it) else it for it in both)
+    schemas = [pa.schema([("", it)]) for it in both]
+    try:
+        return pa.unify_schemas(schemas, promote_options="permissive").types[0]
+    except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
+        raise TypeError(str(error)) from None
+
+
+class Agreement:
+    """The schema that holds all tables so far.
+
+    Engines guess where they see no values. So the type of a column of nulls counts only until one
+    has values, and the columns of empty tables only until one has rows.
+    """
+
+    def __init__(self) -> None:
+        self.types: dict[Column, pa.DataType] = {}
+        self.guessed: set[Column] = set()
+        self.has_rows = False
+
+    @property
+    def schema(self) -> pa.Schema:
+        return pa.schema((name, kind) for (name, _), kind in self.types.items())
+
+    def evidence(self) -> str:
+        """What another task needs, besides `schema`, to `merge` this agreement."""
+        return json.dumps([self.has_rows, [column in self.guessed for column in self.types]])
+
+    def add(self, table: pa.Table) -> None:
+        guessed = [column.null_count == len(table) for column in table.columns]
+        self._add(table.schema, len(table) > 0, guessed)
+
+    def merge(self, schema: pa.Schema, evidence: str | bytes) -> None:
+        self._add(schema, *json.loads(evidence))
+
+    def _add(self, schema: pa.Schema, has_rows: bool, guessed: list[bool]) -> None:
+        if has_rows and not self.has_rows:
+            self.types, self.guessed, self.has_rows = {}, set(), True
+        if self.has_rows and not has_rows:
+            return
+        for column, kind, is_guess in zip(_columns(schema), schema.types, guessed, strict=True):
+            known = self.types.get(column, pa.null())
+            if is_guess:
+                if pa.types.is_null(known):
+                    self.types[column] = kind
+                    self.guessed.add(column)
+                continue
+            try:
+                self.types[column] = kind if column in self.guessed else widen(known, kind)
+            except TypeError:
+                raise TypeError(
+                    f"the column {column[0]!r} is {known} in one result and {kind} in another:"
+                    " cast it in the function, or declare its type with output_schema="
+                ) from None
+            self.guessed.discard(column)
+
+
+def cast(name: str, values: pa.ChunkedArray, target: pa.DataType) -> pa.ChunkedArray:
+    """Refuses to change a value, such as an integer that is too large for a double."""
+    if values.type == target:
+        return values
+    if values.null_count == len(values):
+        return pa.chunked_array([pa.nulls(len(values), target)])
+    try:
+        return values.cast(target)
+    except (pa.ArrowInvalid, pa.ArrowNotImplementedError, pa.ArrowTypeError) as error:
+        raise TypeError(
+            f"the column {name!r} must be {target}, and a result's {values.type} does not fit"
+            f" ({error}): cast it in the function"
+        ) from None
+
+
+def conform(table: pa.Table, schema: pa.Schema) -> pa.Table:
+    """The table with the columns of an agreement that it is part of."""
+    if table.schema == schema:
+        return table
+    own = dict(zip(_columns(table.schema), table.columns, strict=True))
+    missing = pa.chunked_array([pa.nulls(len(table))])
+    columns = zip(_columns(schema), schema.types, strict=True)
+    arrays = [cast(column[0], own.get(column, missing), kind) for column, kind in columns]
+    return pa.Table.from_arrays(arrays, schema=schema)
+
+
+def declare(table: pa.Table, declared: Iterable[pa.Field]) -> pa.Table:
+    """The table with the user's types for some columns, which are null if it lacks them."""
+    for field in declared:
+        if field.name in table.schema.names:
+            values = cast(field.name, table[field.name], field.type)
+            table = table.set_column(table.schema.names.index(field.name), field.name, values)
+        elif table.num_columns:
+            table = table.append_column(field.name, pa.nulls(len(table), field.type))
+        else:
+            table = pa.table({field.name: pa.nulls(0, field.type)})
+    return table
+
+
+def concat(tables: list[pa.Table]) -> pa.Table:
+    """One table, in the schema that all agree on."""
+    agreement = Agreement()
+    for table in tables:
+        agreement.add(table)
+    schema = agreement.schema
+    filled = [conform(table, schema) for table in tables if len(table)]
+    if filled:
+        return pa.concat_tables(filled)
+    return pa.Table.from_arrays([pa.nulls(0, kind) for kind in schema.types], schema=schema)

@@ -1,0 +1,374 @@
+"""Jobs with slow functions: one output schema, bounded calls, loading a model, and resuming."""
+
+import datetime
+import json
+import os
+import random
+import runpy
+import subprocess
+import sys
+import time
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import duckdb
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+from test_batches import AUDIT, ROOT, Case, setUpModule
+
+import kontiki
+from kontiki._schemas import concat
+
+__all__ = ["setUpModule"]
+
+# Gives each of a few small files one task of its own.
+APART = ["--split-size=700", "--max-failures=1"]
+
+
+class Job(Case):
+    def parquet(self, name: str, /, **columns: Any) -> None:
+        (self.dir / "in").mkdir(exist_ok=True)
+        pq.write_table(pa.table(columns), self.dir / "in" / f"{name}.parquet")
+
+    def jsonl(self, rows: list[Any]) -> Path:
+        path = self.dir / "rows.jsonl"
+        path.write_text("".join(json.dumps(row) + "\n" for row in rows))
+        return path
+
+    def job(self, mapper: Any, reducer: Any = None, **arguments: Any) -> pa.Table:
+        """The output, after checking its receipt and that its files have one schema."""
+        usual: dict[str, Any] = dict(input=self.dir / "in", batches=True, workers=2, options=APART)
+        result = kontiki.mapreduce(mapper, reducer, **usual | arguments)
+        self.command("verify", result.location)
+        names = sorted(os.listdir(Path(result.location, "_kontiki")))
+        self.assertNotIn("checkpoint", names)
+        return pa.concat_tables(map(pq.read_table, sorted(Path(result.location).glob("*.parquet"))))
+
+
+class Schemas(Job):
+    def setUp(self) -> None:
+        super().setUp()
+        self.parquet("a", total=[30, 45], coupon=["", ""])
+        self.parquet("b", total=[12, 26], coupon=["MAY", "MAY"])
+
+    def test_map_tasks_agree_on_types_and_match_columns_by_name(self) -> None:
+        def discount(orders: pa.Table) -> Any:
+            if orders["coupon"][0].as_py():
+                return {"coupon": orders["coupon"], "off": [0.5, 1.5], "note": ["x", "y"]}
+            return {"off": [0, 1], "coupon": [None, None]}
+
+        expected = {
+            "off": [0, 1, 0.5, 1.5],
+            "coupon": [None, None, "MAY", "MAY"],
+            "note": [None, None, "x", "y"],
+        }
+        self.assertEqual(self.job(discount, options=APART + AUDIT), pa.table(expected))
+        declared = pa.schema({"off": pa.float32()})
+        self.assertEqual(self.job(discount, output_schema=declared)["off"].type, pa.float32())
+
+    def test_the_files_of_reduce_tasks_are_cast_without_calling_the_reducer_again(self) -> None:
+        calls = self.dir / "calls"
+
+        def halves(orders: pa.Table) -> Any:
+            with calls.open("a") as file:
+                file.write(".")
+            totals = orders["total"].to_pylist()
+            return pa.Table.from_pylist([{"n": n / 2 if n % 2 else n // 2} for n in totals])
+
+        found = self.job(None, halves, partition_by="total", reduces=7)
+        self.assertEqual(found.sort_by("n"), pa.table({"n": [6, 13, 15, 22.5]}))
+        self.assertEqual(calls.read_text(), "." * 7)
+
+    def test_a_late_result_of_a_reducer_widens_earlier_ones(self) -> None:
+        def typed(orders: pa.Table) -> Any:
+            values = {30: None, 45: 1, 12: 2.5, 26: 3}
+            return {"n": [values[total] for total in orders["total"].to_pylist()]}
+
+        found = self.job(None, typed, partition_by="total", reduces=1, batch_bytes=1)
+        self.assertEqual(found.sort_by("n"), pa.table({"n": [1, 2.5, 3, None]}))
+
+    def test_a_conflict_names_the_column_and_keeps_the_earlier_output(self) -> None:
+        output = self.dir / "out"
+        before = self.job(None, output=output)
+
+        def mixed(orders: pa.Table) -> Any:
+            return {"code": [it or 7 for it in orders["coupon"].to_pylist()]}
+
+        for functions, keys in [((mixed, None), None), ((None, mixed), "coupon")]:
+            with self.assertRaisesRegex(kontiki.KontikiError, "the column 'code' is"):
+                reduces = 5 if keys else None
+                self.job(
+                    *functions, partition_by=keys, reduces=reduces, output=output, overwrite=True
+                )
+            self.assertEqual(kontiki.Result(output).to_arrow(), before)
+
+    def test_types_are_widened_only_without_loss(self) -> None:
+        def joined(*columns: Any) -> Any:
+            return concat([pa.table({"x": column}) for column in columns])["x"].to_pylist()
+
+        self.assertEqual(joined([[]], [[1]], [[0.5]]), [[], [1], [0.5]])
+        self.assertEqual(
+            joined([{"a": 1}], [{"b": "x", "a": 0.5}]), [{"a": 1, "b": None}, {"a": 0.5, "b": "x"}]
+        )
+        self.assertEqual(joined([2**63 - 1], [Decimal("0.5")]), [2**63 - 1, Decimal("0.5")])
+        self.assertEqual(joined(pa.nulls(1, pa.float64()), ["x"]), [None, "x"])
+        for one, other in [(2**53 + 1, 0.5), (Decimal("0.1"), 0.5), (True, 2), ([1], 1)]:
+            with self.assertRaisesRegex(TypeError, "the column 'x'"):
+                joined([one], [other])
+
+
+class Types(Job):
+    def test_a_column_that_is_null_at_first_gets_the_type_of_its_values(self) -> None:
+        rows: list[Any] = [{"score": None, "code": None, "none": None}] * 1_500
+        path = self.jsonl([*rows, {"score": 9, "code": "9"}, {"score": 70}])
+        found = self.job(None, input=path, options=[])[1_500:]
+        self.assertEqual(
+            found.to_pydict(), {"score": [9, 70], "code": ["9", None], "none": [None] * 2}
+        )
+
+    def test_lists_and_objects_of_json_stay_nested(self) -> None:
+        rows: list[Any] = [
+            {"links": ["a", "b"], "meta": {"lang": "fi", "size": [1, 0.5]}, "mixed": [1, "a"]},
+            {"links": [], "meta": None, "mixed": None},
+        ]
+        found = self.job(None, input=self.jsonl(rows), options=[]).to_pylist()
+        self.assertEqual(found, [rows[0] | {"mixed": '[1, "a"]'}, rows[1]])
+        path = self.jsonl([{"meta": {"a": 1}}] * 1_100 + [{"meta": {"late": 1}}])
+        with self.assertRaisesRegex(kontiki.KontikiError, "the column 'meta' .*'late'"):
+            self.job(None, input=path, options=["--max-failures=1"])
+        found = self.job(None, input=path, schema={"meta": "text"}, options=[])
+        self.assertEqual(found["meta"][-1].as_py(), '{"late": 1}')
+
+    def test_csv_has_a_null_marker(self) -> None:
+        path = self.dir / "ozone.csv"
+        path.write_text("day,ozone\n1,41\n2,NA\n3,12\n")
+        found = self.job(None, input=path, null="NA", options=[])
+        self.assertEqual(found["ozone"].to_pylist(), [41, None, 12])
+        rows = kontiki.mapreduce(lambda row: [row], input=path, null="NA", workers=1).rows()
+        self.assertEqual([row["ozone"] for row in rows], [41, None, 12])
+
+    def test_categories_of_several_files_are_combined(self) -> None:
+        names = [f"town {n}" for n in range(180)]
+        for at in range(2):
+            codes = pa.array(range(90), pa.int8())
+            self.parquet(str(at), town=pa.DictionaryArray.from_arrays(codes, names[at * 90 :][:90]))
+        self.assertEqual(self.job(None, workers=1, options=[])["town"].to_pylist(), names)
+        self.parquet("2", town=["plain"])
+        self.assertEqual(self.job(None), pa.table({"town": [*names, "plain"]}))
+
+    def test_intervals_and_matrices_are_written(self) -> None:
+        start, took = datetime.datetime(2023, 3, 9, 8), datetime.timedelta(days=1, minutes=40)
+        self.parquet("a", start=[start, None], stop=[start + took, None])
+        found = self.job(lambda trips: duckdb.sql("select stop - start took from trips"))
+        self.assertEqual(found["took"].to_pylist(), [took, None])
+        found = self.job(lambda _: {"v": np.arange(6.0).reshape(3, 2).T})
+        self.assertEqual(found["v"].to_pylist(), [[0, 2, 4], [1, 3, 5]])
+
+    def test_a_decimal_result_is_a_number_with_all_its_digits(self) -> None:
+        self.parquet("a", n=[1])
+        long = Decimal("1234567890123456.789")
+        pairs = [("short", Decimal("3.35")), ("long", long)]
+        result = kontiki.mapreduce(lambda _: pairs, input=self.dir / "in", rows=True, workers=1)
+        self.assertEqual(list(result.items()), [("short", 3.35), ("long", long)])
+
+
+class Calls(Job):
+    def sizes(self, **arguments: Any) -> Any:
+        def size(rows: pa.Table) -> Any:
+            return {"rows": [len(rows)], "bytes": [rows.nbytes]}
+
+        return self.job(size, workers=1, options=[], **arguments).to_pydict()
+
+    def test_a_call_is_limited_by_its_decoded_size_and_its_rows(self) -> None:
+        self.parquet("a", prompt=["p"] * 100 + ["p" * 5_000] * 1_900)
+        text = self.jsonl([{"text": f"note {n:0150}"} for n in range(2_000)])
+        for source in self.dir / "in", text:
+            found = self.sizes(input=source, batch_bytes=65_536)
+            self.assertEqual(sum(found["rows"]), 2_000)
+            self.assertLess(max(found["bytes"]), 2 * 65_536)
+        self.parquet("a", prompt=["p"] * 2_000)
+        self.assertEqual(self.sizes(batch_rows=900)["rows"], [900, 900, 200])
+
+    def test_tasks_share_the_rows_of_one_row_group(self) -> None:
+        texts = [f"sentence {n}" for n in range(4_001)]
+        self.parquet("a", text=texts)
+
+        def marked(rows: Any) -> Any:
+            rows = pa.table(rows)
+            task = int(os.environ["mapreduce_task_partition"])  # noqa: SIM112
+            return {"text": rows["text"], "task": [task] * len(rows)}
+
+        for batches in True, "duckdb":
+            options = ["--split-size=1KiB"]
+            found = self.job(marked, batches=batches, workers=3, options=options).to_pydict()
+            self.assertEqual((found["text"], set(found["task"])), (texts, {0, 1, 2}))
+        found = self.job(marked, batch_rows=50, workers=1, options=[]).to_pydict()
+        self.assertEqual(found["text"], texts)
+        self.assertGreater(len(set(found["task"])), 4)
+
+    def test_a_model_is_loaded_once_for_all_tasks_of_a_worker(self) -> None:
+        for n in range(6):
+            self.parquet(str(n), n=[n])
+        # It is too large to be shipped with the job.
+        (self.dir / "weights").write_text("10".ljust(33 << 20))
+        script = """if True:
+            import functools, kontiki, pathlib
+
+            @functools.cache
+            def weight():
+                print("loaded")
+                return int(pathlib.Path("weights").read_text())
+
+            class Model:
+                def __init__(self):
+                    print("built")
+
+                def __call__(self, rows):
+                    print("called")
+                    return {"n": [rows["n"][0].as_py() * weight()]}
+
+            result = kontiki.mapreduce(Model, input="in", output="out", batches=True, workers=1,
+                files="weights", options=["--split-size=100"])
+            assert [row["n"] for row in result.rows()] == [0, 10, 20, 30, 40, 50]"""
+        subprocess.run([sys.executable, "-c", script], cwd=self.dir, check=True)
+        logs = sorted(it.read_text().split() for it in self.dir.glob("out/_kontiki/logs/*/*"))
+        self.assertEqual(logs, [["built", "called", "loaded"]] + [["called"]] * 5)
+
+
+# Its mapper is not deterministic. At the row in the file `stop`, it sends that file's signal.
+SCRIPT = """
+import os, pathlib, random, sys, kontiki
+HERE, SEEN = pathlib.Path.cwd(), {"a", "b", "c", "d"}
+
+class Work:
+    def __call__(self, rows):
+        import helper
+        n = rows["n"][0].as_py()
+        if n == 3 and (HERE / "stop").exists():
+            (HERE / "stop").unlink()
+            helper.stop()
+        with (HERE / "calls").open("a") as file:
+            file.write(str(n))
+        return {"n": [n * helper.FACTOR], "random": [random.random() + len(SEEN)]}
+
+kontiki.mapreduce(Work, input="in", output="out", batches=True, workers=int(sys.argv[1]),
+    resume=None if len(sys.argv) < 3 else False, overwrite=True,
+    options=["--split-size=100", "--max-failures=1", "--no-backups"])
+"""
+HELPER = """
+import os, pathlib, signal
+FACTOR = 1
+
+def parent(process):
+    return int(pathlib.Path(f"/proc/{process}/stat").read_text().rsplit(")", 1)[1].split()[1])
+
+def stop():
+    worker = parent(os.getpgrp())
+    %s
+"""
+
+
+class Resuming(Job):
+    def prepare(self, stop: str) -> None:
+        for n in range(6):
+            self.parquet(str(n), n=[n])
+        (self.dir / "job.py").write_text(SCRIPT)
+        (self.dir / "helper.py").write_text(HELPER % stop)
+
+    def script(self, *arguments: str) -> tuple[str, str]:
+        """The rows that the mapper computed, and the messages."""
+        (self.dir / "calls").write_text("")
+        command = [sys.executable, "job.py", *arguments]
+        ended = subprocess.run(command, cwd=self.dir, capture_output=True, text=True, check=False)
+        return "".join(sorted((self.dir / "calls").read_text())), ended.stderr
+
+    def interrupt(self) -> None:
+        (self.dir / "stop").touch()
+        calls, messages = self.script("1")
+        self.assertEqual(calls, "012", messages)
+
+    def output(self) -> list[int]:
+        self.command("verify", "out")
+        return [row["n"] for row in kontiki.Result(self.dir / "out").rows()]
+
+    def test_a_killed_job_resumes_with_other_workers_and_a_finished_one_does_not(self) -> None:
+        self.prepare("os.kill(parent(worker), signal.SIGKILL); signal.pause()")
+        self.interrupt()
+        calls, messages = self.script("2")
+        self.assertEqual(calls, "345", messages)
+        self.assertIn("reused 3 of 6 map tasks", messages)
+        self.assertEqual(self.output(), list(range(6)))
+        self.assertEqual(self.script("1")[0], "012345")
+
+    def test_random_results_outlive_their_worker(self) -> None:
+        self.prepare("os.kill(worker, signal.SIGKILL); os._exit(1)")
+        (self.dir / "stop").touch()
+        self.assertEqual(self.script("1"), ("012345", ""))
+        self.assertEqual(self.output(), list(range(6)))
+
+    def test_changed_input_is_mapped_again_even_if_its_size_is_the_same(self) -> None:
+        self.prepare("raise ValueError")
+        self.interrupt()
+        self.parquet("1", n=[7])
+        self.assertEqual(self.script("1")[0], "3457")
+        self.assertEqual(self.output(), [0, 7, 2, 3, 4, 5])
+
+    def test_a_changed_module_or_the_user_starts_afresh(self) -> None:
+        self.prepare("raise ValueError")
+        self.interrupt()
+        helper = self.dir / "helper.py"
+        helper.write_text(helper.read_text().replace("FACTOR = 1", "FACTOR = 10"))
+        self.interrupt()
+        self.assertEqual(self.script("1", "afresh")[0], "012345")
+        self.assertEqual(self.output(), list(range(0, 60, 10)))
+
+    def test_slow_map_tasks_are_kept_when_the_reducer_fails(self) -> None:
+        self.parquet("a", n=[1, 2])
+        calls, ready = self.dir / "calls", self.dir / "ready"
+
+        def slow(rows: pa.Table) -> Any:
+            with calls.open("a") as file:
+                file.write(".")
+            # This is the function's work, which must be worth storing.
+            time.sleep(1)
+            return rows
+
+        def total(rows: pa.Table) -> Any:
+            return {"n": [sum(rows["n"].to_pylist()) + int(ready.read_text())]}
+
+        with self.assertRaisesRegex(kontiki.KontikiError, "FileNotFoundError"):
+            self.job(slow, total, output=self.dir / "out")
+        ready.write_text("0")
+        self.assertEqual(self.job(slow, total, output=self.dir / "out"), pa.table({"n": [3]}))
+        self.assertEqual(calls.read_text(), ".")
+
+
+class Guides(Job):
+    def test_minhash_keeps_one_of_each_group_of_near_duplicates(self) -> None:
+        words = random.Random(1)
+        texts = [" ".join(f"w{words.randrange(5_000)}" for _ in range(200)) for _ in range(40)]
+        copies = [f"{text.upper()} read more" for text in texts[:10]] + texts[5:15]
+        self.parquet("a", id=range(42), text=[*texts, "too short", None])
+        self.parquet("b", id=range(100, 120), text=copies)
+        guide = runpy.run_path(str(ROOT / "docs/guide/minhash.py"))
+        result = guide["deduplicate"](self.dir / "in", self.dir / "out", workers=2)
+        self.assertEqual(result.to_arrow()["id"].to_pylist(), list(range(42)))
+
+    def test_vectors_are_clustered_and_their_labels_joined_back(self) -> None:
+        class CountWords:
+            """Takes the place of the guide's model, which is a large download."""
+
+            def __call__(self, documents: pa.Table) -> Any:
+                texts = documents["text"].to_pylist()
+                counts = [[text.count("cat"), text.count("tax")] for text in texts]
+                return {"id": documents["id"], "v": np.array(counts, np.float32)}
+
+        texts = ["cat " * (n + 5) + "tax" if n % 2 else "tax " * (n + 5) for n in range(70)]
+        self.parquet("a", id=range(70), text=texts)
+        guide = runpy.run_path(str(ROOT / "docs/guide/topics.py"))
+        found = guide["topics"](self.dir / "in", self.dir, 2, CountWords, workers=2).to_arrow()
+        rows = found.sort_by("id").to_pydict()
+        self.assertEqual(rows["text"], texts)
+        self.assertIn(rows["cluster"], ([0, 1] * 35, [1, 0] * 35))
