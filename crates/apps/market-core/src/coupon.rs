@@ -1,11 +1,14 @@
 //! Coupons and their usage limits.
 //!
-//! An unpaid order counts as one use until its reservation expires.
+//! An unpaid order counts as one use until its reservation expires. The limit per buyer applies to
+//! the account or the guest, and also to each of the buyer's e-mail addresses.
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use crate::key::Key;
 use crate::limits::{COUPONS_MAX, HOLDS_MAX, WORD_BYTES_MAX};
+use crate::mail::Contact;
 use crate::order::{Order, OrderId};
 use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Moment, Money, Party, Refusal};
@@ -107,6 +110,48 @@ impl Entity for CouponUse {
     }
 }
 
+/// The uses of a coupon with one e-mail address. Internal.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct AddressUse {
+    /// The number of uses by settled orders.
+    pub used: u64,
+    /// Unpaid orders. They count while they are in [`Coupon::pending`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pending: Vec<OrderId>,
+}
+
+impl Entity for AddressUse {
+    /// The code and the digest of the address.
+    type Id = (Box<str>, Box<str>);
+
+    fn key((code, digest): &Self::Id) -> Key {
+        Key::of("coupon-address", &[digest, code])
+    }
+}
+
+/// Records in an order under which addresses its coupon counts: that of the checkout, and that of
+/// the buyer's `account`. Returns their [`AddressUse`] ids, or none if it had them already. Internal.
+#[doc(hidden)]
+pub fn assign_addresses(order: &mut Order, account: &str) -> Vec<(Box<str>, Box<str>)> {
+    if !order.details.coupon_addresses.is_empty() {
+        return Vec::new();
+    }
+    let addresses = [&*order.details.email, account].into_iter().filter(|it| !it.is_empty());
+    order.details.coupon_addresses = addresses.map(digest).collect();
+    address_ids(order)
+}
+
+/// A digest, because the record outlives an account and its address.
+fn digest(address: &str) -> Box<str> {
+    hex::encode(&Sha256::digest(address.to_ascii_lowercase())[..16]).into()
+}
+
+fn address_ids(order: &Order) -> Vec<(Box<str>, Box<str>)> {
+    let digests = order.details.coupon_addresses.iter();
+    digests.filter_map(|digest| Some((order.coupon.clone()?, digest.clone()))).collect()
+}
+
 /// The codes of a seller's coupons.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Issued {
@@ -198,9 +243,8 @@ pub(crate) fn redeem(
         line.off += part;
         (left, rest) = (left - part, rest - total);
     }
-    claim(txn, &user, &order.id, until)?;
     order.coupon = Some(code.into());
-    Ok(())
+    claim(txn, buyer, order, until)
 }
 
 /// `of * part / whole`, without overflow.
@@ -212,14 +256,21 @@ fn share(of: i64, part: i64, whole: i64) -> i64 {
     i64::try_from(share).expect("a part of an amount is no larger")
 }
 
-/// Counts a use, if there is one left.
+/// Counts a use of the order's coupon, if there is one left.
 pub(crate) fn claim(
     txn: &mut Transaction<'_>,
-    user: &(Box<str>, Party),
-    order: &OrderId,
+    buyer: &Party,
+    order: &mut Order,
     until: Option<Moment>,
 ) -> Result<(), Halt> {
-    txn.need([Coupon::key(&user.0), CouponUse::key(user)])?;
+    let Some(code) = order.coupon.clone() else {
+        return Ok(());
+    };
+    let user = &(code, buyer.clone());
+    txn.need([Coupon::key(&user.0), CouponUse::key(user), Contact::key(buyer)])?;
+    assign_addresses(order, &txn.get::<Contact>(buyer)?.unwrap_or_default().address);
+    let (addresses, order) = (address_ids(order), &order.id);
+    txn.need(addresses.iter().map(AddressUse::key))?;
     let Some(found) = txn.get::<Coupon>(&user.0)? else {
         return Ok(());
     };
@@ -232,7 +283,18 @@ pub(crate) fn claim(
         let why = format!("coupon {}: it was used up", user.0);
         return Err(Refusal::State(why.into()).into());
     }
-    if used.used + mine as u64 >= coupon.buyer_uses_max {
+    let (mut most, mut by_address) = (used.used + mine as u64, Vec::new());
+    for id in addresses {
+        let mut uses = AddressUse::clone(&*txn.get(&id)?.unwrap_or_default());
+        uses.pending.retain(|order| coupon.pending.iter().any(|it| it.order == *order));
+        most = most.max(uses.used + uses.pending.len() as u64);
+        match until {
+            Some(_) => uses.pending.push(order.clone()),
+            None => uses.used += 1,
+        }
+        by_address.push((id, uses));
+    }
+    if most >= coupon.buyer_uses_max {
         let why = format!("coupon {}: you have used it", user.0);
         return Err(Refusal::State(why.into()).into());
     }
@@ -251,6 +313,27 @@ pub(crate) fn claim(
     }
     txn.put::<Coupon>(&*user.0, coupon);
     txn.put(user, used);
+    for (id, uses) in by_address {
+        txn.put(&id, uses);
+    }
+    Ok(())
+}
+
+/// Also counts an order's coupon under its corrected e-mail address. The order keeps its discount.
+pub(crate) fn add_address(txn: &mut Transaction<'_>, order: &mut Order) -> Result<(), Halt> {
+    let Some(code) = order.coupon.clone() else {
+        return Ok(());
+    };
+    let id = (code, digest(&order.details.email));
+    if order.details.coupon_addresses.insert(id.1.clone()) {
+        let mut uses = AddressUse::clone(&*txn.get(&id)?.unwrap_or_default());
+        if order.is_settled() {
+            uses.used += 1;
+        } else {
+            uses.pending.push(order.id.clone());
+        }
+        txn.put(&id, uses);
+    }
     Ok(())
 }
 
@@ -294,6 +377,11 @@ pub(crate) fn return_use(
     let used = txn.get::<CouponUse>(&user)?.map_or(0, |it| it.used);
     let used = used.saturating_sub(1);
     txn.put(&user, CouponUse { used });
+    for id in address_ids(order) {
+        let mut uses = AddressUse::clone(&*txn.get(&id)?.unwrap_or_default());
+        uses.used = uses.used.saturating_sub(1);
+        txn.put(&id, uses);
+    }
     // The audit counts one use for each settled order that names a coupon.
     order.coupon = None;
     Ok(())

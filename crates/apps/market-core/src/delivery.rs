@@ -142,7 +142,8 @@ fn cancel_parts(
         }
         let back = open.iter().map(|seller| order.part_total(seller).minor);
         let back = Money::new(back.sum(), order.currency);
-        payment::give_back(txn, &id.0, &mut order, back)?;
+        let borne = open.iter().map(|seller| order.reversed(seller)).sum();
+        payment::give_back(txn, &id.0, &mut order, back, Some(borne))?;
         coupon::return_use(txn, &id.0, &mut order, &open)?;
     } else {
         // An order is never paid in part.

@@ -5,14 +5,22 @@
 
 use core::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::Party;
+use crate::address::Address;
 use crate::cart::{Cart, add, set};
+use crate::delivery::tell_buyer;
 use crate::key::{Key, kind};
-use crate::order::Order;
+use crate::mail::{check_address, redirect_order};
+use crate::order::{Order, OrderId};
 use crate::party::GUEST;
-use crate::transaction::{Halt, Transaction};
+use crate::transaction::{Entity, Halt, Transaction};
+use crate::words::Home;
+use crate::{Moment, Party, Refusal, coupon};
+
+/// Guest orders that an account lists. Older ones still open by their links.
+pub const ADOPTED_MAX: usize = 1_000;
 
 /// How long a guest's cookie, cart and saved address are kept.
 pub const LIFE: Duration = Duration::from_hours(30 * 24);
@@ -76,4 +84,75 @@ pub fn merge_cart(
         }
     }
     Ok(())
+}
+
+/// The orders that an account's browsers placed as guests before they signed in.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Adopted {
+    /// The time of each order, with its guest and its number, newest first.
+    pub orders: Vec<(Moment, (Party, OrderId))>,
+}
+
+impl Entity for Adopted {
+    /// The account.
+    type Id = Party;
+
+    fn key(account: &Party) -> Key {
+        Key::of("adopted", &[account.id()])
+    }
+}
+
+/// Lists a guest's `orders` in the account to which the guest has signed in, and erases the guest's
+/// saved address. The orders keep their buyer, so their links and payments stay valid.
+///
+/// # Errors
+///
+/// When a record is damaged.
+pub fn adopt(
+    txn: &mut Transaction<'_>,
+    guest: &Party,
+    account: &Party,
+    orders: &[(Moment, OrderId)],
+) -> Result<(), Halt> {
+    if orders.is_empty() {
+        return Ok(());
+    }
+    let mut adopted = Adopted::clone(&*txn.get(account)?.unwrap_or_default());
+    adopted.orders.extend(orders.iter().map(|(at, order)| (*at, (guest.clone(), order.clone()))));
+    adopted.orders.sort_by(|a, b| b.cmp(a));
+    adopted.orders.dedup();
+    adopted.orders.truncate(ADOPTED_MAX);
+    txn.put(account, adopted);
+    txn.remove::<Address>(guest);
+    txn.remove::<Home>(guest);
+    Ok(())
+}
+
+/// Corrects an order's e-mail address, and writes to the new one. A guest's order gets the random
+/// `token`, because its old link may have reached the wrong person.
+///
+/// # Errors
+///
+/// When there is no such order, or the address is invalid.
+pub fn correct_email(
+    txn: &mut Transaction<'_>,
+    id: &(Party, OrderId),
+    email: &str,
+    token: &str,
+) -> Result<(), Halt> {
+    let email = check_address(email)?;
+    let found = txn.get::<Order>(id)?;
+    let found = found.ok_or_else(|| Refusal::Unknown(format!("order {}", id.1).into()))?;
+    if *found.details.email == *email {
+        return Ok(());
+    }
+    let mut order = Order::clone(&found);
+    order.details.email = email.into();
+    if id.0.is_guest() {
+        order.details.token = token.into();
+    }
+    coupon::add_address(txn, &mut order)?;
+    redirect_order(txn, &order)?;
+    txn.put(id, order);
+    tell_buyer(txn, id, &format!("the shop has changed its e-mail address to {email}"))
 }

@@ -182,11 +182,11 @@ fn price(
         Some(item) if item.price.currency != shop => (item.price.currency, "the item is listed"),
         _ => (shop, "the shop sells"),
     };
-    if currency != expected {
+    if currency.code() != expected.code() {
         let why = format!("the price is in {currency}, but {owner} in {expected}");
         return Err(Fault::invalid(Column::Currency, why));
     }
-    let price = Money::parse(text, currency);
+    let price = Money::parse(text, expected);
     let price = price.map_err(|why| Fault::invalid(Column::Price, why.to_string()))?;
     if price.minor < 1 {
         let why = format!("{text:?} is not a price: it must be more than 0");

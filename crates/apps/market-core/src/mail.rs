@@ -12,7 +12,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use self::compose::queue_notices;
-pub(crate) use self::compose::{queue_failed_refund, queue_reversal};
+pub(crate) use self::compose::{queue_dispute, queue_failed_refund, redirect_order};
 use crate::key::{Key, digits};
 use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Moment, Party, Refusal};

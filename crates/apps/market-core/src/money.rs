@@ -3,15 +3,29 @@
 use core::fmt;
 use core::str::FromStr;
 
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use unicode_normalization::UnicodeNormalization as _;
 
 use crate::Refusal;
 
 /// A three-letter currency code (ISO 4217).
-#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct Currency([u8; 3]);
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct Currency([u8; 3], Unit);
+
+/// The unit in which amounts of a currency are counted.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+enum Unit {
+    /// The minor unit of ISO 4217.
+    Standard,
+    /// Hundredths of one of [`ONCE_IN_HUNDREDTHS`].
+    Hundredths,
+}
+
+/// Currencies without a minor unit that formats up to 4 stored in hundredths. In a record, their
+/// bare code still means hundredths, and the code with [`WHOLE`] means the standard unit.
+const ONCE_IN_HUNDREDTHS: [&[u8; 3]; 7] = [b"BIF", b"DJF", b"GNF", b"KMF", b"RWF", b"VUV", b"XPF"];
+const WHOLE: &str = ":whole";
 
 /// Currencies that do not have two decimal places, with their number.
 const DIGITS: &[(&[u8; 3], usize)] = &[
@@ -48,13 +62,34 @@ const SIGNS: &[(&[u8; 3], &str)] = &[
 
 impl Currency {
     /// The only currency of the course's original market.
-    pub const USD: Self = Self(*b"USD");
+    pub const USD: Self = Self(*b"USD", Unit::Standard);
 
     /// The number of decimal places.
     #[must_use]
     pub fn digits(self) -> usize {
+        if self.needs_suffix() {
+            return 0;
+        }
         let known = DIGITS.iter().find(|(code, _)| **code == self.0);
         known.map_or(2, |(_, digits)| *digits)
+    }
+
+    /// Returns whether its amounts are hundredths, although it has no minor unit. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_in_hundredths(self) -> bool {
+        self.1 == Unit::Hundredths
+    }
+
+    /// Returns `other` if it has the same code. A code alone does not name a unit. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn or_unit_of(self, other: Self) -> Self {
+        if self.0 == other.0 { other } else { self }
+    }
+
+    fn needs_suffix(self) -> bool {
+        self.1 == Unit::Standard && ONCE_IN_HUNDREDTHS.contains(&&self.0)
     }
 
     /// Whether the prefix and suffix of an amount denote this currency.
@@ -91,6 +126,27 @@ impl Currency {
     }
 }
 
+impl Serialize for Currency {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.needs_suffix() {
+            return serializer.collect_str(&format_args!("{self}{WHOLE}"));
+        }
+        serializer.serialize_str(self.code())
+    }
+}
+
+impl<'de> Deserialize<'de> for Currency {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        let whole = text.strip_suffix(WHOLE);
+        let currency: Self = whole.unwrap_or(&text).parse().map_err(D::Error::custom)?;
+        if whole.is_none() && currency.needs_suffix() {
+            return Ok(Self(currency.0, Unit::Hundredths));
+        }
+        Ok(currency)
+    }
+}
+
 impl fmt::Display for Currency {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.code())
@@ -103,7 +159,7 @@ impl FromStr for Currency {
     fn from_str(text: &str) -> Result<Self, Refusal> {
         let code = text.trim().to_ascii_uppercase();
         match <[u8; 3]>::try_from(code.as_bytes()) {
-            Ok(code) if code.iter().all(u8::is_ascii_uppercase) => Ok(Self(code)),
+            Ok(code) if code.iter().all(u8::is_ascii_uppercase) => Ok(Self(code, Unit::Standard)),
             _ => Err(Refusal::invalid(format!(
                 "{text:?} is not a currency: use its three-letter code, such as USD"
             ))),
@@ -139,6 +195,27 @@ impl Money {
     #[must_use]
     pub const fn new(minor: i64, currency: Currency) -> Self {
         Self { minor, currency }
+    }
+
+    /// Converts it to the unit of `target`, if that has the same code. Hundredths are rounded to
+    /// the nearest whole unit. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rescaled(self, target: Currency) -> Self {
+        let currency = self.currency.or_unit_of(target);
+        let minor = match (self.currency.1, currency.1) {
+            (Unit::Standard, Unit::Hundredths) => self.minor.saturating_mul(100),
+            (Unit::Hundredths, Unit::Standard) => self.minor.saturating_add(50).div_euclid(100),
+            (Unit::Standard, Unit::Standard) | (Unit::Hundredths, Unit::Hundredths) => self.minor,
+        };
+        Self { minor, currency }
+    }
+
+    /// Converts it to the minor unit of ISO 4217. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn standard(self) -> Self {
+        self.rescaled(Currency(self.currency.0, Unit::Standard))
     }
 
     /// The amount without its currency: `1299.00`.
@@ -423,6 +500,23 @@ mod tests {
         }
         for symbol in SYMBOLS.split_whitespace() {
             assert!(symbol.nfkc().eq(symbol.chars()), "{symbol} is not normalized");
+        }
+    }
+
+    #[test]
+    fn stored_amounts_keep_their_unit_and_new_ones_have_that_of_iso_4217() {
+        for code in ["BIF", "DJF", "GNF", "KMF", "RWF", "VUV", "XPF"] {
+            let stored = format!(r#"{{"minor":70050,"currency":"{code}"}}"#);
+            let old: Money = serde_json::from_str(&stored).unwrap();
+            assert_eq!(old.to_string(), format!("700.50 {code}"));
+            assert_eq!(serde_json::to_string(&old).unwrap(), stored);
+            let new = Money::parse("701", code.parse().unwrap()).unwrap();
+            assert_eq!((new.minor, old.standard()), (701, new));
+            assert_eq!(new.rescaled(old.currency).minor, 70_100);
+            assert_eq!(new.rescaled(Currency::USD), new);
+            let stored = serde_json::to_string(&new).unwrap();
+            assert_eq!(serde_json::from_str::<Money>(&stored).unwrap(), new);
+            Money::parse("700.50", new.currency).unwrap_err();
         }
     }
 

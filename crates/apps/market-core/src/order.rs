@@ -152,7 +152,7 @@ pub struct Details {
     /// When each seller recorded a direct payment.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub received: BTreeMap<Party, Moment>,
-    /// Refunds and disputes that began at the provider. Internal.
+    /// The refunds and disputes at the provider. Internal.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Reversals::is_empty")]
     pub reversals: Reversals,
@@ -162,6 +162,9 @@ pub struct Details {
     /// Set while a delayed payment is undecided.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub(crate) is_processing: bool,
+    /// The digests of the e-mail addresses under which its coupon counts.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) coupon_addresses: BTreeSet<Box<str>>,
     /// The secret in the link to a guest's order.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) token: Box<str>,

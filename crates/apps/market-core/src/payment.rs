@@ -13,6 +13,7 @@
 
 #[doc(hidden)]
 pub mod machine;
+pub(crate) mod repayment;
 
 use core::time::Duration;
 
@@ -91,6 +92,17 @@ pub struct Message {
     pub amount: Money,
 }
 
+impl Message {
+    /// Returns the amount in the unit of the order's currency, if the codes are the same.
+    fn amount_for(&self, order: &Order) -> Money {
+        if *self.provider == *PROVIDER {
+            return self.amount.rescaled(order.currency);
+        }
+        // Other providers repeat the number that the shop gave them.
+        Money::new(self.amount.minor, self.amount.currency.or_unit_of(order.currency))
+    }
+}
+
 /// Messages that arrived before their order existed.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(transparent)]
@@ -143,7 +155,7 @@ pub struct Refund {
 }
 
 impl Entity for Refund {
-    /// The order, the payment's reference, and the amount refunded before.
+    /// The order, the payment's reference, and a number that no other of its tasks has.
     type Id = (OrderId, Box<str>, i64);
 
     fn key((order, reference, before): &Self::Id) -> Key {
@@ -211,13 +223,11 @@ fn reserve(
     if !can_be_had(txn, order)? {
         return Ok(Some("an item of this order is no longer available"));
     }
-    if let Some(code) = &order.coupon {
-        match coupon::claim(txn, &(code.clone(), buyer.clone()), &order.id, Some(until)) {
-            Err(Halt::Refused(Refusal::State(_))) => {
-                return Ok(Some("the coupon of this order is no longer available"));
-            }
-            claimed => claimed?,
+    match coupon::claim(txn, buyer, order, Some(until)) {
+        Err(Halt::Refused(Refusal::State(_))) => {
+            return Ok(Some("the coupon of this order is no longer available"));
         }
+        claimed => claimed?,
     }
     hold_all(txn, &holder(&order.id), order, until)?;
     if let Pay::Due { until: end, .. } = &mut order.pay {
@@ -282,8 +292,7 @@ pub fn on_message(
     };
     let mut order = Order::clone(&order);
     apply(txn, &id.0, &mut order, message)?;
-    txn.put(id, order);
-    Ok(())
+    repayment::store(txn, id, order)
 }
 
 /// Takes the messages that arrived before their order.
@@ -327,16 +336,25 @@ fn apply(
         }
         return Ok(());
     }
-    let amount = message.amount;
+    let amount = message.amount_for(order);
     let (provider, reference) = (&message.provider, &message.reference);
     let payment = Payment::new(provider, reference, amount, txn.now());
-    order.payments.push(payment);
     note(txn, What::Paid, buyer, &order.id, amount);
+    // A bank debit can be refunded while it is processed, so its refunds may be known already.
+    let (repaid, is_gone) = (order.repaid(&payment), order.books(&payment).is_gone());
+    if repaid > 0 {
+        let repaid = Money::new(repaid, amount.currency);
+        note(txn, What::Refunded, buyer, &order.id, repaid);
+        tell_buyer(txn, &id, &format!("you get {repaid} back"))?;
+    }
+    let is_gone = is_gone && repaid > 0;
+    order.payments.push(payment);
     // Stripe takes a payment only in a session, which began while the price held.
     let is_agreed =
         **provider == *PROVIDER || matches!(order.pay, Pay::Due { until, .. } if txn.now() < until);
     if matches!(order.pay, Pay::Due { .. })
         && amount == order.total()
+        && !is_gone
         && (is_agreed || price_holds(txn, order)?)
         && can_be_had(txn, order)?
         && has_coupon(txn, buyer, order)?
@@ -351,74 +369,55 @@ fn apply(
         order.pay = Pay::Off;
     }
     let what = match order.is_cancelled() {
+        true if is_gone => "it is cancelled, as its payment went back".to_owned(),
         true => format!("it can no longer be delivered: {amount} will be refunded"),
         false => format!("an unexpected payment of {amount} will be refunded"),
     };
     tell_buyer(txn, &id, &what)?;
-    let last = order.payments.len() - 1;
-    refund(txn, buyer, order, last, amount.minor);
-    Ok(())
+    let before = order.clone();
+    order.payments.last_mut().expect("the payment was added above").back = amount.minor;
+    repayment::book(txn, &id, &before, order).map(drop)
 }
 
 /// Confirms the order's pending coupon use. Returns false if the coupon is no longer available.
 pub(crate) fn has_coupon(
     txn: &mut Transaction<'_>,
     buyer: &Party,
-    order: &Order,
+    order: &mut Order,
 ) -> Result<bool, Halt> {
-    let Some(code) = &order.coupon else {
-        return Ok(true);
-    };
-    match coupon::claim(txn, &(code.clone(), buyer.clone()), &order.id, None) {
+    match coupon::claim(txn, buyer, order, None) {
         Ok(()) => Ok(true),
         Err(Halt::Refused(_)) => Ok(false),
         Err(Halt::Missing) => Err(Halt::Missing),
     }
 }
 
-/// Requests refunds of an order's payments. A direct order has none.
+/// Grants refunds of an order's payments. A direct order has none. A cancellation names what the
+/// cancelled parts have `borne` of earlier reversals, which the buyer does not get again.
 pub(crate) fn give_back(
     txn: &mut Transaction<'_>,
     buyer: &Party,
     order: &mut Order,
     amount: Money,
+    borne: Option<i64>,
 ) -> Result<(), Halt> {
-    let (mut left, mut back) = (amount.minor, 0);
-    for at in 0..order.payments.len() {
-        let payment = &order.payments[at];
-        let part = left.min(payment.amount.minor - payment.back);
-        if part > 0 {
-            back += refund(txn, buyer, order, at, part);
-            left -= part;
-        }
+    if order.payments.is_empty() {
+        return Ok(());
     }
-    let back = Money::new(back, amount.currency);
+    let (id, before, mut left) = ((buyer.clone(), order.id.clone()), order.clone(), amount.minor);
+    if let Some(borne) = borne {
+        order.details.reversals.absorb(borne, amount.minor);
+    }
+    for payment in &mut order.payments {
+        let part = left.min(payment.amount.minor - payment.back);
+        payment.back += part;
+        left -= part;
+    }
+    let back = Money::new(repayment::book(txn, &id, &before, order)?, amount.currency);
     if back.minor > 0 {
-        let id = (buyer.clone(), order.id.clone());
         tell_buyer(txn, &id, &format!("you get {back} back"))?;
     }
     Ok(())
-}
-
-/// Writes a refund task. Returns how much the buyer gets that reversals have not returned already.
-fn refund(
-    txn: &mut Transaction<'_>,
-    buyer: &Party,
-    order: &mut Order,
-    at: usize,
-    minor: i64,
-) -> i64 {
-    let payment = &order.payments[at];
-    let (before, currency) = (order.repaid(payment), payment.amount.currency);
-    // The key includes the order's refunded total, so the record is new.
-    let id = (order.id.clone(), payment.reference.clone(), payment.back);
-    txn.put_counted(&id, payment.refund(&(buyer.clone(), order.id.clone()), minor));
-    order.payments[at].back += minor;
-    let more = order.repaid(&order.payments[at]) - before;
-    if more > 0 {
-        note(txn, What::Refunded, buyer, &order.id, Money::new(more, currency));
-    }
-    more
 }
 
 /// Records that the provider has completed a refund.

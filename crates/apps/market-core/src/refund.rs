@@ -12,7 +12,7 @@ use crate::delivery::{existing_part, restock, tell_buyer};
 use crate::limits::{NOTE_CHARS_MAX, REFUNDS_PER_PART_MAX};
 use crate::order::{Order, OrderId, PartState, Pay};
 use crate::payment::Payment;
-use crate::reversal::State;
+use crate::reversal::Books;
 use crate::settings::seller_name;
 use crate::stripe::smallest_charge;
 use crate::transaction::{Halt, Transaction};
@@ -78,8 +78,19 @@ impl Order {
     #[doc(hidden)]
     #[must_use]
     pub fn repaid(&self, payment: &Payment) -> i64 {
-        let reversed = self.details.reversals.sum(&payment.reference, State::is_with_buyer);
-        payment.back + reversed.min(payment.amount.minor - payment.back).max(0)
+        self.books(payment).promised()
+    }
+
+    pub(crate) fn books<'a>(&'a self, payment: &'a Payment) -> Books<'a> {
+        self.details.reversals.books(&payment.reference, payment.amount.minor, payment.back)
+    }
+
+    /// What the buyer is still owed of each refund that failed at the provider.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn failed_refunds(&self) -> Vec<Money> {
+        let failures = self.payments.iter().flat_map(|it| self.books(it).failures());
+        failures.filter(|it| it.1 > 0).map(|it| Money::new(it.1, self.currency)).collect()
     }
 
     /// A seller's share of what reversals have returned beyond the shop's own refunds. A provider
@@ -147,7 +158,7 @@ pub fn grant(
     }
     let amount = Money::new(credit.amount, order.currency);
     if order.pay == Pay::Paid {
-        payment::give_back(txn, &id.0, &mut order, amount)?;
+        payment::give_back(txn, &id.0, &mut order, amount, None)?;
     } else if amount.minor > 0 {
         let seller = seller_name(txn, seller)?;
         tell_buyer(txn, id, &format!("{seller} refunds {amount} directly"))?;

@@ -7,12 +7,13 @@ use core::str::FromStr;
 
 use crate::address::Address;
 use crate::order::{Order, PartState, Pay};
+use crate::reversal::State;
 use crate::{Moment, Money, Party, Refusal};
 
 /// The export's first line. The byte order mark tells spreadsheets that the file is UTF-8.
 pub const HEADER: &str = "\u{feff}order,date,status,payment,buyer,seller,type,id,sku,name,quantity,\
     unit_price,discount,amount,currency,coupon,carrier,tracking_number,recipient,street,street2,\
-    city,region,postal_code,country,phone,address,email\r\n";
+    city,region,postal_code,country,phone,address,email,payment_status\r\n";
 
 /// A spreadsheet evaluates a cell that starts with one of these; some also take full-width forms.
 const FORMULA_STARTS: [char; 8] =
@@ -192,11 +193,27 @@ pub fn rows(buyer: &Party, order: &Order, seller: &Party) -> String {
         row(refund.at, ["refund", &refund.id, "", &refund.reason], numbers);
     }
     let reversed = order.reversed(seller);
-    if let Some(last) = order.details.reversals.all().last().filter(|_| reversed > 0) {
+    if let Some(last) =
+        order.details.reversals.all().iter().rfind(|it| reversed > 0 && it.extra() > 0)
+    {
         let texts = ["refund", &last.id, "", "Refunded or charged back at the payment provider"];
         row(last.at, texts, ["0".to_owned(), none(), none(), money(-reversed)]);
     }
     rows
+}
+
+/// Says whether the money for a seller's part has arrived, and whether a bank has taken it back.
+fn payment_status(order: &Order, seller: &Party) -> &'static str {
+    let has = |state| order.details.reversals.all().iter().any(|it| it.state == state);
+    match order.pay {
+        Pay::Direct if order.details.received.contains_key(seller) => "paid",
+        Pay::Due { .. } if order.details.is_processing => "processing",
+        Pay::Direct | Pay::Due { .. } => "unpaid",
+        Pay::Off if order.payments.is_empty() => "unpaid",
+        Pay::Paid | Pay::Off if has(State::Disputed) => "disputed",
+        Pay::Paid | Pay::Off if has(State::Lost) => "charged_back",
+        Pay::Paid | Pay::Off => "paid",
+    }
 }
 
 /// The cells from `currency` on.
@@ -221,6 +238,7 @@ fn tail(order: &Order, seller: &Party) -> String {
         field(|it| &it.phone),
         &order.address.replace('\n', ", "),
         &order.details.email,
+        payment_status(order, seller),
     ];
     cells.map(cell).join(",")
 }

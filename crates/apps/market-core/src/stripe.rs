@@ -20,7 +20,7 @@ use crate::key::Key;
 use crate::mail::queue_failed_refund;
 use crate::order::{Order, OrderId, Pay};
 use crate::payment::machine::{Fact, OrderRef, observe};
-use crate::payment::{Event, Message, Refund};
+use crate::payment::{Event, Message, Refund, repayment};
 use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Moment, Party, Refusal};
 
@@ -257,19 +257,20 @@ pub fn refund_id(key: &Key, refund: &Refund) -> String {
     format!("refund-{}", &format!("{digest:x}")[..32])
 }
 
-/// A refund that Stripe rejected or could not deliver. An administrator has to settle it by hand.
+/// A refund that Stripe rejected or could not deliver, in the administrator's queue. The order's
+/// list of refunds determines its amount and whether it is settled.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct FailedRefund {
-    /// The refund.
+    /// The refund, with the amount that is still owed.
     pub refund: Refund,
     /// Stripe's reason.
     pub reason: Box<str>,
-    /// Set by the administrator. The record stays, so that a repeated webhook is recognized.
+    /// Set once nothing is owed. The record stays, so that the buyer is told only once.
     pub is_settled: bool,
 }
 
 impl Entity for FailedRefund {
-    /// Its [`refund_id`].
+    /// Its [`refund_id`], or Stripe's id for a refund that began in the Dashboard.
     type Id = str;
 
     fn key(id: &str) -> Key {
@@ -310,7 +311,18 @@ pub fn refund_failed(
 pub fn settle(txn: &mut Transaction<'_>, id: &str) -> Result<(), Halt> {
     let failed = txn.get::<FailedRefund>(id)?;
     let failed = failed.ok_or_else(|| Refusal::Unknown("such refund".into()))?;
-    let settled = FailedRefund { is_settled: true, ..FailedRefund::clone(&failed) };
-    txn.put(id, settled);
-    Ok(())
+    if failed.is_settled {
+        return Ok(());
+    }
+    txn.put(id, FailedRefund { is_settled: true, ..FailedRefund::clone(&failed) });
+    let key = (failed.refund.buyer.clone(), failed.refund.order.clone());
+    let Some(found) = txn.get::<Order>(&key)? else {
+        return Ok(());
+    };
+    let mut order = Order::clone(&found);
+    let failures = found.payments.iter().flat_map(|it| found.books(it).failures());
+    for (_, owed) in failures.filter(|(it, _)| it.name() == id) {
+        order.details.reversals.settle(id, owed);
+    }
+    repayment::store(txn, &key, order)
 }

@@ -16,7 +16,7 @@ use market_core::listing::Listing;
 use market_core::picture::{Gallery, LOGO, Picture};
 use market_core::search::{Counts, Found, Query};
 use market_core::settings::{SETTINGS_EDIT, Settings, ShopCurrency};
-use market_core::{Entity as _, Money, Party, Refusal};
+use market_core::{Currency, Entity as _, Money, Party, Refusal};
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
@@ -147,6 +147,13 @@ impl Catalogue {
         let next = found.last().map(|item| item.id).filter(|_| has_more);
         let offers = self.offers(found).await?;
         Ok(OfferPage { offers, count, next })
+    }
+
+    /// Returns the currencies in which loaded items have prices in hundredths of the smallest unit.
+    pub(crate) fn currencies_in_hundredths(&self) -> BTreeSet<Currency> {
+        let known = self.known.read();
+        let currencies = known.items.values().map(|item| item.price.currency);
+        currencies.filter(|it| it.is_in_hundredths()).collect()
     }
 
     /// Returns the currency of most of the loaded web shop items.

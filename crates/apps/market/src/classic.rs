@@ -75,7 +75,7 @@ fn item(item: &goods::Item, left: i64, price: Money) -> pb::Item {
         category: category_number(item.category).into(),
         description: item.description.to_string(),
         quantity: left.min(market_core::limits::QUANTITY_MAX),
-        price_cents: price.minor,
+        price_cents: price.standard().minor,
         seller_address: item.seller.name().to_owned(),
         rating: item.rating.average(),
         ratings: item.rating.count,

@@ -1,25 +1,29 @@
 //! The version of the market's records, and the migrations from earlier formats.
 //!
-//! Formats 3 and 4 add records and fields. Each has a version of its own because an earlier program
+//! Formats 3 to 5 add records and fields. Each has a version of its own because an earlier program
 //! would drop the new fields when it rewrites an order. Format 4 also indexes unfinished Stripe
-//! sessions.
+//! sessions. Format 5 lists failed refunds in their orders, and counts coupons by e-mail address.
 
 use std::collections::BTreeSet;
 
 use kv::store::{Store, Txn};
+use market_core::coupon::{AddressUse, assign_addresses};
 use market_core::format::{Move, of_first};
+use market_core::mail::Contact;
 use market_core::notice::whose;
-use market_core::order::OrderId;
+use market_core::order::{Order, OrderId};
 use market_core::payment::machine::OrderRef;
-use market_core::stripe::{Checkout, State, session_key};
-use market_core::{Key, decode};
+use market_core::stripe::refunds::adopt;
+use market_core::stripe::{Checkout, FAILED_REFUNDS, FailedRefund, State, session_key};
+use market_core::{Entity, Key, Party, decode};
 use tracing::info;
 
 use crate::server::ServeError;
 
 /// The key of the format version, and its values.
 pub(crate) const FORMAT: &[u8] = b"market/format";
-const VERSION: &[u8] = b"4";
+const VERSION: &[u8] = b"5";
+const FOURTH: &[u8] = b"4";
 const THIRD: &[u8] = b"3";
 const SECOND: &[u8] = b"2";
 const FIRST: &[u8] = b"1";
@@ -33,53 +37,136 @@ const TOGETHER: usize = 500;
 /// Checks the stored format version, and migrates older formats to the current one.
 pub(crate) async fn open(store: &Store) -> Result<(), ServeError> {
     loop {
-        let next = match store.get(FORMAT).await? {
-            None => Txn::new().if_absent(FORMAT),
+        let (next, version) = match store.get(FORMAT).await? {
+            None => (Txn::new().if_absent(FORMAT), VERSION),
             Some(found) if found.value == VERSION => return Ok(()),
+            Some(found) if found.value == FOURTH => {
+                list_failed_refunds(store).await?;
+                count_coupons(store).await?;
+                (Txn::new().if_value(FORMAT, FOURTH), VERSION)
+            }
             Some(found) if found.value == THIRD => {
                 index_sessions(store).await?;
-                Txn::new().if_value(FORMAT, THIRD)
+                (Txn::new().if_value(FORMAT, THIRD), FOURTH)
             }
-            Some(found) if found.value == SECOND => Txn::new().if_value(FORMAT, SECOND),
+            Some(found) if found.value == SECOND => (Txn::new().if_value(FORMAT, SECOND), VERSION),
             Some(found) if found.value == FIRST => {
                 info!("migrating the market's records from format 1");
                 if !move_all(store).await? {
                     // Another server is migrating, or has finished.
                     continue;
                 }
-                Txn::new().if_value(FORMAT, FIRST)
+                (Txn::new().if_value(FORMAT, FIRST), VERSION)
             }
             Some(found) => {
                 let version = String::from_utf8_lossy(&found.value).into_owned();
                 return Err(ServeError::Version(version.into()));
             }
         };
-        store.transact(&next.put(FORMAT, VERSION)).await?;
+        store.transact(&next.put(FORMAT, version)).await?;
     }
 }
 
-/// Indexes the Stripe sessions that are open or wait for a delayed payment. It can be repeated.
-async fn index_sessions(store: &Store) -> Result<(), ServeError> {
-    for prefix in Key::prefixes("checkout") {
+/// Returns what `select` makes of the records under some prefixes, given each one's key and version.
+/// A damaged record is skipped here, and reported when it is used.
+async fn scan<E: Entity, T>(
+    store: &Store,
+    prefixes: Vec<String>,
+    select: fn(&str, u64, E) -> Option<T>,
+) -> Result<Vec<T>, ServeError> {
+    let mut selected = Vec::new();
+    for prefix in prefixes {
         let (mut after, mut more) = (None, true);
         while more {
             let page;
             (page, more) = store.page(prefix.as_bytes(), after.as_deref()).await?;
             after = page.last().map(|(key, _)| key.clone());
             for (key, found) in page {
-                let name = String::from_utf8_lossy(&key);
-                // A damaged record is reported when its order is paid.
-                if let Ok(Checkout { state: State::Created(_), .. }) = decode(&name, &found.value)
-                    && let Some(id) = whose(&name).zip(name.rsplit('/').next().map(OrderId::typed))
-                {
-                    let index = session_key(&id);
-                    let value = serde_json::to_vec(&OrderRef(id)).expect("ids are strings");
-                    // A server that has changed the record meanwhile has also indexed it.
-                    let txn = Txn::new().if_version(&key, found.version);
-                    store.transact(&txn.put(index.as_str().as_bytes(), &value)).await?;
-                }
+                let key = String::from_utf8_lossy(&key);
+                let record = decode(&key, &found.value).ok();
+                selected.extend(record.and_then(|it| select(&key, found.version, it)));
             }
         }
+    }
+    Ok(selected)
+}
+
+/// Reads a record, and makes `txn` depend on its version.
+async fn read<E: Entity>(
+    store: &Store,
+    key: &Key,
+    txn: Txn,
+) -> Result<(Option<E>, Txn), ServeError> {
+    let bytes = key.as_str().as_bytes();
+    Ok(match store.get(bytes).await? {
+        None => (None, txn.if_absent(bytes)),
+        Some(found) => {
+            (decode(key.as_str(), &found.value).ok(), txn.if_version(bytes, found.version))
+        }
+    })
+}
+
+fn write<E: Entity>(txn: Txn, key: &Key, record: &E) -> Txn {
+    let value = serde_json::to_vec(record).expect("records have keys that are texts");
+    txn.put(key.as_str().as_bytes(), &value)
+}
+
+/// Adds each failed refund to its order's list. It can be repeated.
+async fn list_failed_refunds(store: &Store) -> Result<(), ServeError> {
+    let select = |key: &str, _, failed: FailedRefund| Some((Key::from(key).first_part()?, failed));
+    for (name, failed) in scan(store, vec![FAILED_REFUNDS.to_owned()], select).await? {
+        let key = Order::key(&(failed.refund.buyer.clone(), failed.refund.order.clone()));
+        // A conflict means that another server is migrating too.
+        while let (Some(mut order), txn) = read::<Order>(store, &key, Txn::new()).await? {
+            adopt(&mut order, &name, &failed);
+            if store.transact(&write(txn, &key, &order)).await?.succeeded {
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Counts the coupon of each settled web order under its e-mail addresses. It can be repeated.
+async fn count_coupons(store: &Store) -> Result<(), ServeError> {
+    let select = |key: &str, _, order: Order| {
+        let buyer = whose(key).filter(|_| order.coupon.is_some() && order.is_settled())?;
+        Some((buyer, order.id))
+    };
+    // The ids of accounts and guests start with `u`.
+    let prefixes = Key::prefixes("order").map(|prefix| prefix + "u").collect();
+    for id in scan(store, prefixes, select).await? {
+        while !count_coupon(store, &id).await? {}
+    }
+    Ok(())
+}
+
+/// Returns false after a conflict with another server.
+async fn count_coupon(store: &Store, id: &(Party, OrderId)) -> Result<bool, ServeError> {
+    let (contact, txn) = read::<Contact>(store, &Contact::key(&id.0), Txn::new()).await?;
+    let (Some(mut order), mut txn) = read::<Order>(store, &Order::key(id), txn).await? else {
+        return Ok(true);
+    };
+    for address in assign_addresses(&mut order, &contact.unwrap_or_default().address) {
+        let key = AddressUse::key(&address);
+        let (uses, next) = read::<AddressUse>(store, &key, txn).await?;
+        let mut uses = uses.unwrap_or_default();
+        uses.used += 1;
+        txn = write(next, &key, &uses);
+    }
+    Ok(store.transact(&write(txn, &Order::key(id), &order)).await?.succeeded)
+}
+
+/// Indexes the Stripe sessions that are open or wait for a delayed payment. It can be repeated.
+async fn index_sessions(store: &Store) -> Result<(), ServeError> {
+    let select = |key: &str, version, checkout: Checkout| {
+        let id = whose(key).zip(key.rsplit('/').next().map(OrderId::typed))?;
+        matches!(checkout.state, State::Created(_)).then_some((id, version))
+    };
+    for (id, version) in scan(store, Key::prefixes("checkout").collect(), select).await? {
+        // A server that has changed the record meanwhile has also indexed it.
+        let txn = Txn::new().if_version(Checkout::key(&id).as_str().as_bytes(), version);
+        store.transact(&write(txn, &session_key(&id), &OrderRef(id))).await?;
     }
     Ok(())
 }

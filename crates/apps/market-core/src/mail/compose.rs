@@ -96,15 +96,29 @@ fn buyer_contact(txn: &mut Transaction<'_>, buyer: &Party, order: &Order) -> Res
     if email.is_empty() || txn.get::<Contact>(buyer)?.is_some_and(|it| it.address == *email) {
         return Ok(buyer.clone());
     }
-    let party = guest::party(&format!("contact of {}", order.id));
+    let party = order_contact(order);
     if txn.get::<Contact>(&party)?.is_none() {
         txn.put(&party, Contact { address: email.clone(), ..Contact::default() });
     }
     Ok(party)
 }
 
-/// Tells an order's sellers of a dispute, or of a refund that failed at the provider.
-pub(crate) fn queue_reversal(
+fn order_contact(order: &Order) -> Party {
+    guest::party(&format!("contact of {}", order.id))
+}
+
+/// Points an order's own contact at its corrected address, which drops unsent mail to the old one.
+pub(crate) fn redirect_order(txn: &mut Transaction<'_>, order: &Order) -> Result<(), Halt> {
+    let party = order_contact(order);
+    if let Some(contact) = txn.get::<Contact>(&party)? {
+        let address = order.details.email.clone();
+        txn.put(&party, Contact { address, ..Contact::clone(&contact) });
+    }
+    Ok(())
+}
+
+/// Tells an order's sellers that a dispute was opened or decided.
+pub(crate) fn queue_dispute(
     txn: &mut Transaction<'_>,
     order: &Order,
     amount: Money,
@@ -117,9 +131,10 @@ pub(crate) fn queue_reversal(
             "Do not ship it or pay anything back. Respond to the dispute at the payment provider.",
         ),
         State::Lost => ("was charged back", "The buyer has this money: do not pay it back again."),
-        State::Refunded | State::RefundFailed | State::Won => {
-            ("has changed", "If the shop owes the buyer a refund, it now makes it by itself.")
+        State::Won => {
+            ("has changed", "If the shop has held back a refund, it now makes it by itself.")
         }
+        State::Requested | State::Refunded | State::Failed | State::Withdrawn => return Ok(()),
     };
     for (seller, _) in order.sellers() {
         if let Some(contact) = reachable(txn, seller)? {
@@ -152,7 +167,8 @@ pub(crate) fn queue_failed_refund(
         subject: format!("The refund for order {order} failed"),
         text: format!(
             "The refund of {amount} to {buyer} failed: {reason}\n\n\
-             Pay it back another way, then have an administrator mark it as settled:"
+             Repeat it at the payment provider, or pay it back another way and have an \
+             administrator mark it as settled:"
         ),
         page: "/admin/queues".to_owned(),
         ttl: DELIVERY_TIME_MAX,

@@ -9,29 +9,22 @@
 //! | unpaid, processing | declined, abandoned | unpaid | reserved for another attempt, or released |
 //! | unpaid, processing | paid | paid, or off | taken from stock, or else the money is refunded |
 //! | any other | paid | the same | the money is refunded |
-//! | paid | dispute opened, closed | disputed, paid | the shop's refunds wait for the result |
-//! | paid | refunded or charged back | paid | once nothing is left, unshipped goods return to stock |
 //!
-//! # Invariant
-//!
-//! A buyer gets back what the shop owes ([`Payment::back`]) plus the [`Reversal`]s, but never more
-//! than the payment. The shop therefore withholds the part of its refunds that exceeds this, and
-//! pays it after all if a reversal is undone.
+//! Refunds and disputes are recorded in the order's [list of reversals](crate::reversal). While a
+//! dispute is open, the shop's refunds wait. Once nothing is left of a payment, unshipped goods
+//! return to stock.
 
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Event, Message, Payment, Refund, note, on_message, reserve};
-use crate::delivery::{cancel_because, existing_part, tell_buyer};
-use crate::journal::What;
+use super::{Event, Message, on_message, reserve};
+use crate::delivery::{existing_part, tell_buyer};
 use crate::key::Key;
-use crate::mail::queue_reversal;
 use crate::order::{Order, OrderId, PartState, Pay, release};
-use crate::reversal::{Reversal, State};
 use crate::settings::seller_name;
 use crate::transaction::{Entity, Halt, Transaction};
-use crate::{Moment, Money, Party, Refusal, coupon};
+use crate::{Moment, Party, Refusal, coupon};
 
 /// The key prefix of the [`OrderRef`] records of orders with an undecided dispute.
 pub const DISPUTES: &str = "market/{dispute}/";
@@ -103,8 +96,6 @@ pub enum Fact {
     Abandoned,
     /// A payment succeeded or was declined.
     Message(Message),
-    /// Money of a known payment went back without the shop's request, or returned to the shop.
-    Reversal(Reversal),
 }
 
 /// Applies a fact to an order. Facts about unknown orders are ignored.
@@ -136,7 +127,6 @@ pub fn observe(txn: &mut Transaction<'_>, id: &Id, fact: &Fact) -> Result<(), Ha
                 extend(txn, id, &mut order, until, until)?;
             }
         }
-        (_, Fact::Reversal(reversal)) => reverse(txn, id, &mut order, reversal)?,
         (_, Fact::Payable { .. } | Fact::Processing | Fact::Abandoned | Fact::Message(_)) => {}
     }
     if order != *found {
@@ -144,7 +134,6 @@ pub fn observe(txn: &mut Transaction<'_>, id: &Id, fact: &Fact) -> Result<(), Ha
     }
     match fact {
         Fact::Message(message) => on_message(txn, id, message),
-        Fact::Reversal(_) => balance(txn, id),
         Fact::Payable { .. } | Fact::Processing | Fact::Abandoned => Ok(()),
     }
 }
@@ -171,106 +160,6 @@ fn unreserve(txn: &mut Transaction<'_>, id: &Id, order: &mut Order) -> Result<()
     }
     release(txn, order)?;
     coupon::give_back(txn, &id.0, order)
-}
-
-/// Records a reversal in the order and the ledger, and tells those whom it concerns.
-fn reverse(
-    txn: &mut Transaction<'_>,
-    id: &Id,
-    order: &mut Order,
-    new: &Reversal,
-) -> Result<(), Halt> {
-    let Some(payment) = payment_of(order, &new.payment).cloned() else {
-        return Ok(());
-    };
-    let money = |minor| Money::new(minor, payment.amount.currency);
-    let (before, amount) = (order.repaid(&payment), new.amount.min(payment.amount.minor));
-    let is_news = order.details.reversals.merge(Reversal { amount, ..new.clone() });
-    let change = order.repaid(&payment) - before;
-    if change != 0 {
-        let what = if change > 0 { What::Refunded } else { What::Paid };
-        note(txn, what, &id.0, &id.1, money(change.abs()));
-    }
-    if !is_news {
-        return Ok(());
-    }
-    let key = Key::among("dispute", &[id.0.id(), id.1.as_str()]);
-    if order.details.reversals.is_disputed() {
-        txn.put_counted(&key, OrderRef(id.clone()));
-    } else {
-        txn.remove_at(&key);
-    }
-    match new.state {
-        State::Refunded if change == 0 => Ok(()),
-        State::Refunded => tell_buyer(txn, id, &format!("you get {} back", money(change))),
-        state => queue_reversal(txn, order, money(amount), state),
-    }
-}
-
-/// Restores the invariant after a change of the reversals or of the withheld amounts.
-fn balance(txn: &mut Transaction<'_>, id: &Id) -> Result<(), Halt> {
-    let Some(found) = txn.get::<Order>(id)? else {
-        return Ok(());
-    };
-    let mut order = Order::clone(&found);
-    for payment in &found.payments {
-        let minor = withheld(&order, payment).min(room(&order, payment));
-        if minor > 0 {
-            let reversals = &mut order.details.reversals;
-            *reversals.withheld.entry(payment.reference.clone()).or_default() -= minor;
-            reversals.reissues += 1;
-            // Ordinary tasks end in an amount, so a negative number makes the key new.
-            let task = (id.1.clone(), payment.reference.clone(), -reversals.reissues);
-            txn.put_counted(&task, payment.refund(id, minor));
-        }
-    }
-    if order != *found {
-        txn.put(id, order);
-    }
-    let is_final = |state| matches!(state, State::Refunded | State::Lost);
-    let reversed = |it: &Payment| found.details.reversals.sum(&it.reference, is_final);
-    let is_gone = |it: &Payment| it.back + reversed(it) >= it.amount.minor;
-    let is_reversed = found.payments.iter().any(|it| reversed(it) > 0);
-    if found.pay == Pay::Paid && is_reversed && found.payments.iter().all(is_gone) {
-        for (seller, _) in found.sellers().into_iter().filter(|it| it.1 == PartState::Open) {
-            cancel_because(txn, Some(seller), id, "it is cancelled, as its payment went back")?;
-        }
-    }
-    Ok(())
-}
-
-fn payment_of<'a>(order: &'a Order, reference: &str) -> Option<&'a Payment> {
-    order.payments.iter().find(|it| *it.reference == *reference)
-}
-
-fn withheld(order: &Order, payment: &Payment) -> i64 {
-    order.details.reversals.withheld.get(&payment.reference).copied().unwrap_or(0)
-}
-
-/// What is left of a payment after the reversals and all refund tasks; negative if the tasks ask
-/// for too much. A provider refunds nothing during a dispute, however small.
-fn room(order: &Order, payment: &Payment) -> i64 {
-    let sum = |select: fn(State) -> bool| order.details.reversals.sum(&payment.reference, select);
-    let is_disputed = sum(|state| state == State::Disputed) > 0;
-    let left = if is_disputed { 0 } else { payment.amount.minor - sum(State::is_with_buyer) };
-    left - (payment.back - withheld(order, payment))
-}
-
-/// Returns how much of a pending refund task may be paid out now.
-pub(crate) fn payable(order: &Order, task: &Refund) -> i64 {
-    let room = payment_of(order, &task.reference).map_or(0, |it| room(order, it));
-    (task.amount.minor + room).clamp(0, task.amount.minor)
-}
-
-/// Records that `minor` of a refund task was not paid out, because a reversal covers it.
-pub(crate) fn withhold(txn: &mut Transaction<'_>, task: &Refund, minor: i64) -> Result<(), Halt> {
-    let id = (task.buyer.clone(), task.order.clone());
-    if let Some(found) = txn.get::<Order>(&id)?.filter(|_| minor > 0) {
-        let mut order = Order::clone(&found);
-        *order.details.reversals.withheld.entry(task.reference.clone()).or_default() += minor;
-        txn.put(&id, order);
-    }
-    balance(txn, &id)
 }
 
 /// Records that a seller has received the direct payment for their part, or takes that back.

@@ -83,7 +83,9 @@ mod tests {
             assert_eq!(to_amount(money), Ok(amount), "{code}");
             assert_eq!(from_amount(amount, &code.to_lowercase()), Ok(money));
         }
-        to_amount(Money::new(70_050, "RWF".parse().unwrap())).unwrap_err();
+        let hundredths = serde_json::from_str(r#""RWF""#).unwrap();
+        assert_eq!(to_amount(Money::new(70_000, hundredths)), Ok(700));
+        to_amount(Money::new(70_050, hundredths)).unwrap_err();
         to_amount(Money::new(i64::MAX, "ISK".parse().unwrap())).unwrap_err();
         to_amount(Money::new(5_125, "KWD".parse().unwrap())).unwrap_err();
         from_amount(550, "isk").unwrap_err();

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use super::{FailedRefund, PROVIDER, from_amount, refund_failed, refund_id, to_amount};
+use super::{FailedRefund, from_amount, refund_id, to_amount};
 use crate::key::{Key, parts};
 use crate::order::{Order, OrderId};
 use crate::payment::Refund;
-use crate::payment::machine::{Fact, observe, payable, withhold};
+use crate::payment::repayment::{enqueue, record};
 use crate::reversal::{Reversal, State};
 use crate::transaction::{Halt, Transaction};
 use crate::{Moment, Money, Party, Refusal};
@@ -50,6 +50,30 @@ impl RemoteRefund {
     fn task(&self) -> Option<&str> {
         Some(self.metadata.as_ref()?.get("kontiki_refund")?)
     }
+
+    /// Returns whether the order lacks this refund or its state. The shell then passes all refunds
+    /// of the payment to [`on_refunds`], because the event of an earlier failure may be missing.
+    #[must_use]
+    pub fn is_news_to(&self, order: &Order) -> bool {
+        self.reversal(order, Moment::default()).map_or(true, |new| {
+            let known = order.details.reversals.find(&new);
+            known.is_none_or(|it| it.state < new.state || it.id != new.id)
+        })
+    }
+
+    fn reversal(&self, order: &Order, now: Moment) -> Result<Reversal, Refusal> {
+        let amount = from_amount(self.amount, &self.currency)?.rescaled(order.currency);
+        let payment = self.payment_intent.as_deref().unwrap_or_default();
+        let mut reversal = Reversal::new(&self.id, payment, amount.minor, State::Refunded, now);
+        reversal.task = self.task().unwrap_or_default().into();
+        let Some(reason) = self.failure() else {
+            return Ok(reversal);
+        };
+        // Cancelling the shop's own refund in the Dashboard does not take back what it granted.
+        let is_taken_back = self.status.as_deref() == Some("canceled") && self.task().is_none();
+        let is_withdrawn = is_taken_back || DISPUTED.contains(&reason);
+        Ok(reversal.ended(if is_withdrawn { State::Withdrawn } else { State::Failed }, reason))
+    }
 }
 
 /// The fields of Stripe's Dispute object that the shop reads.
@@ -64,39 +88,21 @@ pub struct RemoteDispute {
     is_charge_refundable: bool,
 }
 
-/// Applies a refund of an order's payment, in any order and any number of times.
+/// Applies refunds of an order's payment, oldest first, any number of times.
 ///
 /// # Errors
 ///
-/// When its amount is invalid, or a record is damaged.
-pub fn on_refund(txn: &mut Transaction<'_>, id: &Id, remote: &RemoteRefund) -> Result<(), Halt> {
-    let amount = from_amount(remote.amount, &remote.currency)?;
-    let payment = remote.payment_intent.clone().unwrap_or_default();
-    let Some(task) = remote.task() else {
-        let reversal = Reversal {
-            id: remote.id.clone(),
-            payment,
-            amount: amount.minor,
-            state: remote.failure().map_or(State::Refunded, |_| State::RefundFailed),
-            reported: Moment::default(),
-            at: txn.now(),
-        };
-        return observe(txn, id, &Fact::Reversal(reversal));
+/// When an amount is invalid, or a record is damaged.
+pub fn on_refunds(txn: &mut Transaction<'_>, id: &Id, listed: &[RemoteRefund]) -> Result<(), Halt> {
+    let Some(order) = txn.get::<Order>(id)? else {
+        return Ok(());
     };
-    let (provider, (buyer, order)) = (PROVIDER.into(), id.clone());
-    let refund = Refund { provider, reference: payment, amount, buyer, order };
-    match remote.failure() {
-        None => Ok(()),
-        Some(reason) if !DISPUTED.contains(&reason) => refund_failed(txn, task, &refund, reason),
-        Some(_) if txn.get::<FailedRefund>(task)?.is_some() => Ok(()),
-        Some(reason) => {
-            presume_dispute(txn, id, &refund)?;
-            withhold(txn, &refund, amount.minor)?;
-            // The record only marks the event as handled: the dispute pays the buyer.
-            txn.put(task, FailedRefund { refund, reason: reason.into(), is_settled: true });
-            Ok(())
-        }
-    }
+    let reports = listed.iter().map(|it| it.reversal(&order, txn.now()));
+    let mut reports = reports.collect::<Result<Vec<_>, _>>()?;
+    let disputed = reports.iter().find(|it| DISPUTED.contains(&&*it.reason));
+    let presumed = disputed.and_then(|it| presumed_dispute(&order, &it.payment, txn.now()));
+    reports.extend(presumed);
+    record(txn, id, &reports)
 }
 
 /// Applies a dispute as Stripe `reported` it, in any order and any number of times.
@@ -118,31 +124,35 @@ pub fn on_dispute(
         "won" => State::Won,
         _ => State::Disputed,
     };
+    let Some(order) = txn.get::<Order>(id)? else {
+        return Ok(());
+    };
     // Exchange rates can give an amount that the shop cannot represent. It stands for all.
-    let amount = from_amount(remote.amount, &remote.currency).map_or(i64::MAX, |it| it.minor);
-    let payment = remote.payment_intent.clone().unwrap_or_default();
-    let at = txn.now();
-    let reversal = Reversal { id: remote.id.clone(), payment, amount, state, reported, at };
-    observe(txn, id, &Fact::Reversal(reversal))
+    let amount = from_amount(remote.amount, &remote.currency);
+    let amount = amount.map_or(i64::MAX, |it| it.rescaled(order.currency).minor);
+    let payment = remote.payment_intent.as_deref().unwrap_or_default();
+    let mut reversal = Reversal::new(&remote.id, payment, amount, state, txn.now());
+    reversal.reported = reported;
+    record(txn, id, &[reversal])
 }
 
-/// Records a dispute that no event has reported yet. Returns whether none was known.
-fn presume_dispute(txn: &mut Transaction<'_>, id: &Id, refund: &Refund) -> Result<bool, Halt> {
-    let is_dispute = |state| state >= State::Disputed;
-    let order = txn.get::<Order>(id)?;
-    if order.is_some_and(|it| it.details.reversals.sum(&refund.reference, is_dispute) > 0) {
-        return Ok(false);
+/// Returns the dispute that a failed refund reveals, unless an event has reported one.
+fn presumed_dispute(order: &Order, payment: &str, now: Moment) -> Option<Reversal> {
+    let mut all = order.details.reversals.all().iter();
+    let is_known = all.any(|it| *it.payment == *payment && it.state.is_dispute());
+    (!is_known).then(|| Reversal::new("", payment, i64::MAX, State::Disputed, now))
+}
+
+/// Adds a failed refund that format 4 or 3 stored only under `name` to its order's list.
+pub fn adopt(order: &mut Order, name: &str, failed: &FailedRefund) {
+    let FailedRefund { refund, reason, is_settled } = failed;
+    let state = if DISPUTED.contains(&&**reason) { State::Withdrawn } else { State::Failed };
+    let request = Reversal::request(name, &refund.reference, refund.amount.minor, order.at);
+    let reversals = &mut order.details.reversals;
+    if reversals.all().iter().all(|it| it.name() != name) {
+        reversals.merge(request.ended(state, reason), 0);
+        reversals.settle(name, if *is_settled { refund.amount.minor } else { 0 });
     }
-    let reversal = Reversal {
-        id: "".into(),
-        payment: refund.reference.clone(),
-        amount: i64::MAX,
-        state: State::Disputed,
-        reported: Moment::default(),
-        at: txn.now(),
-    };
-    observe(txn, id, &Fact::Reversal(reversal))?;
-    Ok(true)
 }
 
 /// A refund to create.
@@ -167,8 +177,10 @@ pub struct Rejection {
     pub message: String,
 }
 
-/// Advances the refund task under `key`, given all refunds of its payment, which were listed after
-/// any `rejection`. Returns the request to send, or `None` once the task is complete.
+/// Advances the refund task under `key`, given all refunds of its payment, oldest first, which
+/// were listed after any `rejection`.
+///
+/// Returns the request to send, or `None` once the task is complete.
 ///
 /// # Errors
 ///
@@ -183,49 +195,50 @@ pub fn step(
         return Ok(None);
     };
     let (id, name) = ((task.buyer.clone(), task.order.clone()), refund_id(key, &task));
-    for remote in listed {
-        on_refund(txn, &id, remote)?;
-    }
-    let finish = |txn: &mut Transaction<'_>, paid: i64| {
+    on_refunds(txn, &id, listed)?;
+    let damaged = || Refusal::Damaged(key.as_str().into());
+    let mut order = Order::clone(&*txn.get::<Order>(&id)?.ok_or_else(damaged)?);
+    let payment = order.payments.iter().find(|it| it.reference == task.reference).cloned();
+    let payment = payment.ok_or_else(damaged)?;
+    order.details.reversals.retract(&name);
+    let books = order.books(&payment);
+    let answered = books.entries().find(|it| *it.task == *name);
+    let paid = answered.map(|it| if it.state == State::Withdrawn { 0 } else { it.amount });
+    let due = books.due().min(task.amount.minor - paid.unwrap_or(0));
+    let is_lost = books.has(|state| state == State::Lost);
+    if paid.is_some() || due == 0 {
+        enqueue(txn, &id, &order, &payment, due)?;
         txn.remove_at(key);
-        withhold(txn, &task, task.amount.minor - paid).map(|()| None)
-    };
-    if let Some(made) = listed.iter().find(|it| it.task() == Some(&*name)) {
-        return finish(txn, from_amount(made.amount, &made.currency)?.minor);
+        txn.put(&id, order);
+        return Ok(None);
     }
-    let order = txn.get::<Order>(&id)?;
-    let order = order.ok_or_else(|| Refusal::Damaged(key.as_str().into()))?;
-    let due = Money::new(payable(&order, &task), task.amount.currency);
-    if due.minor == 0 {
-        return finish(txn, 0);
-    }
-    let fail = |txn: &mut Transaction<'_>, reason: &str| {
-        refund_failed(txn, &name, &Refund { amount: due, ..Refund::clone(&task) }, reason)?;
-        finish(txn, due.minor)
+    // The entry keeps other tasks, which other servers may run, from requesting the same money.
+    let entry = Reversal::request(&name, &task.reference, due, txn.now());
+    order.details.reversals.merge(entry.clone(), payment.back);
+    let presumed = presumed_dispute(&order, &task.reference, txn.now());
+    txn.put(&id, order);
+    let due = Money::new(due, task.amount.currency);
+    let reports = match to_amount(due) {
+        Err(refusal) => vec![entry.ended(State::Failed, &refusal.to_string())],
+        Ok(amount) => {
+            let idempotency_key =
+                if due == task.amount { name.clone() } else { format!("{name}-{amount}") };
+            let request = Request { task: name, idempotency_key, amount };
+            let rejection = rejection.filter(|it| it.request == request);
+            let Some(Rejection { code, message, .. }) = rejection else {
+                return Ok(Some(request));
+            };
+            if !DISPUTED.contains(&code.as_str()) || is_lost {
+                vec![entry.ended(State::Failed, message)]
+            } else {
+                // If one is known, it was won after Stripe's reply, or has been reopened.
+                let dispute = presumed.ok_or_else(|| Refusal::State(message.as_str().into()))?;
+                vec![entry.ended(State::Withdrawn, code), dispute]
+            }
+        }
     };
-    let amount = match to_amount(due) {
-        Ok(amount) => amount,
-        Err(refusal) => return fail(txn, &refusal.to_string()),
-    };
-    let idempotency_key =
-        if due == task.amount { name.clone() } else { format!("{name}-{amount}") };
-    let request = Request { task: name.clone(), idempotency_key, amount };
-    let Some(Rejection { code, message, .. }) = rejection.filter(|it| it.request == request) else {
-        return Ok(Some(request));
-    };
-    let is_disputed = DISPUTED.contains(&code.as_str());
-    let is_lost = order.details.reversals.sum(&task.reference, |it| it == State::Lost) > 0;
-    if code == "charge_already_refunded" {
-        // By refunds that a restored market does not remember.
-        finish(txn, due.minor)
-    } else if !is_disputed || is_lost {
-        fail(txn, message)
-    } else if presume_dispute(txn, &id, &task)? {
-        finish(txn, 0)
-    } else {
-        // The dispute was won after Stripe's reply, or has been reopened.
-        Err(Refusal::State(message.as_str().into()).into())
-    }
+    txn.remove_at(key);
+    record(txn, &id, &reports).map(|()| None)
 }
 
 fn task_id(key: &Key) -> Result<(OrderId, Box<str>, i64), Refusal> {

@@ -1,7 +1,8 @@
 //! A shop and a model of Stripe whose events come late, twice, out of order or never.
 //!
 //! The world plays the shell's part with the same rules: the **Pay** button, the refund worker and
-//! the reconciler. Once everything has settled, the money at the provider must match the goods.
+//! the reconciler. The provider keeps its own books, which outlive a restore of the shop. Once
+//! everything has settled, the shop's books must equal them.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,17 +15,17 @@ use market_core::payment::machine::{DISPUTES, OrderRef};
 use market_core::payment::{REFUNDS, Refund, renew};
 use market_core::refund::{Request, grant};
 use market_core::report::rows;
-use market_core::stripe::refunds::{Rejection, RemoteRefund, on_dispute, on_refund, step};
+use market_core::stripe::refunds::{Rejection, RemoteRefund, on_dispute, on_refunds, step};
 use market_core::stripe::{
     Checkout, FAILED_REFUNDS, FailedRefund, Progress, SESSIONS, State, advance, begin, on_session,
-    payment_key,
+    payment_key, settle,
 };
-use market_core::{Key, Moment, Money, Party, Refusal, decode};
+use market_core::{Batcher, Key, Moment, Money, Party, Refusal, decode};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 use stdx::Prng;
 
-use crate::database::Market;
+use crate::database::{Database, Market};
 
 pub(crate) const HOLD: Duration = Duration::from_mins(30);
 
@@ -42,6 +43,8 @@ struct Session {
     refunds: Vec<Value>,
     /// The status and the amount.
     dispute: Option<(&'static str, i64)>,
+    /// What the owner has paid the buyer outside the provider.
+    by_hand: i64,
 }
 
 impl Session {
@@ -53,12 +56,27 @@ impl Session {
         self.dispute.filter(|it| it.0 != "won").map_or(0, |it| it.1)
     }
 
-    /// What the buyer has not got back. The owner pays the shop's failed refunds by hand.
+    /// The provider's balance for this payment.
     fn left(&self) -> i64 {
-        let back = self.refunded(|it| it["status"] != "failed" || is_own(it));
+        let back = self.refunded(|it| it["status"] == "pending");
         if self.is_paid { self.amount - back - self.disputed() } else { 0 }
     }
+
+    fn is_processing(&self) -> bool {
+        self.status == "complete" && !self.is_paid && !self.has_failed
+    }
+
+    /// A bank debit can be refunded while it is processed.
+    fn refundable(&self) -> i64 {
+        if self.is_processing() {
+            return self.amount - self.refunded(|it| it["status"] == "pending");
+        }
+        self.left()
+    }
 }
+
+/// The shop's records, and what the owner had paid by hand for each session.
+pub(crate) struct Backup(Database, Vec<i64>);
 
 fn is_own(refund: &Value) -> bool {
     !refund["metadata"].is_null()
@@ -84,6 +102,8 @@ pub(crate) struct World {
     abandoned: BTreeSet<Id>,
     /// The chance in 12 of a lost reply, and of a refund in the Dashboard during the shop's own.
     trouble: u64,
+    /// Set once no more orders are placed or paid.
+    is_closed: bool,
     seen: BTreeMap<&'static str, u32>,
 }
 
@@ -98,6 +118,7 @@ impl World {
             orders: Vec::new(),
             abandoned: BTreeSet::new(),
             trouble: 0,
+            is_closed: false,
             seen: BTreeMap::new(),
         }
     }
@@ -136,7 +157,7 @@ impl World {
 
     pub(crate) fn change_session(&mut self, at: usize, change: &'static str) {
         let session = &mut self.sessions[at];
-        let is_delayed = session.status == "complete" && !session.is_paid && !session.has_failed;
+        let is_delayed = session.is_processing();
         match (session.status, change) {
             ("open", "card") => (session.status, session.is_paid) = ("complete", true),
             ("open", "debit") => session.status = "complete",
@@ -160,7 +181,7 @@ impl World {
         if session.disputed() > 0 {
             return Err("charge_disputed");
         }
-        if amount > session.left() {
+        if amount > session.refundable() {
             return Err("amount_too_large");
         }
         let refund = json!({
@@ -174,19 +195,27 @@ impl World {
         Ok(())
     }
 
-    fn fail_refund(&mut self, at: usize) {
-        if let Some(refund) = self.sessions[at].refunds.last_mut() {
-            refund["status"] = json!("failed");
+    /// Ends the newest refund as `failed` or `canceled`, which returns its money to the balance.
+    pub(crate) fn end_refund(&mut self, at: usize, status: &'static str) {
+        let newest = self.sessions[at].refunds.last_mut();
+        if let Some(refund) = newest.filter(|it| it["status"] == "pending") {
+            refund["status"] = json!(status);
             let event = Event::Refund(refund.clone());
-            self.count("failed refund");
+            self.count(status);
             self.emit(at, event);
         }
+    }
+
+    pub(crate) fn lose_webhooks(&mut self) {
+        self.webhooks.clear();
     }
 
     pub(crate) fn dispute(&mut self, at: usize, status: &'static str) {
         let session = &mut self.sessions[at];
         let amount = match (session.dispute, status) {
-            (None, "needs_response") if session.left() > 0 => session.left(),
+            (None, "needs_response") if session.left() > session.by_hand => {
+                session.left() - session.by_hand
+            }
             (Some(("needs_response", amount)), "won" | "lost")
             | (Some(("lost", amount)), "won") => amount,
             _ => return,
@@ -245,7 +274,10 @@ impl World {
             Event::Session(then) => drop(self.apply_session(at, &then)),
             Event::Refund(refund) => {
                 let refund = RemoteRefund::deserialize(refund).unwrap();
-                self.market.run(move |txn| on_refund(txn, &id, &refund)).unwrap();
+                if refund.is_news_to(&self.get(&id)) {
+                    self.sync_refunds(at);
+                }
+                assert!(!refund.is_news_to(&self.get(&id)));
             }
             Event::Dispute(dispute, then) => {
                 let dispute = serde_json::from_value(dispute).unwrap();
@@ -256,6 +288,58 @@ impl World {
                 assert!(!self.market.run(apply).unwrap(), "a repeated event changes nothing");
             }
         }
+    }
+
+    fn listed(&self, at: usize) -> Vec<RemoteRefund> {
+        Vec::deserialize(json!(self.sessions[at].refunds)).unwrap()
+    }
+
+    fn sync_refunds(&mut self, at: usize) {
+        let (id, listed) = (self.sessions[at].order.clone(), self.listed(at));
+        let apply = move |txn: &mut market_core::Transaction<'_>| {
+            on_refunds(txn, &id, &listed).map(|()| txn.has_writes())
+        };
+        self.market.run(apply.clone()).unwrap();
+        assert!(!self.market.run(apply).unwrap(), "a repeated list changes nothing");
+    }
+
+    pub(crate) fn backup(&self) -> Backup {
+        Backup(self.market.database.clone(), self.sessions.iter().map(|it| it.by_hand).collect())
+    }
+
+    /// Restores the shop, which then reads all events, as at every start.
+    pub(crate) fn restore(&mut self, Backup(database, by_hand): Backup) {
+        (self.market.database, self.market.desk) = (database, Batcher::new("restored"));
+        // No provider knows of a payment by hand, so the owner has to record it again.
+        self.sessions.iter_mut().zip(by_hand).for_each(|(it, by_hand)| it.by_hand = by_hand);
+        self.wait(Duration::from_mins(1));
+        self.log.clone().into_iter().for_each(|(at, event)| self.apply(at, event));
+    }
+
+    /// Presses the button of each failed refund of a session. Returns what was still owed.
+    pub(crate) fn mark_settled(&mut self, at: usize) -> i64 {
+        self.sync_refunds(at);
+        let records = self.market.database.begin_with(FAILED_REFUNDS);
+        let names: Vec<_> =
+            records.map(|(key, _)| key[FAILED_REFUNDS.len()..].to_owned()).collect();
+        let mut owed = 0;
+        for name in names {
+            let failed: FailedRefund = self.market.database.get(&*name).unwrap();
+            if *failed.refund.reference == *format!("pi_{at}") {
+                owed += if failed.is_settled { 0 } else { failed.refund.amount.minor };
+                self.market.run(move |txn| settle(txn, &name)).unwrap();
+            }
+        }
+        owed
+    }
+
+    /// The sum of the export's `amount` column.
+    pub(crate) fn revenue(&self, id: &Id) -> i64 {
+        let order = self.get(id);
+        let csv: String = order.sellers().iter().map(|it| rows(&id.0, &order, it.0)).collect();
+        let amount =
+            |row: &str| row.split(',').nth(13).unwrap().replace('.', "").parse::<i64>().unwrap();
+        csv.lines().map(amount).sum()
     }
 
     pub(crate) fn deliver_webhooks(&mut self) {
@@ -305,6 +389,7 @@ impl World {
             has_failed: false,
             refunds: Vec::new(),
             dispute: None,
+            by_hand: 0,
         });
         let state = State::Created(at.to_string().into());
         assert!(self.market.run(move |txn| advance(txn, &key, &checkout, &state)).unwrap());
@@ -320,16 +405,13 @@ impl World {
             let (at, mut rejection) = (task.reference[3..].parse::<usize>().unwrap(), None);
             for pass in 0.. {
                 assert!(pass < 6, "{task:?} does not end");
-                let listed =
-                    Vec::<RemoteRefund>::deserialize(json!(self.sessions[at].refunds)).unwrap();
+                let listed = self.listed(at);
                 let (key, rejected) = (key.clone(), rejection.take());
                 let next = self.market.run(move |txn| step(txn, &key, &listed, rejected.as_ref()));
                 let Some(request) = next.unwrap() else {
                     break;
                 };
-                if pass == 0
-                    && self.prng.chance(self.trouble, 12)
-                    && self.refund(at, 100, None).is_ok()
+                if pass == 0 && self.prng.chance(self.trouble, 12) && self.refund_as_owner(at, 100)
                 {
                     self.count("crossed refund");
                 }
@@ -358,6 +440,31 @@ impl World {
 
     // The simulation.
 
+    /// Refunds in the Dashboard, unless the owner has already paid that money by hand.
+    fn refund_as_owner(&mut self, at: usize, amount: i64) -> bool {
+        let session = &self.sessions[at];
+        // The same amount again would count as the repetition of a settled refund.
+        session.by_hand == 0 && amount > 0 && self.refund(at, amount, None).is_ok()
+    }
+
+    /// Repeats a failed refund in the Dashboard, or pays it by hand.
+    fn act_on_failure(&mut self) {
+        let failed = self.failed_refunds();
+        let Some(FailedRefund { refund, .. }) = self.prng.choose(&failed) else {
+            return;
+        };
+        let at: usize = refund.reference[3..].parse().unwrap();
+        let is_repeated = self.prng.chance(1, 2) && self.refund_as_owner(at, refund.amount.minor);
+        if is_repeated {
+            self.count("repeated refund");
+        }
+        // Only Stripe's page shows a dispute whose webhook is late.
+        if self.sessions[at].dispute.is_none() && self.prng.chance(1, 2) {
+            self.sessions[at].by_hand += self.mark_settled(at);
+            self.count("settled");
+        }
+    }
+
     fn act_in_shop(&mut self) {
         let id =
             self.orders[self.orders.len() - 1 - self.prng.index(self.orders.len().min(6))].clone();
@@ -366,6 +473,9 @@ impl World {
         let (action, key) = (self.prng.below(10), id.clone());
         let shown = order.refunds_of(&seller).count();
         let request = Request { shown, amount: 300, ..Request::default() };
+        if self.is_closed && !order.is_settled() {
+            return;
+        }
         if action < 5 {
             self.press_pay(&id);
             return;
@@ -384,16 +494,19 @@ impl World {
     fn act_at_provider(&mut self) {
         let at = self.sessions.len() - 1 - self.prng.index(self.sessions.len().min(5));
         let changes = ["card", "card", "debit", "debit succeeds", "debit fails"];
-        match self.prng.below(12) {
+        match self.prng.below(14) {
             0..6 => {
                 let change = *self.prng.choose(&changes).unwrap();
                 self.change_session(at, change);
             }
             6 | 7 => {
-                let amount = *self.prng.choose(&[300, self.sessions[at].left().max(1)]).unwrap();
-                let _refused_or_not = self.refund(at, amount, None);
+                let amount = *self.prng.choose(&[300, self.sessions[at].refundable()]).unwrap();
+                if self.refund_as_owner(at, amount) && self.sessions[at].is_processing() {
+                    self.count("refunded debit");
+                }
             }
-            8 => self.fail_refund(at),
+            8 | 9 => self.end_refund(at, "failed"),
+            10 => self.end_refund(at, "canceled"),
             _ => {
                 let status = *self.prng.choose(&["needs_response", "won", "lost"]).unwrap();
                 self.dispute(at, status);
@@ -402,8 +515,8 @@ impl World {
     }
 
     fn step(&mut self) {
-        match self.prng.below(40) {
-            0..3 => {
+        match self.prng.below(42) {
+            0..3 if !self.is_closed => {
                 let lines = [(1, 1), (2, 2)];
                 let range = self.prng.choose(&[0..1, 1..2, 0..2]).unwrap().clone();
                 let what = self.order(&lines[range], None).map_or("sold out", |_| "order");
@@ -437,6 +550,7 @@ impl World {
                 let seller = Party::account(&format!("s{item}"));
                 self.market.run(move |txn| update(txn, &seller, item, &change)).unwrap();
             }
+            39.. => self.act_on_failure(),
             _ => {}
         }
     }
@@ -461,7 +575,8 @@ impl World {
         }
     }
 
-    fn check_balance(&mut self, id: &Id) {
+    /// `was_restored` if the shop may have forgotten refunds that it had granted.
+    fn check_balance(&mut self, id: &Id, was_restored: bool) {
         let order = self.get(id);
         let sessions: Vec<_> =
             self.sessions.iter().filter(|it| it.order == *id && it.is_paid).collect();
@@ -470,25 +585,23 @@ impl World {
             assert!(!order.is_settled(), "goods without money: {order:?}");
             return;
         };
-        assert!(order.pay == Pay::Paid || self.abandoned.contains(id), "lost its goods: {order:?}");
-        let by_hand = self.failed_refunds().into_iter().filter(|it| it.refund.order == id.1);
-        let by_hand: i64 = by_hand.map(|it| it.refund.amount.minor).sum();
-        let kept = session.amount
-            - session.refunded(|it| it["status"] != "failed")
-            - session.disputed()
-            - by_hand;
+        let is_goodwill = |it: &Value| !is_own(it) && it["status"] != "canceled";
+        let was_refunded = session.refunded(|it| !is_own(it)) > 0 || session.dispute.is_some();
+        let is_explained = self.abandoned.contains(id) || was_refunded;
+        assert!(order.pay == Pay::Paid || is_explained, "lost its goods: {order:?}");
+        let queued = self.failed_refunds().into_iter().filter(|it| it.refund.order == id.1);
+        let queued: Vec<Money> = queued.map(|it| it.refund.amount).collect();
+        let owed: i64 = queued.iter().map(|it| it.minor).sum();
+        assert_eq!(order.failed_refunds().iter().map(|it| it.minor).sum::<i64>(), owed);
+        let kept = session.left() - session.by_hand - owed;
         let worth =
             if order.is_settled() { order.remaining().minor - order.refunded().minor } else { 0 };
-        let reversed =
-            session.refunded(|it| !is_own(it) && it["status"] != "failed") + session.disputed();
-        assert_eq!(kept, (worth - reversed).max(0), "{order:?} {session:?}");
+        // The buyer gets all that was granted, and more only by the owner's or the bank's decision.
+        let others = session.refunded(|it| is_goodwill(it) || was_restored) + session.disputed();
+        assert!(((worth - others).max(0)..=worth).contains(&kept), "{kept} {order:?} {session:?}");
         let is_open = order.sellers().iter().any(|it| it.1 == PartState::Open);
         assert!(kept > 0 || !is_open || !order.is_settled(), "to ship for nothing: {order:?}");
-        let csv: String = order.sellers().iter().map(|it| rows(&id.0, &order, it.0)).collect();
-        let amount =
-            |row: &str| row.split(',').nth(13).unwrap().replace('.', "").parse::<i64>().unwrap();
-        let exported = Money::new(csv.lines().map(amount).sum(), order.currency);
-        assert_eq!(exported.minor, kept, "{csv}");
+        assert_eq!(self.revenue(id), kept, "{order:?} {session:?}");
         self.count(if kept > 0 { "sale" } else { "all returned" });
     }
 }
@@ -506,16 +619,27 @@ fn money_and_goods_balance_whatever_the_order_of_events() {
             (0..100).for_each(|_| world.step());
             world.market.assert_sound();
         }
-        world.settle();
-        world.market.assert_sound();
-        for id in world.orders.clone() {
-            world.check_balance(&id);
-            seen.extend(world.get(&id).details.has_lapsed.then_some("lapse"));
+        for was_restored in [false, true] {
+            if was_restored {
+                (world.is_closed, world.trouble) = (true, 2);
+                (0..40).for_each(|_| world.step());
+                let backup = world.backup();
+                (0..100).for_each(|_| world.step());
+                world.restore(backup);
+                (0..60).for_each(|_| world.step());
+            }
+            world.settle();
+            world.market.assert_sound();
+            for id in world.orders.clone() {
+                world.check_balance(&id, was_restored);
+                seen.extend(world.get(&id).details.has_lapsed.then_some("lapse"));
+            }
         }
         seen.extend(world.seen.into_keys());
     }
-    let expected = "all returned, amount_too_large, card, charge_disputed, crossed refund, \
-        dashboard refund, debit, debit fails, debit succeeds, expiry, failed refund, lapse, lost, \
-        lost reply, needs_response, order, overtaken payment, own refund, sale, sold out, won";
+    let expected = "all returned, amount_too_large, canceled, card, charge_disputed, \
+        crossed refund, dashboard refund, debit, debit fails, debit succeeds, expiry, failed, lapse, \
+        lost, lost reply, needs_response, order, overtaken payment, own refund, refunded debit, \
+        repeated refund, sale, settled, sold out, won";
     assert_eq!(Vec::from_iter(seen).join(", "), expected);
 }

@@ -225,10 +225,10 @@ fn the_order_export_escapes_formulas_and_filters_by_date() {
     let buyer = Party::account("@ada");
     let csv = rows(&buyer, &order, &ann()).replace(order.id.as_str(), "ID");
     expect![[r#"
-        ID,2025-12-17 19:33:20,refunded,direct,'@ada,ann,item,1,'+1,'=SUM(A1),2,10.00,0.00,20.00,USD,,,,Ada,"1 Quay; '=2+2 ""x""",,Port,OR,01234,DE,,"Ada, 1 Quay; '=2+2 ""x"", 01234 Port, OR, Germany",
-        ID,2025-12-17 19:33:20,refunded,direct,'@ada,ann,refund,ID-R1,,'-1,-1,,,-2.50,USD,,,,Ada,"1 Quay; '=2+2 ""x""",,Port,OR,01234,DE,,"Ada, 1 Quay; '=2+2 ""x"", 01234 Port, OR, Germany",
+        ID,2025-12-17 19:33:20,refunded,direct,'@ada,ann,item,1,'+1,'=SUM(A1),2,10.00,0.00,20.00,USD,,,,Ada,"1 Quay; '=2+2 ""x""",,Port,OR,01234,DE,,"Ada, 1 Quay; '=2+2 ""x"", 01234 Port, OR, Germany",,unpaid
+        ID,2025-12-17 19:33:20,refunded,direct,'@ada,ann,refund,ID-R1,,'-1,-1,,,-2.50,USD,,,,Ada,"1 Quay; '=2+2 ""x""",,Port,OR,01234,DE,,"Ada, 1 Quay; '=2+2 ""x"", 01234 Port, OR, Germany",,unpaid
     "#]].assert_eq(&csv.replace('\r', ""));
-    assert_eq!(HEADER.split(',').count(), 28);
+    assert_eq!(HEADER.split(',').count(), 29);
     for (from, to, status, text, count) in [
         ("2025-12-17", "2025-12-17", "refunded", "QUAY", Some(1)),
         ("2025-12", "2025", "", "+1", Some(1)),

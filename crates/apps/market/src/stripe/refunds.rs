@@ -7,7 +7,7 @@ use std::sync::Arc;
 use market_core::mail::backoff;
 use market_core::payment::Refund;
 use market_core::stripe::PROVIDER;
-use market_core::stripe::refunds::{Rejection, RemoteRefund, Request, step};
+use market_core::stripe::refunds::{Rejection, RemoteRefund, Request, on_refunds, step};
 use market_core::{Key, Refusal, Transaction};
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
@@ -92,12 +92,22 @@ async fn process_one(
     Err(Refusal::State("the payment's refunds keep changing".into()))
 }
 
+/// Applies the current state of all refunds of a payment, if Stripe is configured.
+pub(crate) async fn sync_refunds(site: &Site, of: &Refund) -> Result<(), Refusal> {
+    let Some(stripe) = &site.services.stripe else {
+        return Ok(());
+    };
+    let (id, listed) = ((of.buyer.clone(), of.order.clone()), stripe.refunds(&of.reference));
+    let listed = listed.await?;
+    site.shop.counter.run(move |txn| on_refunds(txn, &id, &listed)).await
+}
+
 impl Stripe {
-    /// Lists a payment's refunds. A payment of another account or mode has none.
+    /// Lists a payment's refunds, oldest first. A payment of another account or mode has none.
     pub(super) async fn refunds(&self, payment: &str) -> Result<Vec<RemoteRefund>, ApiError> {
         match self.list(&["refunds"], &[("payment_intent", payment)]).await {
             Err(ApiError::Status { code, .. }) if code == "resource_missing" => Ok(Vec::new()),
-            listed => listed,
+            listed => Ok(listed?.into_iter().rev().collect()),
         }
     }
 

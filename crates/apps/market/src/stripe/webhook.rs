@@ -1,12 +1,13 @@
 //! Verifies Stripe's webhook events and applies those that concern the shop.
 
 use core::time::Duration;
+use std::collections::BTreeSet;
 
 use axum::http::HeaderMap;
 use hmac::{Hmac, Mac as _};
-use market_core::order::OrderId;
+use market_core::order::{Order, OrderId};
 use market_core::payment::machine::OrderRef;
-use market_core::stripe::refunds::{RemoteDispute, RemoteRefund, on_dispute, on_refund};
+use market_core::stripe::refunds::{RemoteDispute, RemoteRefund, on_dispute, on_refunds};
 use market_core::stripe::{Progress, Session, on_session, payment_key};
 use market_core::{Moment, Party, Refusal, Transaction};
 use serde::Deserialize;
@@ -70,15 +71,21 @@ pub(super) async fn apply(shop: &Shop, stripe: &Stripe, event: &Value) -> Result
         }
         return Ok(());
     }
-    let refunds = match kind {
-        // Its object is the charge, which does not include its refunds.
-        "charge.refunded" => stripe.refunds(payment).await?,
-        _ => vec![RemoteRefund::deserialize(object).map_err(|error| unreadable(&error))?],
+    let Some(known) = shop.records.get::<Order>(&id).await? else {
+        return Ok(());
     };
-    let failures: Vec<_> =
-        refunds.iter().filter_map(|it| it.failure().map(str::to_owned)).collect();
+    // The object of `charge.refunded` is the charge, which does not include its refunds.
+    let reported = (kind != "charge.refunded").then(|| RemoteRefund::deserialize(object));
+    let reported = reported.transpose().map_err(|error| unreadable(&error))?;
+    if reported.as_ref().is_some_and(|it| !it.is_news_to(&known)) {
+        return Ok(());
+    }
+    let mut refunds = stripe.refunds(payment).await?;
+    refunds.extend(reported);
+    let news = refunds.iter().filter(|it| it.is_news_to(&known));
+    let failures: BTreeSet<_> = news.filter_map(|it| it.failure().map(str::to_owned)).collect();
     let rule = move |txn: &mut Transaction<'_>| {
-        refunds.iter().try_for_each(|it| on_refund(txn, &id, it))?;
+        on_refunds(txn, &id, &refunds)?;
         Ok(txn.has_writes())
     };
     if shop.counter.run(rule).await? {

@@ -11,15 +11,14 @@ use market_core::goods::withdraw;
 use market_core::mail::{Contact, Mailbox, check_address};
 use market_core::sale::Todo;
 use market_core::wish::unwish;
-use market_core::{Party, Refusal, Transaction, guest, member};
+use market_core::{Party, Refusal, Transaction, member};
 use maud::{Markup, html};
 
-use super::cart::HOLD;
 use super::fields::{Fields, QueryFields, in_address};
 use super::frame::Frame;
 use super::page_error::{PageError, sentence};
 use super::policy;
-use super::visitor::{Member, keep, known_guest, refresh_token, source};
+use super::visitor::{Member, Visitor, forget_guest, keep, known_guest, refresh_token, source};
 use super::{Page, Site, email, see};
 use crate::accounts::{PASSWORD_CHARS_MIN, check_password, party_of};
 
@@ -89,21 +88,25 @@ pub(super) async fn ask_join(
     Ok(form(&site, AccountForm::Join, &asked, None))
 }
 
-/// Takes over a guest's cart, and completes what the visitor chose before signing in:
-/// `/items/ID?add=N` or `/items/ID?wish=yes`.
-async fn resume(site: &Site, session: &Session, guest: Option<Party>, to: &str) -> Page {
+/// Takes over the browser's guest, and continues where the visitor was before signing in.
+async fn resume(site: &Site, session: &Session, headers: &HeaderMap, to: &str) -> Page {
     let person = site.visitors.people.who(&session.access_token).await?;
-    let party = party_of(&person);
-    if let Some(guest) = guest {
-        let party = party.clone();
-        site.shop.counter.run(move |txn| guest::merge_cart(txn, &guest, &party, HOLD)).await?;
+    let member = Member { party: party_of(&person), person };
+    if let Some(guest) = known_guest(headers) {
+        site.take_over(guest, member.party.clone()).await?;
     }
+    let mut response = complete_choice(site, member, to).await.into_response();
+    forget_guest(&mut response, headers);
+    Ok(response)
+}
+
+/// Completes what the visitor chose before signing in: `/items/ID?add=N` or `/items/ID?wish=yes`.
+async fn complete_choice(site: &Site, member: Member, to: &str) -> Page {
     let choice = to.strip_prefix("/items/").and_then(|it| it.split_once('?'));
     let Some((Ok(item), query)) = choice.map(|(item, query)| (item.parse(), query)) else {
         return Ok(see(to));
     };
     let choice = Fields::read(query.as_bytes());
-    let member = Member { party, person };
     if choice.has("add") {
         let quantity = choice.number("add", "Quantity");
         return site.add_to_cart(&member.visitor(), member.party, item, quantity).await;
@@ -125,8 +128,7 @@ async fn enter(
     match outcome {
         Ok(session) => {
             // The visitor is signed in even if resuming the pending action fails.
-            let mut response =
-                resume(site, &session, known_guest(headers), next(fields)).await.into_response();
+            let mut response = resume(site, &session, headers, next(fields)).await.into_response();
             keep(&mut response, Some(&session), headers);
             Ok(response)
         }
@@ -204,12 +206,21 @@ pub(super) async fn join(
     enter(&site, AccountForm::Join, &fields, &headers, session).await
 }
 
-pub(super) async fn sign_out(State(site): State<Arc<Site>>, headers: HeaderMap) -> Page {
+pub(super) async fn sign_out(
+    State(site): State<Arc<Site>>,
+    visitor: Visitor,
+    headers: HeaderMap,
+) -> Page {
+    // The browser still has a guest if taking it over failed at sign-in.
+    if let Some((account, guest)) = visitor.party().zip(visitor.guest) {
+        site.take_over(guest, account).await?;
+    }
     if let Some(token) = refresh_token(&headers) {
         site.visitors.people.sign_out(&token).await?;
     }
     let mut response = see("/");
     keep(&mut response, None, &headers);
+    forget_guest(&mut response, &headers);
     Ok(response)
 }
 
@@ -263,6 +274,7 @@ pub(super) async fn leave(
     people.remove(name).await?;
     let mut response = see("/");
     keep(&mut response, None, &headers);
+    forget_guest(&mut response, &headers);
     Ok(response)
 }
 

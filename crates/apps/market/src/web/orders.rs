@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use market_core::delivery::cancel;
+use market_core::guest::{ADOPTED_MAX, Adopted, adopt, merge_cart};
 use market_core::order::{Latest, Line, Order, OrderId, PartState, Pay};
 use market_core::payment::Declined;
 use market_core::payment::machine::Phase;
@@ -12,6 +13,7 @@ use market_core::words::Terms;
 use market_core::{Entity as _, Money, Party, Refusal, Transaction};
 use maud::{Markup, html};
 
+use super::cart::HOLD;
 use super::fields::{Fields, QueryFields, in_address};
 use super::frame::{date, minutes_until};
 use super::own_order::OwnOrder;
@@ -31,8 +33,7 @@ pub(super) async fn list(
     let Some(buyer) = visitor.buyer() else {
         return Ok(sign_in_first("/orders"));
     };
-    let from = asked.has("from").then(|| OrderId::typed(asked.text("from")));
-    let (orders, next) = site.orders(&buyer, from).await?;
+    let (orders, next) = site.orders_with_adopted(&buyer, &asked).await?;
     let main = html! {
         h1 { "Your orders" }
         @if orders.is_empty() { p.empty { "None yet. " a href="/" { "Browse items" } } }
@@ -49,7 +50,7 @@ pub(super) async fn list(
             }
         }
         @if let Some(next) = next {
-            p.more { a.button rel="next" href=(format_args!("/orders?from={next}")) { "Earlier orders" } }
+            p.more { a.button rel="next" href=(format_args!("/orders?{next}")) { "Earlier orders" } }
         }
     };
     let frame = site.frame(&visitor).await?;
@@ -163,6 +164,56 @@ impl Site {
         Ok((orders, next))
     }
 
+    /// Merges a page of a party's own orders with those that it placed as a guest. Also returns the
+    /// query of the next page: `from` is the next own order, empty after the last, and `adopted`
+    /// counts the guest orders on earlier pages.
+    async fn orders_with_adopted(
+        &self,
+        party: &Party,
+        asked: &Fields,
+    ) -> Result<(Vec<Order>, Option<String>), Refusal> {
+        let records = &self.shop.records;
+        let (own, after) = match asked.get("from") {
+            Some("") => (Vec::new(), None),
+            from => self.orders(party, from.map(OrderId::typed)).await?,
+        };
+        let adopted = records.get::<Adopted>(party).await?.unwrap_or_default().orders;
+        let mut count = asked.text("adopted").parse().unwrap_or(0_usize);
+        let (mut own, mut orders) = (own.into_iter().peekable(), Vec::new());
+        for _ in 0..SHOWN_MAX {
+            let other = adopted.get(count);
+            if let Some(order) = own.next_if(|it| other.is_none_or(|(at, _)| it.at >= *at)) {
+                orders.push(order);
+            } else if let Some((_, id)) = other {
+                orders.extend(records.get::<Order>(id).await?);
+                count += 1;
+            }
+        }
+        let from = own.next().map(|it| it.id).or(after);
+        let has_more = from.is_some() || count < adopted.len();
+        let from = from.as_ref().map_or("", OrderId::as_str);
+        let count = if count > 0 { format!("&adopted={count}") } else { String::new() };
+        Ok((orders, has_more.then(|| format!("from={from}{count}"))))
+    }
+
+    /// Gives the cart and the orders of a browser's guest to the account that it is signed in to.
+    pub(super) async fn take_over(&self, guest: Party, account: Party) -> Result<(), Refusal> {
+        let (mut placed, mut from) = (Vec::new(), None);
+        loop {
+            let (orders, next) = self.orders(&guest, from).await?;
+            placed.extend(orders.into_iter().map(|it| (it.at, it.id)));
+            if next.is_none() || placed.len() >= ADOPTED_MAX {
+                break;
+            }
+            from = next;
+        }
+        let rule = move |txn: &mut Transaction<'_>| {
+            merge_cart(txn, &guest, &account, HOLD)?;
+            adopt(txn, &guest, &account, &placed)
+        };
+        self.shop.counter.run(rule).await
+    }
+
     /// Cancels every order of a buyer that waits for a payment.
     pub(super) async fn cancel_unpaid(&self, buyer: &Party) -> Result<(), Refusal> {
         let mut from = None;
@@ -250,7 +301,7 @@ async fn order_page(site: &Site, own: &OwnOrder, trouble: Option<&Refusal>) -> P
     for (seller, _) in order.sellers() {
         terms.push(records.get::<Terms>(seller).await?.unwrap_or_default().text);
     }
-    let failed = site.failed_refunds(order).await?;
+    let failed = failed_refunds(order);
     let pays_each = order.pay == Pay::Direct && order.sellers().len() > 1;
     let main = html! {
         h1 { "Order " (id.as_str()) }
@@ -297,6 +348,18 @@ async fn order_page(site: &Site, own: &OwnOrder, trouble: Option<&Refusal>) -> P
     };
     let frame = site.frame(&own.visitor).await?;
     Ok(frame.page_with(&format!("Order {id}"), trouble, &main))
+}
+
+/// A warning for each of an order's refunds that failed and is not settled yet.
+pub(super) fn failed_refunds(order: &Order) -> Markup {
+    html! {
+        @for amount in order.failed_refunds() {
+            p.trouble {
+                "A refund of " (amount.to_string())
+                " failed at the payment provider. The shop has yet to settle it by hand."
+            }
+        }
+    }
 }
 
 fn can_be_taken_back(order: &Order) -> bool {

@@ -52,6 +52,16 @@ impl FromRequestParts<Arc<Site>> for OwnOrder {
                 return Ok(Self { visitor, id, order });
             }
         }
+        if let Some(account) = visitor.party() {
+            let records = &site.shop.records;
+            let adopted = records.get::<guest::Adopted>(&account).await.map_err(refuse)?;
+            let mut ids = adopted.unwrap_or_default().orders.into_iter().map(|(_, id)| id);
+            if let Some(id) = ids.find(|id| id.1 == number)
+                && let Some(order) = records.get::<Order>(&id).await.map_err(refuse)?
+            {
+                return Ok(Self { visitor, id, order });
+            }
+        }
         if !key.is_empty() {
             return Err(refuse(Refusal::Unknown(
                 "order with this link: open the whole link".into(),

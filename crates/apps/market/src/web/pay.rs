@@ -192,8 +192,26 @@ impl Site {
 struct PendingRefund {
     /// The id with which the provider confirms it.
     refund: String,
-    #[serde(flatten)]
-    of: Refund,
+    provider: Box<str>,
+    reference: Box<str>,
+    amount: PendingAmount,
+    buyer: Party,
+    order: OrderId,
+}
+
+/// An amount with its currency's bare code. A stored [`Money`] may also name the unit.
+#[derive(Serialize)]
+struct PendingAmount {
+    minor: i64,
+    currency: String,
+}
+
+impl PendingRefund {
+    fn new((key, refund): (Key, Refund)) -> Self {
+        let Refund { provider, reference, amount, buyer, order } = refund;
+        let amount = PendingAmount { minor: amount.minor, currency: amount.currency.into() };
+        Self { refund: key.as_str().to_owned(), provider, reference, amount, buyer, order }
+    }
 }
 
 /// Lists a provider's pending refunds.
@@ -213,8 +231,7 @@ pub(super) async fn owed(
         return Err(Refusal::Forbidden(why.into()).into());
     }
     let refunds = site.refunds(&name).await?.into_iter();
-    let owed: Vec<PendingRefund> =
-        refunds.map(|(key, of)| PendingRefund { refund: key.as_str().to_owned(), of }).collect();
+    let owed: Vec<PendingRefund> = refunds.map(PendingRefund::new).collect();
     let text = serde_json::to_string(&owed).expect("records have keys that are texts");
     Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
 }

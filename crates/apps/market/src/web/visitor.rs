@@ -201,6 +201,14 @@ pub(super) fn as_guest(request: &HeaderMap) -> (Party, HeaderValue) {
     (guest::party(&secret), cookie(GUEST, &secret, guest::LIFE, is_encrypted(request)))
 }
 
+/// Clears the guest's cookie, so that the browser's next user sees nothing of the guest.
+pub(super) fn forget_guest(response: &mut Response, request: &HeaderMap) {
+    if Tokens::of(request).guest.is_some() {
+        let cookie = cookie(GUEST, "", Duration::ZERO, is_encrypted(request));
+        response.headers_mut().append(header::SET_COOKIE, cookie);
+    }
+}
+
 /// Returns the guest whose cookie a request has.
 pub(super) fn known_guest(request: &HeaderMap) -> Option<Party> {
     Tokens::of(request).guest.as_deref().map(guest::party)

@@ -50,7 +50,7 @@ async fn a_guest_buys_and_the_link_opens_that_order_only() {
 
     assert_shows(&shop.get("/desk").await, "\"mailto:gil%26co@example.com\"");
     let export = shop.get("/desk/orders?csv=yes&q=gil%26co").await;
-    assert_shows(&export, ",1 Quay,gil&co@example.com\r\n");
+    assert_shows(&export, ",1 Quay,gil&co@example.com,paid\r\n");
     assert_eq!(export.text.lines().count(), 2);
     market.assert_sound().await;
     market.stop().await;
@@ -77,7 +77,7 @@ async fn an_address_signs_in_to_the_account_with_that_password_and_the_cart_foll
 
     // An order without an address of its own shows the account's.
     let page = order(&mut anna, "key", "demo", "").await.to;
-    assert_shows(&shop.get("/desk/orders?csv=yes").await, ",home@example.com\r\n");
+    assert_shows(&shop.get("/desk/orders?csv=yes").await, ",home@example.com,unpaid\r\n");
 
     // Only the sign-in before a payment may end on another site.
     let mut other = Browser::new(&market.web);
@@ -106,6 +106,8 @@ async fn a_seller_records_a_bank_transfer_and_is_told_to_return_it_after_a_cance
     {
         assert_eq!(shop.post("/desk/orders", &act(action)).await.to, "/desk");
         assert_shows(&anna.get(&page).await, text);
+        let status = if text == paid { ",paid\r\n" } else { ",unpaid\r\n" };
+        assert_shows(&shop.get("/desk/orders?csv=yes").await, status);
     }
     anna.post(&format!("{page}/cancel"), &[]).await;
     assert_shows(&anna.get(&page).await, "The seller refunds <strong>$10<");
@@ -114,6 +116,111 @@ async fn a_seller_records_a_bank_transfer_and_is_told_to_return_it_after_a_cance
     assert_shows(&news, "Shop refunds $10 directly");
     let managed = format!("/desk/order?buyer=u:Anna&order={}", &page[8..]);
     assert_shows(&shop.get(&managed).await, "return $10 yourself");
+    market.assert_sound().await;
+    market.stop().await;
+}
+
+/// Orders one unit of item 1 with a coupon.
+pub(crate) async fn redeem(buyer: &mut Browser, email: &str, pay: &str, coupon: &str) -> Answer {
+    put(buyer, "1", "1").await;
+    let key = buyer.get("/cart").await.field("key");
+    let fields =
+        [("key", &*key), ("pay", pay), ("email", email), ("coupon", coupon), ("address", "1 Quay")];
+    buyer.post("/cart/order", &fields).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_coupon_for_one_use_per_buyer_counts_by_address() {
+    let dir = tempfile::tempdir().unwrap();
+    let market = Running::start(dir.path()).await;
+    let mut shop = seller(&market, "Shop").await;
+    sell(&mut shop, "Lamp", "10", "50").await;
+    let coupon = [("code", "once"), ("off", "10%"), ("uses", "100"), ("each", "1"), ("days", "9")];
+    assert_eq!(shop.post("/desk/coupons", &coupon).await.status, 303);
+    let as_guest = async |email: &str, pay: &str| {
+        redeem(&mut Browser::new(&market.web), email, pay, "once").await
+    };
+    // An unpaid order counts too, and a cancellation returns the use.
+    for pay in ["demo", ""] {
+        let first = as_guest("kim@example.org", pay).await;
+        assert_eq!(first.status, 303, "{}", first.text);
+        assert_shows(&as_guest("Kim@Example.org", "").await, "you have used it");
+        Browser::new(&market.web).post(&first.to.replace('?', "/cancel?"), &[]).await;
+    }
+    assert_eq!(as_guest("kim@example.org", "").await.status, 303);
+
+    let mut anna = Browser::new(&market.web);
+    let fields = [("name", "Anna"), ("password", "long enough"), ("email", "home@example.org")];
+    anna.post("/sign-up", &fields).await;
+    assert_eq!(redeem(&mut anna, "work@example.org", "", "once").await.status, 303);
+    for email in ["home@example.org", "work@example.org"] {
+        assert_shows(&as_guest(email, "").await, "you have used it");
+    }
+    market.assert_sound().await;
+    market.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn orders_follow_the_browser_into_an_account_and_leave_with_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let market = Running::start(dir.path()).await;
+    sell(&mut seller(&market, "Shop").await, "Lamp", "10", "99").await;
+    let sign_up =
+        |name| [("name", name), ("password", "long enough"), ("email", "gil@example.org")];
+    let (mut browser, mut placed) = (Browser::new(&market.web), Vec::new());
+    // The guest's orders and the account's own alternate, and fill more than a page.
+    for _ in 0..2 {
+        for is_guest in [true, false] {
+            if !is_guest {
+                assert_eq!(browser.post("/sign-up", &sign_up("Gil")).await.to, "/");
+            }
+            for _ in 0..9 {
+                let page = redeem(&mut browser, "gil@example.org", "", "").await.to;
+                placed.push(page.split('?').next().unwrap().to_owned());
+            }
+        }
+        browser.post("/sign-out", &[]).await;
+        assert!(browser.get("/orders").await.to.starts_with("/sign-in"));
+        assert!(browser.get(&placed[0]).await.to.starts_with("/sign-in"));
+        put(&mut browser, "1", "1").await;
+        let cart = browser.get("/cart").await.text;
+        assert!(!cart.contains("1 Quay") && !cart.contains("gil@"), "{cart}");
+    }
+    let mut phone = Browser::join(&market.web, "Gil").await;
+    let first = phone.get("/orders").await;
+    let second = phone.get(&link(&first, "Earlier orders").unwrap()).await;
+    assert_eq!(link(&second, "Earlier orders"), None);
+    let listed = first.text + &second.text;
+    for page in &placed {
+        assert_eq!(listed.matches(&format!("href=\"{page}\"")).count(), 1, "{page}");
+    }
+    assert_shows(&phone.get(&placed[0]).await, "1 Quay");
+
+    let mut other = Browser::new(&market.web);
+    other.post("/sign-up", &sign_up("Mal")).await;
+    assert_shows(&other.get("/orders").await, "None yet");
+    assert_eq!(other.get(&placed[0]).await.status, 404);
+    market.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn staff_correct_an_address_and_the_link_that_went_to_the_wrong_one_ends() {
+    let dir = tempfile::tempdir().unwrap();
+    let market = Running::start(dir.path()).await;
+    let (mut shop, mut other) = (seller(&market, "Shop").await, seller(&market, "Other").await);
+    sell(&mut shop, "Lamp", "10", "5").await;
+    let mut guest = Browser::new(&market.web);
+    let page = redeem(&mut guest, "gil@exmaple.org", "", "").await.to;
+    let desk = shop.get("/desk").await;
+    let (buyer, number) = (desk.field("buyer"), desk.field("order"));
+    let form = |email| [("buyer", &*buyer), ("order", &*number), ("do", "email"), ("email", email)];
+    assert_eq!(other.post("/desk/orders", &form("other@example.org")).await.status, 404);
+    assert_eq!(shop.post("/desk/orders", &form("gil at home")).await.status, 422);
+    let managed = shop.post("/desk/orders", &form("gil@example.org")).await.to;
+    assert_shows(&shop.get(&managed).await, "mailto:gil@example.org");
+    assert_eq!(Browser::new(&market.web).get(&page).await.status, 404);
+    let new = link(&guest.get(&page).await, "the link to this page").unwrap();
+    assert_shows(&Browser::new(&market.web).get(&new).await, "gil@example.org");
     market.assert_sound().await;
     market.stop().await;
 }

@@ -1,4 +1,5 @@
-//! A shop that commit cbb5205 wrote, with Stripe payments in every state, opens and goes on.
+//! The shops that commits cbb5205 and 76200ece wrote, with Stripe payments in every state, open
+//! and go on.
 //!
 //! `shop.expected.json` describes the archive's made-up data, and what Stripe knows of it.
 
@@ -7,9 +8,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::browser::Browser;
+use crate::browser::{Answer, Browser};
 use crate::pages::assert_shows;
-use crate::stripe::with_stripe;
+use crate::stripe::{NO_PENDING_REFUND, send_event, with_stripe};
 use crate::stripe_api::Account;
 use crate::world::Running;
 
@@ -18,6 +19,19 @@ const EXPECTED: &str = include_str!("../released/cbb5205/shop.expected.json");
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap()
+}
+
+fn assert_rows(export: &Answer, expected: &Value) {
+    let rows = expected["order_rows"].as_array().unwrap();
+    let columns: Vec<&str> =
+        export.text.trim_start_matches('\u{feff}').split(',').take(26).collect();
+    assert_eq!(export.text.lines().count(), 1 + rows.len());
+    for row in rows {
+        let quoted =
+            |cell: &str| if cell.contains(',') { format!("\"{cell}\"") } else { cell.to_owned() };
+        let cells: Vec<String> = columns.iter().map(|column| quoted(text(&row[*column]))).collect();
+        assert_shows(export, &cells.join(","));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -60,18 +74,59 @@ async fn a_shop_of_cbb5205_keeps_its_orders_and_reconciles_its_sessions_and_refu
         .iter()
         .map(|it| json!({"payment_intent": it["payment_intent"], "amount": it["amount"]}));
     assert_eq!(Vec::from_iter(made), list("refunds_to_make"));
-    let (export, rows) =
-        (owner.get("/admin/orders?csv=yes").await, expected["order_rows"].as_array().unwrap());
-    let columns: Vec<&str> =
-        export.text.trim_start_matches('\u{feff}').split(',').take(26).collect();
-    assert_eq!(export.text.lines().count(), 1 + rows.len());
-    for row in rows {
-        let quoted =
-            |cell: &str| if cell.contains(',') { format!("\"{cell}\"") } else { cell.to_owned() };
-        let cells: Vec<String> = columns.iter().map(|column| quoted(text(&row[*column]))).collect();
-        assert_shows(&export, &cells.join(","));
+    let export = owner.get("/admin/orders?csv=yes").await;
+    assert_rows(&export, &expected);
+    assert_shows(&export, ",first@example.org,paid\r\n");
+    market.assert_sound().await;
+    market.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shop_of_76200ece_keeps_its_books_and_pays_what_it_held_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive: &[u8] = include_bytes!("../released/76200ece/shop.tar.zst");
+    tar::Archive::new(zstd::Decoder::new(archive).unwrap()).unpack(dir.path()).unwrap();
+    let expected = include_str!("../released/76200ece/shop.expected.json");
+    let expected: Value = serde_json::from_str(expected).unwrap();
+    let list = |name: &str| expected["stripe"][name].as_array().unwrap().clone();
+    let stripe = Arc::new(Mutex::new(Account::default()));
+    stripe.lock().sessions = list("sessions");
+    stripe.lock().refunds = list("refunds");
+    let integrations = with_stripe(&stripe).await;
+    let market = Running::start_integrated(&dir.path().join("shop"), None, integrations).await;
+    let mut owner = Browser::new(&market.web);
+    owner.post("/sign-in", &[("name", "ilse"), ("password", "a long password")]).await;
+    for event in list("events") {
+        send_event(&market, &event).await;
     }
-    assert_shows(&export, ",first@example.org\r\n");
+    assert_rows(&owner.get("/admin/orders?csv=yes").await, &expected);
+    let queues = owner.get("/admin/queues").await;
+    assert_shows(&queues, NO_PENDING_REFUND);
+    assert_eq!(queues.text.matches("name=\"settled\"").count(), 1);
+    assert_eq!(stripe.lock().refunds, list("refunds"));
+
+    let order = |state: &str| &expected["orders"][state];
+    let mut guest = Browser::new(&market.web);
+    let failed = text(&order("refund failed")["link"]);
+    assert_shows(&guest.get(failed).await, "failed at the payment provider");
+    owner.post("/admin/queues", &[("settled", &queues.field("settled"))]).await;
+    assert!(!guest.get(failed).await.text.contains("failed at the payment provider"));
+
+    let (mut won, disputed) = (list("disputes")[1].clone(), order("disputed and cancelled"));
+    won["status"] = json!("won");
+    let created = expected["written_at"].clone();
+    let won = json!({"type": "charge.dispute.closed", "created": created, "data": {"object": won}});
+    send_event(&market, &won).await;
+    owner.wait_for("/admin/queues", NO_PENDING_REFUND).await;
+    let mut orders = expected["orders"].as_object().unwrap().values();
+    let partly = orders.find(|it| !it["a_cancellation_refunds"].is_null()).unwrap();
+    guest.post(&text(&partly["link"]).replace('?', "/cancel?"), &[]).await;
+    owner.wait_for("/admin/queues", NO_PENDING_REFUND).await;
+    let made = stripe.lock().refunds[list("refunds").len()..].to_vec();
+    assert_eq!(
+        Vec::from_iter(made.iter().map(|it| &it["amount"])),
+        [&disputed["a_won_dispute_refunds"], &partly["a_cancellation_refunds"]]
+    );
     market.assert_sound().await;
     market.stop().await;
 }

@@ -18,7 +18,7 @@ use crate::world::Running;
 
 const WEBHOOK_SECRET: &str = "whsec_local";
 const COMPLETED: &str = "checkout.session.completed";
-const NO_PENDING_REFUND: &str = "yet to accept</h2><p class=\"quiet\">None.";
+pub(crate) const NO_PENDING_REFUND: &str = "yet to accept</h2><p class=\"quiet\">None.";
 const NO_FAILED_REFUND: &str = "Failed refunds</h2><p class=\"quiet\">None.";
 
 /// A shop in which Anna has ordered one item from each seller, and not paid yet.
@@ -39,6 +39,18 @@ pub(crate) async fn with_stripe(account: &Arc<Mutex<Account>>) -> Integrations {
     integrations.public_url = Some("https://shop.example/".to_owned());
     (integrations.stripe, integrations.requires_provider) = (Some(config), true);
     integrations
+}
+
+async fn post_signed(market: &Running, secret: &str, time: u64, event: &Value) -> u16 {
+    let body = event.to_string();
+    let mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).unwrap();
+    let signature = mac.chain_update(format!("{time}.{body}")).finalize().into_bytes();
+    let header = format!("stripe-signature: t={time},v1={signature:x}\r\n");
+    Browser::new(&market.web).send("POST", "/payments/stripe", &header, &body).await.status
+}
+
+pub(crate) async fn send_event(market: &Running, event: &Value) {
+    assert_eq!(post_signed(market, WEBHOOK_SECRET, unix_seconds(), event).await, 204, "{event}");
 }
 
 impl Shop {
@@ -71,12 +83,8 @@ impl Shop {
     }
 
     async fn post_event(&self, secret: &str, time: u64, kind: &str, object: &Value) -> u16 {
-        let body = json!({"id": "evt_1", "type": kind, "data": {"object": object}}).to_string();
-        let mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).unwrap();
-        let signature = mac.chain_update(format!("{time}.{body}")).finalize().into_bytes();
-        let header = format!("stripe-signature: t={time},v1={signature:x}\r\n");
-        let mut stripe = Browser::new(&self.market.web);
-        stripe.send("POST", "/payments/stripe", &header, &body).await.status
+        let event = json!({"id": "evt_1", "type": kind, "data": {"object": object}});
+        post_signed(&self.market, secret, time, &event).await
     }
 
     async fn event(&self, kind: &str, object: &Value) {
@@ -337,6 +345,8 @@ async fn the_owner_is_told_of_a_dispute_and_pays_only_after_winning_it() {
     shop.event("charge.dispute.created", &dispute("needs_response")).await;
     assert!(shop.sellers[0].get("/desk").await.text.contains("Do not ship or pay anything back"));
     assert!(!shop.sellers[0].get("/desk").await.text.contains("Mark as shipped"));
+    let labels = shop.sellers[0].get("/desk/orders?csv=yes&status=open").await.text;
+    assert!(labels.ends_with(",disputed\r\n"), "{labels}");
     let number = shop.page.rsplit('/').next().unwrap();
     let stale_form = [("buyer", "u:Anna"), ("order", number), ("do", "sent")];
     let refused = shop.sellers[0].post("/desk/orders", &stale_form).await;
@@ -358,5 +368,21 @@ async fn a_total_in_dinars_is_rounded_down_for_stripe() {
     shop.complete().await;
     assert_eq!(shop.stripe.lock().sessions[0]["amount_total"], 5_120);
     assert!(shop.order_text().await.contains("confirmed and paid"));
+    shop.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repetition_in_the_dashboard_counts_once_although_the_failure_was_never_reported() {
+    let mut shop = Shop::with_order("RWF", &["300", "60"]).await;
+    shop.complete().await;
+    shop.act_as_seller(0, "cancel").await;
+    assert_eq!(shop.refunded().await, [300]);
+    shop.stripe.lock().refunds[0]["status"] = json!("failed");
+    let repeated = shop.stripe.lock().refund_in_dashboard(300);
+    shop.event("refund.created", &repeated).await;
+    shop.act_as_seller(1, "sent").await;
+    queues_show(&shop.market, "Anna", NO_FAILED_REFUND).await;
+    assert!(shop.order_text().await.contains(", 300 RWF refunded"));
+    assert_eq!(shop.refunded().await, [300, 300]);
     shop.end().await;
 }

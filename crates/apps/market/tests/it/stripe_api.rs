@@ -210,7 +210,8 @@ impl Account {
         let metadata = metadata(form, &["amount", "payment_intent"])?;
         let is_of_payment = |object: &&Value| object["payment_intent"] == form["payment_intent"];
         let session = self.sessions.iter().find(is_of_payment).unwrap();
-        let earlier = self.refunds.iter().filter(is_of_payment);
+        let earlier =
+            self.refunds.iter().filter(is_of_payment).filter(|it| it["status"] != "failed");
         let refunded: i64 = earlier.map(|it| it["amount"].as_i64().unwrap()).sum();
         let amount: i64 = form["amount"].parse().unwrap();
         if refunded + amount > session["amount_total"].as_i64().unwrap() {

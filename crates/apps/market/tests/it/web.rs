@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use hmac::{Hmac, Mac as _};
+use kv::store::{Location, Store, Txn};
 use serde_json::{Value, json};
 use sha2::Sha256;
 use tokio::task::JoinSet;
@@ -376,4 +377,40 @@ async fn the_last_one_has_one_buyer() {
     market.assert_sound().await;
     let market = Arc::into_inner(market).unwrap();
     market.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_provider_gets_whole_francs_from_a_new_shop_and_hundredths_from_an_old_one() {
+    for (is_old, minor) in [(false, 700), (true, 70_000)] {
+        let dir = tempfile::tempdir().unwrap();
+        if is_old {
+            let store = Store::open(&Location::Directory(dir.path().into())).await.unwrap();
+            let txn = Txn::new().put(b"market/format", b"4").put(b"market/currency", b"\"RWF\"");
+            assert!(store.transact(&txn).await.unwrap().succeeded);
+            store.close().await.unwrap();
+        }
+        let market = Running::start_with(dir.path(), Some("RWF".parse().unwrap())).await;
+        let mut shop = seller(&market, "Shop").await;
+        sell(&mut shop, "Lamp", "700", "1").await;
+        let mut anna = Browser::join(&market.web, "Anna").await;
+        put(&mut anna, "1", "1").await;
+        let page = order(&mut anna, "k", "bank", "").await.to;
+        let link = anna.get(&format!("{page}/pay")).await.to;
+        assert!(link.contains(&format!("&amount={minor}&currency=RWF&")), "{link}");
+
+        let (mut bank, amount) =
+            (Browser::new(&market.web), json!({"minor": minor, "currency": "RWF"}));
+        let paid = json!({"buyer": "Anna", "order": &page[8..], "reference": "r", "event": "paid", "amount": amount});
+        let paid = paid.to_string();
+        assert_eq!(bank.send("POST", "/payments/bank", &signed(&paid), &paid).await.status, 204);
+        let text = anna.get(&page).await.text;
+        assert!(text.contains("confirmed and paid") && text.contains("700 RWF paid"), "{text}");
+        anna.post(&format!("{page}/cancel"), &[]).await;
+        let now = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis();
+        let asked = format!("/payments/bank/refunds?at={now}");
+        let owed = bank.send("GET", &asked, &signed(&asked), "").await;
+        assert_eq!(serde_json::from_str::<Value>(&owed.text).unwrap()[0]["amount"], amount);
+        market.assert_sound().await;
+        market.stop().await;
+    }
 }

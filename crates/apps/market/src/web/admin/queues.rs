@@ -11,6 +11,7 @@ use market_core::{Refusal, Transaction, decode};
 use maud::{Markup, html};
 
 use super::Admin;
+use crate::stripe::refunds::sync_refunds;
 use crate::web::dashboard::order::reversals;
 use crate::web::fields::{Fields, QueryFields};
 use crate::web::frame::{date, more};
@@ -38,6 +39,7 @@ pub(super) async fn show(
         section {
             h2 { "Failed refunds" }
             @if failed.is_empty() { p.quiet { "None." } }
+            @else { p.quiet { "A refund that you repeat at the payment provider leaves this list by itself." } }
             @if failed.len() == SHOWN_MAX { p.quiet { "Settle these to see more." } }
             ul.lines { @for ((id, failed), repaid) in failed.iter().zip(&repaid) { li {
                 div { (describe(&failed.refund)) p.out { (failed.reason) } (repaid) }
@@ -72,27 +74,13 @@ pub(super) async fn show(
 /// Marks a failed refund as settled.
 pub(super) async fn mark(State(site): State<Arc<Site>>, _: Admin, fields: Fields) -> Page {
     let id = fields.text("settled").to_owned();
+    // A repetition in the Dashboard must not count as a payment by hand too.
+    if let Some(failed) = site.shop.records.get::<FailedRefund>(&id).await? {
+        sync_refunds(&site, &failed.refund).await?;
+    }
     let rule = move |txn: &mut Transaction<'_>| settle(txn, &id);
     site.shop.counter.run(rule).await?;
     Ok(see("/admin/queues"))
-}
-
-impl Site {
-    /// A warning for each of an order's refunds that failed and is not settled yet.
-    pub(in crate::web) async fn failed_refunds(&self, order: &Order) -> Result<Markup, Refusal> {
-        if order.payments.is_empty() {
-            return Ok(html! {});
-        }
-        let all = unsettled(self).await?;
-        Ok(html! {
-            @for (_, failed) in all.iter().filter(|(_, it)| it.refund.order == order.id) {
-                p.trouble {
-                    "A refund of " (failed.refund.amount.to_string())
-                    " failed at the payment provider. The shop has yet to settle it by hand."
-                }
-            }
-        })
-    }
 }
 
 async fn unsettled(site: &Site) -> Result<Vec<(String, FailedRefund)>, Refusal> {

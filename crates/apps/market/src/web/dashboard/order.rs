@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use market_core::delivery::cancel_part;
+use market_core::guest::correct_email;
 use market_core::order::{Order, OrderId, PartState, Pay};
 use market_core::payment::Refund;
 use market_core::payment::machine::{Phase, mark_received};
@@ -15,9 +16,10 @@ use market_core::{Key, Money, Party, Refusal, Transaction};
 use maud::{Markup, html};
 
 use super::Seller;
+use crate::integrations::random_id;
 use crate::web::fields::{Fields, QueryFields, in_address, shown};
 use crate::web::frame::date;
-use crate::web::orders::{destination, part_details};
+use crate::web::orders::{destination, failed_refunds, part_details};
 use crate::web::visitor::Member;
 use crate::web::{Page, Site, see};
 
@@ -55,6 +57,12 @@ pub(in crate::web) async fn act(
     fields: Fields,
 ) -> Page {
     let id = order_id(&fields)?;
+    if fields.text("do") == "email" {
+        return match change_email(&site, &member, &id, fields.text("email")).await {
+            Ok(()) => Ok(see(&link(&id.0, &id.1))),
+            Err(refusal) => managed_page(&site, &member, &id, &fields, Some(&refusal)).await,
+        };
+    }
     // Only the order's own page names the seller.
     let named = Party::of_id(fields.text("seller")).filter(|it| member.may_change(it));
     let back = named.as_ref().map_or_else(|| "/desk".to_owned(), |_| link(&id.0, &id.1));
@@ -67,6 +75,41 @@ pub(in crate::web) async fn act(
             Ok(see(&back))
         }
         Err(refusal) => managed_page(&site, &member, &id, &fields, Some(&refusal)).await,
+    }
+}
+
+/// Corrects the e-mail address. Its messages link to the whole order, so the member must manage all
+/// of its parts.
+async fn change_email(
+    site: &Site,
+    member: &Member,
+    id: &(Party, OrderId),
+    email: &str,
+) -> Result<(), Refusal> {
+    let order = site.shop.records.get::<Order>(id).await?;
+    if !order.is_some_and(|it| it.lines.iter().all(|line| member.may_change(&line.seller))) {
+        let why = "only an administrator can change the address of an order with several sellers";
+        return Err(Refusal::Forbidden(why.into()));
+    }
+    let (id, email, token) = (id.clone(), email.to_owned(), random_id());
+    site.shop.counter.run(move |txn| correct_email(txn, &id, &email, &token)).await
+}
+
+fn email_form(buyer: &Party, order: &Order, typed: &Fields) -> Markup {
+    html! {
+        details open[typed.text("do") == "email"] {
+            summary { "Correct the e-mail address" }
+            form.goods method="post" action="/desk/orders" {
+                input type="hidden" name="buyer" value=(buyer.id());
+                input type="hidden" name="order" value=(order.id.as_str());
+                label {
+                    "E-mail address"
+                    input type="email" name="email" value=(typed.get("email").unwrap_or(&order.details.email)) required maxlength="254";
+                    @if buyer.is_guest() { small { "The order gets a new link, and the old one stops working." } }
+                }
+                button name="do" value="email" { "Save" }
+            }
+        }
     }
 }
 
@@ -104,7 +147,8 @@ async fn act_on(
             Ok(fans)
         }
         "refund" => {
-            let currency = fields.text("currency").parse()?;
+            let order = site.shop.records.get::<Order>(&id).await?;
+            let currency = order.map_or(site.shop.currency, |it| it.currency);
             let mut request = Request {
                 shown: usize::try_from(fields.id("refunds")?).unwrap_or(usize::MAX),
                 amount: fields.optional_money("amount", currency)?.unwrap_or(0),
@@ -144,7 +188,7 @@ async fn managed_page(
     let prefix = Key::among("refund", &[number.as_str()]).prefix();
     let pending = records.page::<Refund>(&prefix, "", PENDING_MAX).await?;
     let pending: i64 = pending.records.iter().map(|it| it.1.amount.minor).sum();
-    let failed = site.failed_refunds(&order).await?;
+    let failed = failed_refunds(&order);
     let (none, edited) = (Fields::default(), Party::of_id(typed.text("seller")));
     let edited = edited.as_ref().unwrap_or(&member.party);
     let main = html! {
@@ -157,7 +201,7 @@ async fn managed_page(
                 }
             }
             aside {
-                section.part { h2 { "Ship to" } (destination(&order)) }
+                section.part { h2 { "Ship to" } (destination(&order)) @if is_whole { (email_form(buyer, &order, typed)) } }
                 section.part {
                     h2 { "Payment" }
                     (payment(&order, &sellers))
@@ -201,10 +245,10 @@ fn payment(order: &Order, sellers: &[(&Party, PartState)]) -> Markup {
     }
 }
 
-/// The refunds and disputes that began at the provider.
+/// The refunds and disputes that the order's own cancellations and credits do not explain.
 pub(in crate::web) fn reversals(order: &Order) -> Markup {
     html! {
-        @for reversal in order.details.reversals.all() {
+        @for reversal in order.details.reversals.all().iter().filter(|it| it.is_external()) {
             p.few { (Money::new(reversal.amount, order.currency).to_string()) " " (reversal.state.describe()) "." }
         }
         @if order.details.reversals.is_disputed() {
@@ -322,7 +366,6 @@ fn refund(order: &Order, seller: &Party, typed: &Fields) -> Markup {
     let left = order.refundable(seller);
     html! {
         input type="hidden" name="refunds" value=(order.refunds_of(seller).count());
-        input type="hidden" name="currency" value=(order.currency.code());
         label {
             "Amount, up to " (left.to_string())
             input name="amount" value=(typed.get("amount").unwrap_or(&left.decimal())) inputmode="decimal" autocomplete="off";
