@@ -1,10 +1,16 @@
 //! Renders and parses the entries of the text log: `SET name1 Jaggu 1`.
 
+use core::iter::once;
+
 use bytes::{Bytes, BytesMut};
 use kv_core::batch::{PayloadHeader, Rules, take_payload_header};
+use kv_core::database::split;
 use kv_core::opcode::{Description, Keys, Shown};
+use kv_core::shards::PartStep;
 use kv_core::{
-    Batch, Claimant, Command, Fence, LockCommand, Operand, Relation, Stamp, Transaction,
+    Batch, Claimant, Command, Condition, DatabaseCommand, Deadline, ExpireCondition, Expiry, Fence,
+    LockCommand, Match, Operand, Relation, RequestName, Returning, Stamp, StringCommand,
+    Transaction,
 };
 use wal::{EntryText, PayloadText, escape, unescape};
 
@@ -71,7 +77,7 @@ fn data(payload: &[u8]) -> Option<(String, String)> {
     let (mut shown, mut plain) = (Vec::new(), !rest.is_empty() && !has_calendar);
     while !rest.is_empty() {
         let command = Command::decode(&mut rest).ok()?;
-        plain &= matches!(&command, Command::Put(put) if put.is_plain());
+        plain &= matches!(&command, Command::Put(put) if put.is_plain() && split(put.key).0 == 0);
         shown.push(operation(&command));
     }
     if shown.is_empty() {
@@ -135,7 +141,7 @@ fn transaction(transaction: &Transaction<'_>) -> String {
             Operand::Value(value) => ("VALUE", word(value)),
             Operand::Missing(floor) => ("MISSING-SINCE", floor.to_string()),
         };
-        format!("{of} {} {relation} {with}", word(compare.key))
+        format!("{of} {} {relation} {with}", key(compare.key))
     });
     let compares: Vec<String> = compares.collect();
     let otherwise = list(&transaction.otherwise);
@@ -163,21 +169,33 @@ fn word(bytes: &[u8]) -> String {
     escape(bytes).replace(' ', "\\x20").replace(';', "\\x3b")
 }
 
-/// An operation by its Redis name, without its options.
+/// A key without the prefix of its database.
+fn key(qualified: &[u8]) -> String {
+    word(split(qualified).1)
+}
+
+/// An operation as its client sent it, in Redis syntax.
 fn operation(command: &Command<'_>) -> String {
     match command {
         Command::Transaction(several) => transaction(several),
         Command::Once(once) => {
-            let inner = operation(&once.command);
-            format!("ONCE {} {inner}", word(once.name.bytes))
+            let RequestName { bytes, sequence, .. } = once.name;
+            let is_text = bytes.iter().all(u8::is_ascii_graphic);
+            let id = if is_text { word(bytes) } else { hex::encode(bytes) };
+            format!("{} (request {id}/{sequence})", operation(&once.command))
         }
         Command::Fenced(fenced) => {
             let (Fence { name, token }, inner) = (fenced.fence, operation(&fenced.command));
-            format!("FENCE {} {token} {inner}", word(name))
+            format!("{inner} (lock {}, token {token})", word(name))
         }
         Command::Lock(command) => lock(command),
         Command::Shift(shift) => describe_migration(shift).to_uppercase(),
-        Command::Part(part) => describe_part(part).to_uppercase(),
+        Command::Part(part) => match (&part.step, describe_part(part).to_uppercase()) {
+            (PartStep::Hold { part, .. } | PartStep::Prepare { part, .. }, step) => {
+                format!("{step}: {}", transaction(part))
+            }
+            (_, step) => step,
+        },
         Command::Restore(restore) => describe_restore(restore).to_uppercase(),
         // Names only: the records hold password hashes.
         Command::System(change) => match change.writes.first() {
@@ -185,16 +203,114 @@ fn operation(command: &Command<'_>) -> String {
             None => "SYSTEM".to_owned(),
         },
         // Only a cross-shard read has no description.
-        other => other.describe().as_ref().map_or_else(|| "SCAN".to_owned(), data_command),
+        other => other.describe().map_or_else(|| "SCAN".to_owned(), |it| data_command(other, &it)),
     }
 }
 
-fn data_command(description: &Description<'_, '_>) -> String {
+fn data_command(command: &Command<'_>, description: &Description<'_, '_>) -> String {
+    let text = with_options(command).unwrap_or_else(|| described(description));
+    match description.keys.first().map_or(0, |key| split(key).0) {
+        0 => text,
+        database => format!("{text} (database {database})"),
+    }
+}
+
+/// Renders the commands that have more arguments than their [`Description`] shows.
+fn with_options(command: &Command<'_>) -> Option<String> {
+    let put = |name: &[u8], value: String, when, until, returning| {
+        let get = if returning == Returning::Old { " GET" } else { "" };
+        format!(
+            "SET {} {value}{}{get}{}",
+            key(name),
+            condition(when),
+            expiry(until, " KEEPTTL", "")
+        )
+    };
+    Some(match command {
+        Command::Put(it) | Command::String(StringCommand::PutLarge(it)) => {
+            put(it.key, value(it.value), it.condition, it.expiry, it.returning)
+        }
+        &Command::String(StringCommand::BeginPut { key, length, expiry, condition, returning }) => {
+            put(key, format!("({length} bytes follow)"), condition, expiry, returning)
+        }
+        Command::SetRange { key: name, offset, value: bytes } => {
+            format!("SETRANGE {} {offset} {}", key(name), value(bytes))
+        }
+        Command::String(StringCommand::WriteLarge { key: name, offset, value: bytes }) => {
+            format!("SETRANGE {} {offset} {}", key(name), value(bytes))
+        }
+        Command::String(StringCommand::BeginWrite { key: name, offset, length }) => {
+            format!("SETRANGE {} {offset} ({length} bytes follow)", key(name))
+        }
+        Command::DeleteIf { key: name, condition: when } => {
+            format!("DELEX {}{}", key(name), condition(*when))
+        }
+        Command::GetExpire { key: name, expiry: until } => {
+            format!("GETEX {}{}", key(name), expiry(*until, "", " PERSIST"))
+        }
+        Command::Expire { key: name, deadline, condition } => {
+            let condition = match condition {
+                ExpireCondition::Always => "",
+                ExpireCondition::IfNone => " NX",
+                ExpireCondition::IfSome => " XX",
+                ExpireCondition::IfLater => " GT",
+                ExpireCondition::IfSooner => " LT",
+                ExpireCondition::IfSomeAndSooner => " XX LT",
+            };
+            match deadline {
+                Deadline::At(ms) => format!("PEXPIREAT {} {ms}{condition}", key(name)),
+                Deadline::After(ms) => format!("PEXPIRE {} {ms}{condition}", key(name)),
+            }
+        }
+        Command::MultiPut { only_if_none_exists: true, .. } => {
+            described(&command.describe()?).replacen("MSET", "MSETNX", 1)
+        }
+        Command::Rename { source, target, only_if_absent } => {
+            let name = if *only_if_absent { "RENAMENX" } else { "RENAME" };
+            format!("{name} {} {}", key(source), key(target))
+        }
+        Command::Database(DatabaseCommand::Swap(one, other)) => format!("SWAPDB {one} {other}"),
+        Command::Call(call) => {
+            let argument = |it: &&[u8]| if call.keys().contains(it) { key(it) } else { word(it) };
+            let arguments = call.args().iter().skip(1).map(argument);
+            Vec::from_iter(once(call.op().name.to_uppercase()).chain(arguments)).join(" ")
+        }
+        _ => return None,
+    })
+}
+
+/// A condition, after a space.
+fn condition(condition: Condition<'_>) -> String {
+    match condition {
+        Condition::Always => String::new(),
+        Condition::IfAbsent => " NX".to_owned(),
+        Condition::IfPresent => " XX".to_owned(),
+        Condition::IfVersion(version) => format!(" IFVERSION {version}"),
+        Condition::IfValue(it) | Condition::IfMatches(Match::Equal(it)) => {
+            format!(" IFEQ {}", word(it))
+        }
+        Condition::IfMatches(Match::Different(it)) => format!(" IFNE {}", word(it)),
+        Condition::IfMatches(Match::Digest(it)) => format!(" IFDEQ {it:016x}"),
+        Condition::IfMatches(Match::OtherDigest(it)) => format!(" IFDNE {it:016x}"),
+    }
+}
+
+/// An expiry, after a space. Commands differ in their words for keeping and clearing it.
+fn expiry(expiry: Expiry, keep: &str, clear: &str) -> String {
+    match expiry {
+        Expiry::Keep => keep.to_owned(),
+        Expiry::Clear => clear.to_owned(),
+        Expiry::Set(Deadline::At(ms)) => format!(" PXAT {ms}"),
+        Expiry::Set(Deadline::After(ms)) => format!(" PX {ms}"),
+    }
+}
+
+fn described(description: &Description<'_, '_>) -> String {
     let mut words = vec![description.name.to_owned()];
     match description.keys {
-        Keys::List(keys) => words.extend(keys.iter().copied().map(word)),
-        Keys::Pairs(pairs) => words.extend(pairs.iter().flat_map(|it| [word(it.0), word(it.1)])),
-        keys => words.extend(keys.first().map(word)),
+        Keys::List(keys) => words.extend(keys.iter().copied().map(key)),
+        Keys::Pairs(pairs) => words.extend(pairs.iter().flat_map(|it| [key(it.0), word(it.1)])),
+        keys => words.extend(keys.first().map(key)),
     }
     match description.shown {
         Shown::Nothing => {}
@@ -217,7 +333,8 @@ fn hex(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use kv_core::batch::begin_payload_with_calendar;
-    use kv_core::{Expiry, Put, begin_payload};
+    use kv_core::database::qualify;
+    use kv_core::{Once, Put, begin_payload};
     use raft::Membership;
     use stdx::NodeId;
 
@@ -271,7 +388,7 @@ mod tests {
         batch.push(&Command::Increment { key: b"n", by: -3 });
         batch.push(&Command::Put(Put { expiry: Expiry::Keep, ..Put::new(b"k", b"v") }));
         let (text, note) = shown(KIND_DATA, &payload(&batch));
-        assert_eq!(text, "DEL a b\\x20c ; INCRBY n -3 ; SET k v");
+        assert_eq!(text, "DEL a b\\x20c ; INCRBY n -3 ; SET k v KEEPTTL");
         assert!(note.starts_with("x02"), "{note}");
         assert_eq!(shown(KIND_DATA, &payload(&Batch::new())).0, "TICK");
         let mut calendar = BytesMut::new();
@@ -283,6 +400,50 @@ mod tests {
         let mut payload = BytesMut::new();
         raft::wire::encode_membership(&membership, &mut payload);
         assert_eq!(shown(KIND_MEMBERSHIP, &payload).0, "MEMBERS voters n1 n2");
+    }
+
+    #[test]
+    fn a_command_is_shown_with_its_options_and_then_its_request() {
+        let put = Put::new(b"name1", b"X");
+        let named = |bytes| {
+            let name = RequestName { bytes, sequence: 7, previous: None, keep_ms: 1 };
+            Command::Once(Box::new(Once { name, command: Command::Put(Put::new(b"name1", b"X")) }))
+        };
+        let (expiry, condition) = (Expiry::Set(Deadline::After(900)), Condition::IfAbsent);
+        let other = qualify(3, b"k");
+        for (command, expected) in [
+            (named(b"\x01\xab"), "SET name1 X (request 01ab/7)"),
+            (named(b"job-1"), "SET name1 X (request job-1/7)"),
+            (
+                Command::Put(Put { condition: Condition::IfVersion(1), ..put }),
+                "SET name1 X IFVERSION 1",
+            ),
+            (Command::Put(Put { expiry, condition, ..put }), "SET name1 X NX PX 900"),
+            (Command::Put(Put::new(&other, b"v")), "SET k v (database 3)"),
+            (
+                Command::DeleteIf { key: b"k", condition: Condition::IfValue(b"v") },
+                "DELEX k IFEQ v",
+            ),
+            (Command::SetRange { key: b"k", offset: 2, value: b"v" }, "SETRANGE k 2 v"),
+            (Command::GetExpire { key: b"k", expiry: Expiry::Clear }, "GETEX k PERSIST"),
+            (
+                Command::Expire {
+                    key: b"k",
+                    deadline: Deadline::At(5),
+                    condition: ExpireCondition::IfLater,
+                },
+                "PEXPIREAT k 5 GT",
+            ),
+            (
+                Command::MultiPut { pairs: vec![(b"k", b"v")], only_if_none_exists: true },
+                "MSETNX k v",
+            ),
+            (Command::Rename { source: b"a", target: b"b", only_if_absent: true }, "RENAMENX a b"),
+        ] {
+            let mut batch = Batch::new();
+            batch.push(&command);
+            assert_eq!(shown(KIND_DATA, &payload(&batch)).0, expected);
+        }
     }
 
     #[test]

@@ -20,6 +20,7 @@ mod cluster;
 mod commands;
 mod console;
 mod console_services;
+mod courses;
 mod faults;
 mod geo;
 mod geo_users;
