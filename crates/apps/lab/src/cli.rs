@@ -328,9 +328,12 @@ fn replay(script: &Script, run: &Run, output: &OutputArgs) -> Report {
     // The user's own requests are never left out.
     let mut text = narrate(run, output.verbose.max(1));
     let is_yes = script.exercise.map_or_else(|| run.verdict.is_ok(), |it| (it.is_solved)(run));
-    if let Some(Exercise { lesson, task, .. }) = script.exercise {
-        let result =
-            if is_yes { format!("Solved. {lesson}") } else { format!("Not solved. {task}") };
+    if let Some(Exercise { lesson, task, missing, .. }) = script.exercise {
+        let result = if is_yes {
+            format!("Solved. {lesson}")
+        } else {
+            format!("Not solved. {}\nThe task: {task}", missing(run))
+        };
         text += &format!("\n{}\n", wrap(&result));
     }
     let page = output.html.as_ref().map(|_| page::script(script, run, false));

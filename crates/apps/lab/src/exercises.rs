@@ -1,8 +1,11 @@
 //! Goals that a user reaches by acting in a sandbox.
 
-use sim::Run;
+mod missing;
+
 use sim::replay::{Event, Operation, Status};
 use sim::sandbox::Sandbox;
+use sim::{Liveness, Run};
+use stdx::Instant;
 
 /// Opens a sandbox with a seed and a size.
 type Open = fn(u64, u32) -> Box<dyn Sandbox>;
@@ -18,11 +21,13 @@ pub(crate) struct Exercise {
     /// Shown once it is solved.
     pub(crate) lesson: &'static str,
     pub(crate) is_solved: fn(&Run) -> bool,
+    /// Says what a run that does not solve it lacks.
+    pub(crate) missing: fn(&Run) -> &'static str,
     /// The actions of one solution.
     pub(crate) solution: &'static str,
 }
 
-pub(crate) static EXERCISES: [Exercise; 5] = [
+pub(crate) static EXERCISES: [Exercise; 6] = [
     Exercise {
         name: "lost-entry",
         system: "raft",
@@ -31,6 +36,7 @@ pub(crate) static EXERCISES: [Exercise; 5] = [
         task: "Get an entry into a node's log, and then make that node truncate it.",
         lesson: "Only an entry that is not committed can be lost, and no client has seen it succeed.",
         is_solved: |run| notes(run).any(|it| it.starts_with("truncates its log")),
+        missing: missing::lost_entry,
         solution: include_str!("exercises/lost-entry.txt"),
     },
     Exercise {
@@ -43,7 +49,21 @@ pub(crate) static EXERCISES: [Exercise; 5] = [
         lesson: "A leader cannot know that it has been replaced. A lease ends before another node \
                  can be elected; ReadIndex asks a quorum.",
         is_solved: |run| run.verdict.as_ref().is_err_and(|it| it.property == "no stale reads"),
+        missing: missing::stale_read,
         solution: include_str!("exercises/stale-read.txt"),
+    },
+    Exercise {
+        name: "new-majority",
+        system: "raft",
+        sandbox: None,
+        title: "Outlive a majority of the first voters",
+        task: "Change the membership, so that the group acknowledges a put while most of the nodes \
+               with which it began are crashed.",
+        lesson: "A quorum is a majority of the current voters, and learners do not count. A change \
+                 must itself be committed, so it has to happen before the majority is lost.",
+        is_solved: writes_without_first_majority,
+        missing: missing::new_majority,
+        solution: include_str!("exercises/new-majority.txt"),
     },
     Exercise {
         name: "in-doubt",
@@ -55,6 +75,7 @@ pub(crate) static EXERCISES: [Exercise; 5] = [
         lesson: "The shards finish without the coordinator: one commit record decides for all. A \
                  client without a reply must retry with an idempotency key.",
         is_solved: commits_without_reply,
+        missing: missing::in_doubt,
         solution: include_str!("exercises/in-doubt.txt"),
     },
     Exercise {
@@ -67,6 +88,7 @@ pub(crate) static EXERCISES: [Exercise; 5] = [
         lesson: "Between regions that have not heard from each other, wall clocks decide which \
                  write is the last. Hybrid timestamps order only the writes that a region has seen.",
         is_solved: earlier_write_wins,
+        missing: missing::earlier_write_wins,
         solution: include_str!("exercises/earlier-write-wins.txt"),
     },
     Exercise {
@@ -79,6 +101,7 @@ pub(crate) static EXERCISES: [Exercise; 5] = [
         lesson: "Ordered delivery makes a whole window wait for one retransmission: head-of-line \
                  blocking.",
         is_solved: |run| notes(run).any(|it| it.starts_with("delivers 4 messages at once")),
+        missing: missing::head_of_line,
         solution: include_str!("exercises/head-of-line.txt"),
     },
 ];
@@ -107,6 +130,31 @@ fn final_cells(run: &Run) -> impl Iterator<Item = Vec<&str>> {
             }
             _ => None,
         })
+    })
+}
+
+/// Returns whether most of the nodes that ran at the start are down from `from` to `to`.
+fn is_first_majority_down(run: &Run, from: Instant, to: Instant) -> bool {
+    let changes = |node| {
+        run.replay.events().iter().filter_map(move |(at, event)| match event {
+            Event::Liveness(of, liveness) if *of == node => Some((*at, *liveness)),
+            _ => None,
+        })
+    };
+    let nodes = run.replay.names().keys().copied();
+    let first = nodes.filter(|it| changes(*it).next().is_some_and(|it| it.0 == Instant::EPOCH));
+    let is_down = |node: &_| {
+        let last = changes(*node).rfind(|(at, _)| *at <= to);
+        last.is_some_and(|(at, liveness)| at <= from && liveness == Liveness::Down)
+    };
+    2 * first.clone().filter(is_down).count() > first.count()
+}
+
+fn writes_without_first_majority(run: &Run) -> bool {
+    run.replay.events().iter().any(|(at, event)| {
+        matches!(event, Event::Operation(it) if it.request.starts_with("put")
+            && it.status == Status::Ok
+            && is_first_majority_down(run, it.called, *at))
     })
 }
 

@@ -57,7 +57,7 @@ pub(crate) fn played(script: &Script, run: &Run) -> Value {
         "name": exercise.map_or(system.name, |it| it.name),
         "title": exercise.map_or(title.as_str(), |it| it.title),
         "about": exercise.map_or(run.setup.as_str(), |it| it.task),
-        "goal": exercise.map(|it| json!({"lesson": (it.is_solved)(run).then_some(it.lesson)})),
+        "goal": exercise.map(|it| if (it.is_solved)(run) { json!({"lesson": it.lesson}) } else { json!({"missing": (it.missing)(run)}) }),
         "settings": script.settings(),
         "actions": Value::from_iter(script.actions.iter().map(ToString::to_string)),
         "requests": system.interactive().requests(),
@@ -221,6 +221,10 @@ fn encode(run: &Run) -> Value {
         }
     });
     let events = Value::from_iter(events);
+    let timers = replay.names().keys().map(|node| {
+        let changes = replay.timers(*node).iter();
+        Value::from_iter(changes.map(|(at, end)| json!([micros(*at), end.map_or(0, micros)])))
+    });
     let mut encoded = json!({
         "setup": run.setup,
         "end": micros(run.ended),
@@ -231,5 +235,6 @@ fn encode(run: &Run) -> Value {
     });
     // `json!` would copy these.
     (encoded["events"], encoded["table"]) = (events, table.values.into());
+    encoded["timers"] = timers.collect();
     encoded
 }

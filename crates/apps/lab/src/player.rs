@@ -33,10 +33,7 @@ pub(crate) fn play(script: &Script) -> Result<Run, Malformed> {
         Some(open) => open(script.seed, script.nodes),
         None => system.open(script.seed, script.nodes),
     };
-    let (setup, mut names) = (sandbox.setup(), BTreeMap::new());
-    sandbox.with_replay(&mut |_, replay| {
-        names.extend(replay.names().iter().map(|(id, name)| (*id, name.replace(' ', ""))));
-    });
+    let (setup, names) = (sandbox.setup(), names(&mut *sandbox));
     let mut player =
         Player { sandbox, requests: system.requests(), names, liveness: BTreeMap::new() };
     // The page counts microseconds, and an action follows all events that it shows at that time.
@@ -59,6 +56,14 @@ pub(crate) fn play(script: &Script) -> Result<Run, Malformed> {
     let take = &mut |now, it: &mut Replay| (run.ended, run.replay) = (now, core::mem::take(it));
     player.sandbox.with_replay(take);
     Ok(run)
+}
+
+fn names(sandbox: &mut dyn Sandbox) -> BTreeMap<NodeId, String> {
+    let mut names = BTreeMap::new();
+    sandbox.with_replay(&mut |_, replay| {
+        names.extend(replay.names().iter().map(|(id, name)| (*id, name.replace(' ', ""))));
+    });
+    names
 }
 
 impl Player {
@@ -123,7 +128,10 @@ impl Player {
         if liveness == Liveness::Up {
             let error =
                 || format!("{request:?} is not a request: try {}", self.requests.join("; "));
-            return self.sandbox.request(node, words).ok_or_else(error);
+            self.sandbox.request(node, words).ok_or_else(error)?;
+            // A request can add a node.
+            self.names = names(&mut *self.sandbox);
+            return Ok(());
         }
         self.sandbox.with_replay(&mut |called, replay| {
             replay.operation(called, || Operation {

@@ -65,6 +65,11 @@ pub trait Process: Sized {
     fn view(&self) -> View {
         View::default()
     }
+    /// The end of its election timeout in a replay, on its own clock. Internal.
+    #[doc(hidden)]
+    fn election_timer(&self) -> Option<Instant> {
+        None
+    }
 }
 
 /// The capabilities of a process while it handles one input.

@@ -118,6 +118,7 @@ pub struct Replay {
     names: BTreeMap<NodeId, String>,
     events: Vec<(Instant, Event)>,
     views: BTreeMap<NodeId, View>,
+    timers: BTreeMap<NodeId, Vec<(Instant, Option<Instant>)>>,
     cuts: BTreeSet<(NodeId, NodeId)>,
 }
 
@@ -204,6 +205,24 @@ impl Replay {
             self.views.insert(node, view.clone());
             self.push(at, Event::View(node, view));
         }
+    }
+
+    /// Records the end of a node's election timeout, if it has changed. Internal.
+    #[doc(hidden)]
+    pub fn timer(&mut self, at: Instant, node: NodeId, end: Option<Instant>) {
+        // Converting a deadline from a drifting clock rounds it differently each time.
+        let millis = |end: Option<Instant>| end.map(|it| it.as_nanos() / 1_000_000);
+        let known = self.timers(node).last().and_then(|(_, end)| *end);
+        if self.is_on() && millis(known) != millis(end) && self.timers(node).len() < EVENTS_MAX {
+            self.timers.entry(node).or_default().push((at, end));
+        }
+    }
+
+    /// Each time at which a node's election timer changed, with its new end. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn timers(&self, node: NodeId) -> &[(Instant, Option<Instant>)] {
+        self.timers.get(&node).map_or(&[], Vec::as_slice)
     }
 
     /// Records and narrates the cut links, if they have changed.

@@ -19,6 +19,15 @@ pub(crate) fn check(
     if let Some(violation) = &store.violation {
         return Err(violation.clone());
     }
+    check_result(scenario, store, outcome)
+}
+
+/// Checks the journal and the output at the end of a run.
+pub(crate) fn check_result(
+    scenario: &Scenario,
+    store: &Store,
+    outcome: Option<&Outcome>,
+) -> Result<(), Violation> {
     store.check_journal()?;
     match outcome {
         None => Err(Violation::new("every job ends", "no coordinator saw the end")),

@@ -9,7 +9,7 @@ use sim::sandbox::{Control, Interactive, NETWORK, Sandbox};
 use sim::{Process as _, Step, Violation, World};
 use stdx::{Instant, NodeId};
 
-use crate::checks::check;
+use crate::checks::check_result;
 use crate::narration;
 use crate::node::Node;
 use crate::run::{Task, build, record};
@@ -20,6 +20,8 @@ struct WordCount {
     scenario: Scenario,
     world: World<Node, Task>,
     outcome: Option<Outcome>,
+    /// A stepped clock ends a timeout early. The takeover that follows is safe.
+    has_clock_step: bool,
 }
 
 impl Interactive for Swarm {
@@ -49,7 +51,7 @@ impl Interactive for Swarm {
         for node in world.hosts().collect::<Vec<_>>() {
             world.start(node).expect("these nodes never fail to start");
         }
-        Box::new(WordCount { scenario, world, outcome: None })
+        Box::new(WordCount { scenario, world, outcome: None, has_clock_step: false })
     }
 }
 
@@ -75,6 +77,7 @@ impl Sandbox for WordCount {
         if control == Control::Crash(STORE) {
             return Err("the store stands for a replicated database: pause or isolate it".into());
         }
+        self.has_clock_step |= matches!(control, Control::Clock(..));
         self.world.inject(control)
     }
 
@@ -96,13 +99,15 @@ impl Sandbox for WordCount {
         let Some(Node::Store(store)) = self.world.process(STORE) else {
             unreachable!("the store cannot crash");
         };
-        store.violation.clone().map_or_else(|| store.check_journal(), Err)?;
+        let violation =
+            if self.has_clock_step { &store.safety_violation } else { &store.violation };
+        violation.clone().map_or_else(|| store.check_journal(), Err)?;
         let state = match &self.outcome {
             None => "is still running".to_owned(),
             // A user can exhaust any budget of failures.
             Some(Outcome::Failed(error)) => format!("has failed: {error}"),
             Some(succeeded) => {
-                check(&self.scenario, store, Some(succeeded))?;
+                check_result(&self.scenario, store, Some(succeeded))?;
                 "has published the result of a sequential run".to_owned()
             }
         };

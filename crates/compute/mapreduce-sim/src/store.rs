@@ -21,6 +21,8 @@ pub(crate) struct Store {
     /// The receipt and the contents of the committed files, at the time of publication.
     pub(crate) published: Option<(Epoch, Receipt, Vec<Counts>)>,
     pub(crate) violation: Option<Violation>,
+    /// The first violation of a property that holds whatever the clocks do.
+    pub(crate) safety_violation: Option<Violation>,
     /// Batches that arrived.
     pub(crate) appends: u64,
     /// The batch with this number is not written: its writer dies first.
@@ -36,6 +38,7 @@ impl Store {
             files: BTreeMap::new(),
             published: None,
             violation: None,
+            safety_violation: None,
             appends: 0,
             refuse: None,
         }
@@ -107,7 +110,8 @@ impl Store {
         let timeout = times.patience.mul_f64(0.99);
         if last.owner != term.owner && silent < timeout {
             let detail = format!("it was replaced {silent:?} after it wrote");
-            self.violate("a leader that lives is left alone", detail);
+            self.violation
+                .get_or_insert_with(|| Violation::new("a leader that lives is left alone", detail));
         }
     }
 
@@ -177,7 +181,9 @@ impl Store {
     }
 
     fn violate(&mut self, property: &'static str, detail: String) {
-        self.violation.get_or_insert_with(|| Violation::new(property, detail));
+        let violation =
+            self.safety_violation.get_or_insert_with(|| Violation::new(property, detail));
+        self.violation.get_or_insert_with(|| violation.clone());
     }
 
     /// Checks that no task is committed twice, unless the first commit's output was lost.

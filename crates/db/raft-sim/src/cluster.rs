@@ -122,6 +122,16 @@ impl Cluster {
         }
     }
 
+    /// Starts one more machine, with an empty log.
+    pub(crate) fn add_spare(&mut self, id: NodeId) {
+        let hosts: Vec<_> = self.world.hosts().collect();
+        let mut config = self.world.config(node_id(0)).expect("a cluster has a node").clone();
+        config.bootstrap = LogBase::default();
+        config.pulses_to = if self.options.dozes { hosts } else { Vec::new() };
+        self.world.add_host(id, config);
+        self.start(id);
+    }
+
     /// Runs one event; `None` if there is none before `until`.
     ///
     /// # Errors

@@ -124,6 +124,8 @@ pub struct RaftNode {
     limbo: Option<Arc<Inheritance>>,
     /// The published read lease.
     in_flight: InFlight,
+    /// The commands of the last entries, while the run is recorded.
+    labels: narration::Labels,
 }
 
 type NodeContext<'a> = Context<'a, Packet>;
@@ -408,6 +410,7 @@ impl Process for RaftNode {
             shown: Publication::default(),
             limbo: None,
             in_flight: InFlight::default(),
+            labels: narration::Labels::default(),
         };
         node.turn(context);
         Ok(node)
@@ -460,7 +463,14 @@ impl Process for RaftNode {
     }
 
     fn view(&self) -> sim::replay::View {
-        narration::view(self.raft())
+        narration::view(self.raft(), &self.labels)
+    }
+
+    fn election_timer(&self) -> Option<Instant> {
+        let raft = self.raft();
+        let is_voter = raft.membership().is_voter(raft.id());
+        let is_running = is_voter && raft.role() != raft::RoleKind::Leader && !raft.is_quiesced();
+        raft.poll_timeout().filter(|_| is_running)
     }
 }
 

@@ -4,7 +4,7 @@ use core::ops::RangeInclusive;
 use core::time::Duration;
 
 use bytes::Bytes;
-use raft::{Lease, LeaseClock, LeasePolicy, Zone, Zones};
+use raft::{Lease, LeaseClock, LeasePolicy, MembershipChange, Zone, Zones};
 use sim::linear::Operation;
 use sim::replay::{Replay, Topic};
 use sim::sandbox::{Control, Interactive, NETWORK, Sandbox};
@@ -14,9 +14,13 @@ use stdx::{Instant, NodeId};
 use crate::checkers::check_history;
 use crate::clients::Clients;
 use crate::cluster::{Cluster, node_id};
+use crate::operations::propose_change;
 use crate::options::{Options, ZONES};
 use crate::scenario::Scenario;
 use crate::swarm::Swarm;
+
+/// The highest number of a node that can be added.
+const NODES_MAX: u64 = 12;
 
 struct Group {
     cluster: Cluster,
@@ -31,7 +35,16 @@ impl Interactive for Swarm {
     }
 
     fn requests(&self) -> &'static [&'static str] {
-        &["put k1 a", "get k1", "append k1 b", "delete k1", "transfer n2"]
+        &[
+            "put k1 a",
+            "get k1",
+            "append k1 b",
+            "delete k1",
+            "transfer n2",
+            "add n4",
+            "promote n4",
+            "remove n3",
+        ]
     }
 
     fn record_sized(&self, seed: u64, size: u32) -> sim::Run {
@@ -97,8 +110,27 @@ impl Group {
     fn new(seed: u64, options: &Options, variant: &'static str) -> Self {
         let mut cluster = Cluster::new(seed, options, Recording::Off);
         cluster.world.record();
+        cluster.users.expect_any_action();
         cluster.users.begin(&mut cluster.world);
         Self { cluster, variant, confirms_reads: true }
+    }
+
+    /// Asks `node` for a membership change. Adding a node that does not exist starts it first.
+    fn change_members(&mut self, node: NodeId, verb: &str, target: &str) -> Option<()> {
+        let cluster = &mut self.cluster;
+        let target = (0..NODES_MAX).map(node_id).find(|it| it.to_string() == target)?;
+        let (change, what) = match verb {
+            "add" => (MembershipChange::AddLearner(target), format!("add {target} as a learner")),
+            "promote" => (MembershipChange::Promote(target), format!("make {target} a voter")),
+            _ => (MembershipChange::Remove(target), format!("remove {target}")),
+        };
+        if verb == "add" && cluster.world.hosts().all(|it| it != target) {
+            cluster.add_spare(target);
+        }
+        cluster.world.narrate(Topic::Protocol, Some(node), || format!("is asked to {what}"));
+        // The node narrates a refusal.
+        propose_change(cluster, node, &change);
+        Some(())
     }
 }
 
@@ -132,6 +164,9 @@ impl Sandbox for Group {
             ["put", key, value] => (key, Operation::Put(bytes(value))),
             ["append", key, value] => (key, Operation::Append(bytes(value))),
             ["delete", key] => (key, Operation::Delete),
+            [verb @ ("add" | "promote" | "remove"), target] => {
+                return self.change_members(node, verb, target);
+            }
             ["transfer", target] => {
                 let target = cluster.world.hosts().find(|it| it.to_string() == target)?;
                 let is_taken =

@@ -31,6 +31,9 @@ const FIRST_NUMBER: u64 = 1 << 32;
 /// The pause before a refused user retries at another node.
 const REFUSED_PAUSE: Duration = Duration::from_millis(5);
 
+/// How long replies are kept in a sandbox: 30 days, which is more than 500 clock steps of an hour.
+const SANDBOX_KEEP_MS: u64 = 30 * 24 * 3_600_000;
+
 /// The outcomes of users' requests, counted.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Outcomes {
@@ -154,6 +157,18 @@ impl Users {
             think_max: options.think_max,
             timeout: options.patience,
             outcomes: Outcomes::default(),
+        }
+    }
+
+    /// Drops the assumptions that only a randomized run meets: that no client deletes a key, and
+    /// that no clock is stepped by hours.
+    pub(crate) fn expect_any_action(&mut self) {
+        for user in &mut self.users {
+            match &mut user.kind {
+                Kind::Session(session) => session.keep_ms = SANDBOX_KEEP_MS,
+                Kind::Watch(watch) => watch.allows_deletes = true,
+                Kind::Holder(_) => {}
+            }
         }
     }
 

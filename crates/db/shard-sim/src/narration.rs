@@ -2,7 +2,7 @@
 //!
 //! A replay draws each group as one node, and all routers as another. Requests take no time here.
 
-use kv_core::shards::{Decision, Part, PartStep, Phase, Shift, ShiftStep};
+use kv_core::shards::{Decision, Part, PartStep, Phase, Shift, ShiftStep, parallel_id};
 use kv_core::{Batch, Command, Kind, Reply, ReplyError, SLOT_COUNT, SlotSet};
 use shard_core::{CONTROLLER, Configuration};
 use sim::Liveness;
@@ -262,12 +262,29 @@ fn migration_step(Shift { id, step }: &Shift<'_>, reply: &Reply) -> Option<(Topi
     Some((topic, format!("{action} of migration {id}")))
 }
 
-fn commit_step(Part { id, step }: &Part<'_>, reply: &Reply) -> Option<String> {
-    let name = transaction(id);
+/// Whether an id has the marker that [`parallel_id`] puts before the slots.
+fn is_parallel(id: &[u8]) -> bool {
+    let marked = parallel_id(Default::default(), &[]);
+    id.get(marked.len() - 1) == marked.last()
+}
+
+fn commit_step(part: &Part<'_>, reply: &Reply) -> Option<String> {
+    let (name, step) = (transaction(part.id), &part.step);
     Some(match (step, reply) {
         (PartStep::Hold { .. } | PartStep::Prepare { .. }, Reply::Nil) => return None,
         (PartStep::Hold { .. } | PartStep::Prepare { .. }, _) => {
             format!("prepares {name} and locks its keys")
+        }
+        // In a parallel commit each shard has a record of its own.
+        (PartStep::Decide { .. }, Reply::Integer(decided)) if is_parallel(part.id) => {
+            if *decided == Decision::Forget as i64 {
+                format!(
+                    "closes its own record of {name} without a commit: the transaction is aborted \
+                     only if no other shard has a commit record"
+                )
+            } else {
+                format!("has a commit record of {name}, and one commit record decides for all")
+            }
         }
         (PartStep::Decide { .. } | PartStep::Claim { .. }, Reply::Integer(decided)) => {
             let is_abort = *decided == Decision::Forget as i64;

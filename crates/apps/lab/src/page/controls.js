@@ -24,6 +24,7 @@ function submit(script, isNew = false) {
     notify("", "");
     if (isNew) return begin();
     load();
+    showNodes();
     showActions();
     filterEvents();
     seek(ui.time);
@@ -52,11 +53,19 @@ function select(node) {
   seek(ui.time);
 }
 
+// An action can add a node, so the lists are rebuilt. They keep their choice if it still exists.
+function showNodes() {
+  for (const id of ["node", "peer"]) {
+    const { value } = byId(id);
+    byId(id).replaceChildren(...ui.run.nodes.map((it, at) =>
+      Object.assign(html("option", { value: nameOf(at) }, it.name), { selected: nameOf(at) === value })));
+  }
+  ui.selected = byId("node").selectedIndex;
+}
+
 function begin() {
   show(0, 0);
-  for (const id of ["node", "peer"]) {
-    byId(id).replaceChildren(...ui.run.nodes.map((it, at) => html("option", { value: nameOf(at) }, it.name)));
-  }
+  showNodes();
   byId("request").value = CHAPTERS[0].requests[0];
   byId("examples").textContent = `Requests: ${CHAPTERS[0].requests.join("; ")}.`;
   showActions();

@@ -55,9 +55,11 @@ const latest = (items, time) => items[countUntil(items, time) - 1];
 
 // Decoding
 
-function decode({ events, table, nodes, ...rest }) {
+function decode({ events, table, nodes, timers, ...rest }) {
   const run = { ...rest, notes: [], messages: [], cuts: [], operations: [] };
-  run.nodes = nodes.map((name) => ({ name, views: [], liveness: [], faults: [] }));
+  run.nodes = nodes.map((name, node) => ({
+    name, views: [], liveness: [], faults: [], timers: timers[node].map(([at, end]) => ({ at, end })),
+  }));
   for (const [type, at, ...fields] of events) {
     if (type === "n") {
       const [kind, node, text] = fields;
@@ -105,7 +107,9 @@ function stateOf(node, time) {
   const view = latest(node.views, time) ?? { role: "", facts: [], cells: [], lease: 0 };
   const isRunning = state === "up" || state === "paused";
   const lease = isRunning ? Math.max(0, view.lease - time) : 0;
-  return { ...view, isUp: state === "up", role: state === "up" ? view.role : state, lease };
+  const { at, end = 0 } = (state === "up" && latest(node.timers, time)) || {};
+  const timer = end > time ? { left: end - time, whole: end - at } : null;
+  return { ...view, isUp: state === "up", role: state === "up" ? view.role : state, lease, timer };
 }
 
 // The periods in which a node leads, is down, or holds a lease.
@@ -160,6 +164,10 @@ function drawNetwork(states) {
       label("name middle", x, y - 3, run.nodes[index].name),
       label("small middle", x, y + 12, state.role),
     );
+    if (state.timer) {
+      const left = (box.width * state.timer.left) / state.timer.whole;
+      shapes.push(svg("rect", { class: "timer", x: box.x, y: y - 28, width: left, height: 4 }));
+    }
     if (state.lease) {
       const left = (box.width * state.lease) / (state.lease + time - state.at);
       shapes.push(svg("rect", { class: "lease", x: box.x, y: y + 24, width: left, height: 4 }));
@@ -197,7 +205,7 @@ function drawState(states) {
     class: columns ? "cells aligned" : "cells", style: `--columns:${columns}`,
   }, ...cells));
   const cell = ([index, shade, text, isFinal]) => html("span", {
-    class: isFinal ? "cell final" : "cell",
+    class: isFinal ? "cell final" : "cell", title: text,
     style: `--hue:${HUES[shade % HUES.length]};${columns ? `grid-column:${index - first + 1}` : ""}`,
   }, columns ? (text ? `${text}\nterm ${shade}` : String(shade)) : text);
   const rows = states.map((state, at) => {
@@ -207,10 +215,11 @@ function drawState(states) {
       shown.push(html("small", { style: "grid-column:1/-1" }, text));
     }
     const lease = state.lease ? [`lease ${Math.ceil(state.lease / 1000)} ms`] : [];
+    const timer = state.timer ? [`election in ${Math.ceil(state.timer.left / 1000)} ms`] : [];
     return html("tr", { class: state.isUp ? "" : "inactive" },
       html("th", { scope: "row" },
         html("b", {}, nodes[at].name), " ", html("span", { class: state.role }, state.role),
-        html("small", {}, [...state.facts, ...lease].join(", "))),
+        html("small", {}, [...state.facts, ...lease, ...timer].join(", "))),
       strip(shown));
   });
   if (columns) {
@@ -220,7 +229,8 @@ function drawState(states) {
   }
   byId("nodes").replaceChildren(...rows);
   byId("key").textContent = columns
-    ? "Entries show their term. Filled: committed, as far as this node knows."
+    ? "Entries show their command and term. Filled: committed, as far as this node knows."
+      + (nodes.some((it) => it.timers.length) ? " The bar above a node is its election timer." : "")
       + (lastIndex > columns ? " Compacted entries are not shown." : "")
     : "Filled: stored, finished or acknowledged. Dashed: in progress, or a tombstone. \u00d72: sent twice.";
 }
@@ -400,10 +410,10 @@ function load() {
     ? [html("b", {}, `Violated at ${seconds(run.end)} s: ${run.violation[0]}: `), run.violation[1]]
     : [html("b", {}, "The invariants hold. "), run.held]));
   if (chapter.goal) {
-    const { lesson } = chapter.goal;
+    const { lesson, missing } = chapter.goal;
     byId("verdict").className = lesson ? "verdict good" : "verdict";
     byId("verdict").replaceChildren(html("b", {}, lesson ? "Solved. " : "Not solved yet. "),
-      lesson ?? byId("verdict").textContent);
+      lesson ?? `${missing} ${byId("verdict").textContent}`);
   }
   const marks = new Set(run.notes.filter((it) => ["story", "fault", "violation"].includes(it.kind))
     .map((it) => `${it.kind} ${((100 * it.at) / run.end).toFixed(1)}`));

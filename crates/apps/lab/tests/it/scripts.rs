@@ -1,6 +1,7 @@
 //! Saved runs and exercises.
 
 use lab::cli::Answer;
+use serde_json::Value;
 use stdx::Prng;
 
 use crate::{assert_has, manual, run_sim, try_sim};
@@ -23,7 +24,7 @@ fn replay(script: &str) -> String {
 fn each_exercise_is_solved_by_its_solution_and_not_by_its_requests_alone() {
     let (_, list) = run_sim(&["exercise"]);
     let names: Vec<_> = list.lines().map_while(|it| it.split_whitespace().next()).collect();
-    assert_eq!(names.len(), 5);
+    assert_eq!(names.len(), 6);
     for name in names {
         assert!(manual().contains(&format!("`{name}`")), "{name}");
         let (_, solution) = run_sim(&["exercise", name, "--solution"]);
@@ -32,8 +33,110 @@ fn each_exercise_is_solved_by_its_solution_and_not_by_its_requests_alone() {
         let (answer, text) =
             try_replay(run_sim(&["exercise", name]).1 + &requests.join("\n")).unwrap();
         assert_eq!(answer, Answer::No, "{text}");
-        assert_has(&text, &["OK:", "Not solved."]);
+        assert_has(&text, &["OK:", "Not solved.", ". The task:"]);
     }
+}
+
+#[test]
+fn an_unsolved_run_says_what_it_lacks() {
+    for (script, expected) in [
+        ("lost-entry;3 request n1 put k1 a", "No write was left uncommitted"),
+        ("lost-entry;3 isolate n1;3.1 request n1 put k1 a", "No new leader has overwritten"),
+        ("stale-read;3 request n1 get k1", "only one leader"),
+        ("new-majority;3 crash n2;3 crash n3;3.1 request n1 put k1 a", "No membership change"),
+        (
+            "new-majority;3 request n1 add n4;4 crash n2;4 crash n3;4.1 request n1 put k1 a",
+            "a majority of the current voters",
+        ),
+        ("in-doubt;3 request router transfer a b 5", "The client got its reply"),
+        (
+            "earlier-write-wins;3 request region1 put x 1;4 request region2 put x 2",
+            "later timestamp",
+        ),
+        ("head-of-line;2 request client1 send 8", "No receiver had to wait"),
+    ] {
+        let (answer, text) = try_replay(format!("exercise {}", script.replace(';', "\n"))).unwrap();
+        assert_eq!(answer, Answer::No, "{text}");
+        assert_has(&text, &["Not solved.", expected]);
+    }
+}
+
+#[test]
+fn a_shard_that_closes_its_own_record_is_not_said_to_abort() {
+    let text = replay(&run_sim(&["exercise", "in-doubt", "--solution"]).1);
+    assert_has(
+        &text,
+        &["one commit record decides", "shard 3 closes its own record", "shard 3 commits"],
+    );
+    assert!(!text.contains(": abort"), "{text}");
+}
+
+#[test]
+fn the_page_shows_commands_and_election_timers_also_after_a_restart() {
+    let page = page_of("system raft\nnodes 1\n3 request n1 put k1 apple\n4 restart n1");
+    let run = &page["runs"][0];
+    let view = run["events"].as_array().unwrap().iter().rfind(|it| it[0] == "v").unwrap();
+    let at = |index: &Value| &run["table"][usize::try_from(index.as_u64().unwrap()).unwrap()];
+    let cells = at(&view[4][2]).as_array().unwrap().iter().map(|it| at(it)[2].as_str().unwrap());
+    assert_eq!(Vec::from_iter(cells), ["no-op", "put k1 apple", "no-op"]);
+
+    // A follower's timer is reset by each heartbeat, and the leader has none.
+    let timers = page_of("system raft")["runs"][0]["timers"].clone();
+    let last = |node: usize| timers[node].as_array().unwrap().last().unwrap().clone();
+    let (set, end) = (last(1)[0].as_u64().unwrap(), last(1)[1].as_u64().unwrap());
+    assert!(set > 9_700_000 && (990_000..2_010_000).contains(&(end - set)), "{set} {end}");
+    assert_eq!(last(0)[1], 0);
+}
+
+/// The data of a run's page.
+fn page_of(script: &str) -> Value {
+    let directory = tempfile::tempdir().unwrap();
+    let [run, page] = ["run", "page"].map(|it| format!("{}/{it}", directory.path().display()));
+    std::fs::write(&run, script).unwrap();
+    run_sim(&["replay", &run, "--html", &page]);
+    let page = std::fs::read_to_string(page).unwrap();
+    let (_, data) = page.split_once("id=\"data\"").unwrap();
+    let data = data.split_once('>').unwrap().1.split_once("</script>").unwrap().0;
+    serde_json::from_str::<Value>(data).unwrap()[0].take()
+}
+
+#[test]
+fn no_system_raises_an_alarm_over_its_listed_requests_and_random_actions() {
+    for system in &lab::SYSTEMS {
+        let page = page_of(&format!("system {}", system.name));
+        let words = |list: &Value| -> Vec<String> {
+            list.as_array().unwrap().iter().map(|it| it.as_str().unwrap().to_owned()).collect()
+        };
+        let requests = words(&page["requests"]);
+        let nodes = words(&page["runs"][0]["nodes"]).into_iter().map(|it| it.replace(' ', ""));
+        // MapReduce's store cannot crash.
+        let nodes = Vec::from_iter(nodes.filter(|it| it != "store"));
+        for seed in 0..6 {
+            let mut script = format!("system {}\nseed {seed}\n", system.name);
+            // Every node gets every request, so that a leader gets them in their order.
+            let each = requests.iter().flat_map(|it| nodes.iter().map(move |node| (node, it)));
+            for (step, (node, request)) in each.enumerate() {
+                script += &format!("{}ms request {node} {request}\n", 2_500 + 100 * step);
+            }
+            if seed > 0 {
+                let mut prng = Prng::from_seed(seed);
+                script += &draw_actions(&mut prng, &nodes.join(" "), &requests.join(";")).concat();
+                let node = prng.choose(&nodes).unwrap();
+                script += &format!("{}ms clock {node} +1h\n", prng.range(2_000..8_000));
+            }
+            replay(&script);
+        }
+    }
+}
+
+#[test]
+fn the_runs_that_commit_76200ece_saved_have_their_outcomes() {
+    let text = replay(include_str!("../released/run-raft.txt"));
+    assert_has(
+        &text,
+        &["put k7", "-> ok", "lost", "no reply", "inkwell", "delete k8", "-> ok", "nil", "inkwell"],
+    );
+    assert_has(&replay(include_str!("../released/run-exercise.txt")), &["Solved."]);
 }
 
 #[test]
@@ -52,6 +155,15 @@ fn each_control_has_its_effect() {
             "ok;crashes;-> \"a\"",
         ),
         ("raft;0 crash n1;1 pause n1;2 request n1 get k1", "no effect;not sent: the node is down"),
+        (
+            "raft;3 request n2 add n4;4 request n1 add n4;5 request n1 promote n4;6 request n1 remove n1;9 crash n4",
+            "n2 refuses the membership change;learners {n4};voters {n1, n2, n3, n4};n1 steps down;n4 crashes",
+        ),
+        (
+            "kv;3 request n1 put k1 a;4 request n1 delete k1;5 request n1 put k1 b",
+            "delete k1 at n1 -> ok",
+        ),
+        ("mapreduce;2 pause coordinator1;2.5 clock coordinator2 +2s", "OK:"),
         ("raft;0.1 clock n2 +5s", "0.100s n2 reaches its election timeout"),
         (
             "lsp;1.5 pause server;1.6 request client1 send 1;4 resume server",

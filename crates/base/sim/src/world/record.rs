@@ -57,6 +57,8 @@ impl<P: Process, T> World<P, T> {
             let until = view.lease_until.map(|it| host.clock.world(it, self.now));
             view.lease_until = until.filter(|until| *until > self.now);
             self.replay.view(self.now, id, view);
+            let timer = process.election_timer();
+            self.replay.timer(self.now, id, timer.map(|it| host.clock.world(it, self.now)));
         }
     }
 

@@ -1,15 +1,74 @@
 //! A node's state and events in words, for a replay.
 
-use std::collections::BTreeSet;
+use core::ops::RangeInclusive;
+use std::collections::{BTreeMap, BTreeSet};
 
-use raft::{Event, Membership, Raft, RoleKind, RoleReason};
+use kv_core::Command;
+use raft::{Entry, Event, Membership, Payload, Raft, RoleKind, RoleReason};
+use sim::Disk;
 use sim::replay::{Cell, Topic, View};
 use stdx::{LogIndex, NodeId};
+
+use crate::database;
+use crate::storage::LogStore;
 
 /// The number of entries shown at the end of a log.
 const ENTRIES_SHOWN: u64 = 12;
 
-pub(super) fn view(raft: &Raft) -> View {
+/// The bytes shown of a value in an entry.
+const VALUE_BYTES_SHOWN: usize = 12;
+
+/// The commands of the entries that a view shows, by index and term.
+#[derive(Debug, Default)]
+pub(super) struct Labels(BTreeMap<(u64, u64), String>);
+
+impl Labels {
+    /// Labels the last entries. After a restart they are only on disk.
+    pub(super) fn update(&mut self, raft: &Raft, store: &LogStore, disk: &Disk) {
+        let shown = shown_indexes(raft);
+        self.0.retain(|(index, _), _| shown.contains(index));
+        for index in shown.map(LogIndex::new) {
+            let Some(term) = raft.term_at(index) else {
+                continue;
+            };
+            if !self.0.contains_key(&(index.get(), term.get())) {
+                // An entry that a fault has damaged gets no label.
+                let stored = || store.fetch(disk, (index, index), usize::MAX).ok()??.pop();
+                let entry = raft.cached_entry(index).cloned().or_else(stored);
+                self.0.extend(entry.map(|it| ((it.index.get(), it.term.get()), label(&it))));
+            }
+        }
+    }
+}
+
+fn shown_indexes(raft: &Raft) -> RangeInclusive<u64> {
+    let last = raft.last_index().get();
+    raft.base().index.get().max(last.saturating_sub(ENTRIES_SHOWN)) + 1..=last
+}
+
+/// An entry's first command, as its client wrote it.
+fn label(entry: &Entry) -> String {
+    let payload = match &entry.payload {
+        Payload::Noop => return "no-op".to_owned(),
+        Payload::Membership(it) if it.is_joint() => return "joint config".to_owned(),
+        Payload::Membership(_) => return "config".to_owned(),
+        Payload::Data(payload) => payload,
+    };
+    let text = |it: &[u8]| it[..it.len().min(VALUE_BYTES_SHOWN)].escape_ascii().to_string();
+    let name = |key: &[u8]| if let [number] = key { format!("k{number}") } else { text(key) };
+    match Command::decode(&mut database::commands(payload).unwrap_or_default()) {
+        Ok(Command::Put(put)) => format!("put {} {}", name(put.key), text(put.value)),
+        Ok(Command::Append { key, value, .. }) => format!("append {} {}", name(key), text(value)),
+        Ok(Command::Delete { keys }) if keys.len() == 1 => format!("delete {}", name(keys[0])),
+        Ok(Command::Get { key }) => format!("get {}", name(key)),
+        Ok(Command::Once(_)) => "txn".to_owned(),
+        Ok(Command::Lock(_)) => "lock".to_owned(),
+        Ok(Command::Fenced(_)) => "fenced put".to_owned(),
+        Ok(_) | Err(_) => "other".to_owned(),
+    }
+}
+
+pub(super) fn view(raft: &Raft, labels: &Labels) -> View {
     let members = raft.membership();
     let role = match raft.role() {
         RoleKind::Leader => "leader",
@@ -22,14 +81,12 @@ pub(super) fn view(raft: &Raft) -> View {
     let mut facts =
         vec![format!("term {}", raft.term().get()), format!("commit {}", raft.committed().get())];
     facts.extend(raft.vote().map(|vote| format!("voted for {vote}")));
-    let last = raft.last_index().get();
-    let first = raft.base().index.get().max(last.saturating_sub(ENTRIES_SHOWN)) + 1;
-    let cells = (first..=last).filter_map(|index| {
+    let cells = shown_indexes(raft).filter_map(|index| {
         let term = raft.term_at(LogIndex::new(index))?.get();
         Some(Cell {
             index: Some(index),
             shade: term,
-            text: String::new(),
+            text: labels.0.get(&(index, term)).cloned().unwrap_or_default(),
             is_final: index <= raft.committed().get(),
         })
     });

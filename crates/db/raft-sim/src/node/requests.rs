@@ -11,6 +11,7 @@ use group_core::{
 };
 use kv_core::Batch;
 use raft::{MembershipChange, Proposed};
+use sim::replay::Topic;
 use stdx::{Instant, LogIndex, NodeId};
 
 use super::disk_space::has_room;
@@ -95,6 +96,9 @@ impl RaftNode {
         let ended = self.group.host.outputs.changes.len();
         self.group.change(context.now, change, place);
         let is_taken = self.group.host.outputs.changes.len() == ended;
+        if let Some((_, Err(error))) = self.group.host.outputs.changes.get(ended) {
+            context.narrate(Topic::Detail, || format!("refuses the membership change: {error}"));
+        }
         self.turn(context);
         is_taken
     }

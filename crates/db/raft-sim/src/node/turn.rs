@@ -27,6 +27,9 @@ impl RaftNode {
         while self.settle(context) {}
         self.group.share_log_cache(1);
         self.timer_at = self.group.next_look(now);
+        if context.is_recorded() {
+            self.labels.update(&self.group.raft, &self.store, context.disk);
+        }
         if self.batch.any {
             self.batch.log_end = LogStore::end(context.disk);
             self.syncing.push_back(core::mem::take(&mut self.batch));

@@ -13,7 +13,7 @@ pub(super) const RIGHT: &[u8] = b"{db}right";
 /// A key that never exists.
 const MISSING: &[u8] = b"{db}missing";
 
-/// Longer than any run.
+/// Longer than any randomized run.
 const KEEP_MS: u64 = 3_600_000;
 
 /// One session.
@@ -26,6 +26,8 @@ pub(super) struct Session {
     done: u64,
     /// The number of transactions after which it next reserves a contended key.
     reserves_at: Option<u64>,
+    /// How long the database keeps a reply for a retry.
+    pub(super) keep_ms: u64,
 }
 
 impl Session {
@@ -35,6 +37,7 @@ impl Session {
             own: format!("{{db}}own {number}"),
             done: 0,
             reserves_at: reserves.then_some(0),
+            keep_ms: KEEP_MS,
         }
     }
 
@@ -60,8 +63,12 @@ impl Session {
             ],
             otherwise: Vec::new(),
         };
-        let name =
-            RequestName { bytes: self.name.as_bytes(), sequence, previous: None, keep_ms: KEEP_MS };
+        let name = RequestName {
+            bytes: self.name.as_bytes(),
+            sequence,
+            previous: None,
+            keep_ms: self.keep_ms,
+        };
         let command = Command::Transaction(Box::new(transaction));
         batch.push(&Command::Once(Box::new(Once { name, command })));
         // The other reservations expire.

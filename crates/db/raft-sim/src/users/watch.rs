@@ -20,6 +20,8 @@ pub(super) struct Watch {
     next: LogIndex,
     /// The version and value of each key.
     known: BTreeMap<Vec<u8>, (u64, Vec<u8>)>,
+    /// Whether clients may delete keys. A key's first version then continues from deleted ones.
+    pub(super) allows_deletes: bool,
 }
 
 impl Watch {
@@ -53,11 +55,20 @@ impl Watch {
 
     fn learn(&mut self, index: LogIndex, change: Change<'_>) -> Result<(), Violation> {
         let violation = |detail| Err(Violation::new("watches", detail));
-        let Change::Put { key, value, version } = change else {
-            return violation(format!("{change:?} at {index}, but no client removes a key"));
+        let known = |key| self.known.get(key).map(|(version, _)| *version);
+        let (key, value, version) = match change {
+            Change::Put { key, value, version } => (key, value, version),
+            Change::Deleted { key, version } if self.allows_deletes => {
+                if known(key) != Some(version) {
+                    return violation(format!("{change:?} at {index} is not the last version"));
+                }
+                self.known.remove(key);
+                return Ok(());
+            }
+            _ => return violation(format!("{change:?} at {index}, but no client removes a key")),
         };
-        let before = self.known.get(key).map_or(0, |(version, _)| *version);
-        if version != before + 1 {
+        let before = known(key).unwrap_or(0);
+        if version != before + 1 && !(self.allows_deletes && before == 0) {
             let key = String::from_utf8_lossy(key);
             return violation(format!("{key} went from version {before} to {version} at {index}"));
         }
