@@ -6,19 +6,21 @@
 //! request -> rule(txn) -> cached records -> one transaction per batch -> replies
 //! ```
 //!
-//! * [`goods`], [`edit`], [`order`], [`delivery`], [`cart`], [`coupon`], [`payment`], [`wish`],
-//!   [`reserved`], [`member`], [`seller`] and [`classic`] are the rules. Each reads and writes
-//!   through a [`Transaction`], and either applies all its changes or refuses.
-//! * [`Batcher`] batches requests, runs their rules in order, and commits them together.
-//! * [`listing`], [`category`], [`checkout`], [`address`], [`shipping`], [`refund`], [`words`] and
-//!   [`settings`] add what only the web shop has.
-//! * [`journal`] is the ledger. [`audit`](audit::Audit) recomputes the market from it, using a
-//!   [`snapshot`].
-//! * [`notice`] numbers notifications, and [`sale`] indexes orders by seller.
-//! * [`mail`] is the e-mail outbox, [`picture`] lists the pictures of items, and [`stripe`] has the
-//!   rules for Stripe Checkout.
-//! * [`search`] is the in-memory full-text index, and [`import`] reads and writes tables of items.
-//! * [`report`] filters and exports orders.
+//! A rule reads and writes through a [`Transaction`], and either applies all its changes or refuses.
+//! [`Batcher`] runs the rules of many requests in order, and commits them together.
+//!
+//! | folder | modules |
+//! | --- | --- |
+//! | `catalogue` | [`goods`], [`edit`], [`listing`], [`category`], [`picture`], [`reserved`], [`wish`] |
+//! | `ordering` | [`cart`], [`checkout`], [`order`], [`coupon`], [`address`], [`shipping`], [`delivery`], [`sale`], [`report`], [`words`], [`classic`] |
+//! | `payments` | [`payment`], [`refund`], [`stripe`], and each order's list of refunds and disputes |
+//! | `people` | [`member`], [`seller`], guests, numbered [`notice`]s and the [`mail`] outbox |
+//! | `storage` | keys, transactions, the [`journal`] (the ledger), [`snapshot`]s and the first [`mod@format`] |
+//! | `values` | money, times, parties, refusals and [`limits`] |
+//!
+//! A module's `record.rs` has its stored types, and does not depend on the rules that change them.
+//! [`audit`](audit::Audit) recomputes the market from the ledger, [`search`] is the in-memory
+//! full-text index, [`import`] reads and writes tables of items, and [`settings`] are the shop's own.
 //!
 //! The crate does no I/O and reads no clock, so the servers and the simulation run the same code.
 //!
@@ -28,62 +30,41 @@
 //! therefore as fast as any other. Two servers that sell the same items conflict and retry, so a
 //! second server adds availability rather than throughput.
 
-pub mod address;
 pub mod audit;
-mod batcher;
-pub mod cart;
-pub mod category;
-pub mod checkout;
-pub mod classic;
+mod catalogue;
 mod compat;
-pub mod coupon;
-pub mod delivery;
-pub mod edit;
-pub mod format;
-pub mod goods;
-#[doc(hidden)]
-pub mod guest;
 pub mod import;
-pub mod journal;
-mod key;
-pub mod limits;
-pub mod listing;
-pub mod mail;
-pub mod member;
-mod moment;
-mod money;
-pub mod notice;
-pub mod order;
-mod party;
-pub mod payment;
-pub mod picture;
-pub mod refund;
-mod refusal;
-pub mod report;
-pub mod reserved;
-#[doc(hidden)]
-pub mod reversal;
-pub mod sale;
+mod ordering;
+mod payments;
+mod people;
 pub mod search;
-pub mod seller;
 pub mod settings;
-pub mod shipping;
-pub mod snapshot;
-#[doc(hidden)]
-pub mod stock;
-pub mod stripe;
-mod text;
-mod transaction;
-pub mod wish;
-pub mod words;
+mod storage;
+mod values;
 
 pub use batcher::{Action, Batcher, Commit, Decided, Request, request};
+#[doc(hidden)]
+pub use catalogue::stock;
+pub use catalogue::{category, edit, goods, listing, picture, reserved, wish};
 #[expect(deprecated, reason = "former names")]
 #[doc(hidden)]
 pub use compat::{Desk, Draft};
 pub use key::Key;
 pub use moment::Moment;
 pub use money::{Currency, Money};
+pub use ordering::{
+    address, cart, checkout, classic, coupon, delivery, order, report, sale, shipping, words,
+};
 pub use party::Party;
+#[doc(hidden)]
+pub use payments::reversal;
+pub use payments::{payment, refund, stripe};
+#[doc(hidden)]
+pub use people::guest;
+pub use people::{mail, member, notice, seller};
 pub use refusal::Refusal;
+use storage::{batcher, key, transaction};
+pub use storage::{format, journal, snapshot};
 pub use transaction::{Entity, Halt, Loaded, Transaction, decode, read_lines};
+pub use values::limits;
+use values::{moment, money, party, refusal, text};

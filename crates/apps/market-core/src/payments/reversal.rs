@@ -1,5 +1,5 @@
-//! The list of refunds and disputes of an order's payments, whoever began them.
-//! Internal: not part of the stable interface.
+//! The list of refunds and disputes of an order's payments, from the shop, the provider
+//! or a bank. Internal: not part of the stable interface.
 //!
 //! What the shop still owes is derived from this list and from what it has granted:
 //!
@@ -16,7 +16,7 @@ use crate::Moment;
 /// A refund or a dispute.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Reversal {
-    /// The provider's id. It is the [`Self::task`] for a request that the provider has not
+    /// The provider's id. It is the id of the task for a request that the provider has not
     /// accepted, and empty for a dispute that is known only from a rejected refund.
     pub id: Box<str>,
     /// The payment's reference.

@@ -6,35 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
 use crate::delivery::{existing_part, restock, tell_buyer};
 use crate::limits::{NOTE_CHARS_MAX, REFUNDS_PER_PART_MAX};
+pub use crate::order::record::Credit;
 use crate::order::{Order, OrderId, PartState, Pay};
-use crate::payment::Payment;
-use crate::reversal::Books;
 use crate::settings::seller_name;
 use crate::stripe::smallest_charge;
 use crate::transaction::{Halt, Transaction};
 use crate::wish::FanId;
-use crate::{Moment, Money, Party, Refusal, payment, text};
-
-/// A refund that a seller granted.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Credit {
-    /// The order's number and a counter: `7ZK3-9QWX-M2PD-R1`.
-    pub id: Box<str>,
-    /// The seller whose part it concerns.
-    pub seller: Party,
-    /// The amount, in the order's currency.
-    pub amount: i64,
-    /// The units that returned to stock, by item.
-    pub returned: BTreeMap<u64, i64>,
-    /// The reason that the buyer is given.
-    pub reason: Box<str>,
-    /// When it was granted.
-    pub at: Moment,
-}
+use crate::{Money, Party, Refusal, payment, text};
 
 /// A seller's request for a refund.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -47,77 +27,6 @@ pub struct Request {
     pub returned: BTreeMap<u64, i64>,
     /// An optional reason.
     pub reason: String,
-}
-
-impl Order {
-    /// Iterates over a seller's refunds, oldest first.
-    pub fn refunds_of<'a>(&'a self, seller: &'a Party) -> impl Iterator<Item = &'a Credit> {
-        let refunds = self.details.refunds.iter();
-        refunds.filter(move |refund| refund.seller == *seller)
-    }
-
-    /// The sum of all refunds after shipping.
-    #[must_use]
-    pub fn refunded(&self) -> Money {
-        let sum = self.details.refunds.iter().map(|it| it.amount).sum();
-        Money::new(sum, self.currency)
-    }
-
-    /// The amount of a seller's part that has not been refunded or reversed.
-    #[must_use]
-    pub fn refundable(&self, seller: &Party) -> Money {
-        Money::new(self.after_refunds(seller) - self.reversed(seller), self.currency)
-    }
-
-    fn after_refunds(&self, seller: &Party) -> i64 {
-        let refunded: i64 = self.refunds_of(seller).map(|it| it.amount).sum();
-        self.part_total(seller).minor - refunded
-    }
-
-    /// What the buyer has got or will get back of a payment, from the shop or by reversals.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn repaid(&self, payment: &Payment) -> i64 {
-        self.books(payment).promised()
-    }
-
-    pub(crate) fn books<'a>(&'a self, payment: &'a Payment) -> Books<'a> {
-        self.details.reversals.books(&payment.reference, payment.amount.minor, payment.back)
-    }
-
-    /// What the buyer is still owed of each refund that failed at the provider.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn failed_refunds(&self) -> Vec<Money> {
-        let failures = self.payments.iter().flat_map(|it| self.books(it).failures());
-        failures.filter(|it| it.1 > 0).map(|it| Money::new(it.1, self.currency)).collect()
-    }
-
-    /// A seller's share of what reversals have returned beyond the shop's own refunds. A provider
-    /// knows no parts, so they bear it in their order.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn reversed(&self, seller: &Party) -> i64 {
-        let mut left: i64 = self.payments.iter().map(|it| self.repaid(it) - it.back).sum();
-        if left == 0 {
-            return 0;
-        }
-        for (other, _) in self.sellers().into_iter().filter(|it| it.1 != PartState::Cancelled) {
-            let share = left.min(self.after_refunds(other)).max(0);
-            if other == seller {
-                return share;
-            }
-            left -= share;
-        }
-        0
-    }
-
-    /// The units of an item that refunds returned to stock.
-    #[must_use]
-    pub fn returned(&self, item: u64) -> i64 {
-        let refunds = self.details.refunds.iter();
-        refunds.filter_map(|it| it.returned.get(&item)).sum()
-    }
 }
 
 /// Refunds some or all of a seller's shipped part. Returns the tasks that notify wishers.

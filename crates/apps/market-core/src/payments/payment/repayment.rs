@@ -34,7 +34,8 @@ pub(crate) fn record(txn: &mut Transaction<'_>, id: &Id, reports: &[Reversal]) -
     for report in known.into_iter().chain(new) {
         let payment = before.payments.iter().find(|it| it.reference == report.payment);
         let mut report = report.clone();
-        report.amount = report.amount.min(payment.map_or(before.total(), |it| it.amount).minor);
+        report.amount =
+            report.amount.min(payment.map_or_else(|| before.total(), |it| it.amount).minor);
         let (amount, state) = (Money::new(report.amount, order.currency), report.state);
         let is_news = order.details.reversals.merge(report, payment.map_or(0, |it| it.back));
         if is_news && state.is_dispute() {

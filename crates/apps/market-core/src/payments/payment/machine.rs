@@ -16,14 +16,12 @@
 
 use core::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
+pub use super::record::OrderRef;
 use super::{Event, Message, on_message, reserve};
 use crate::delivery::{existing_part, tell_buyer};
-use crate::key::Key;
 use crate::order::{Order, OrderId, PartState, Pay, release};
 use crate::settings::seller_name;
-use crate::transaction::{Entity, Halt, Transaction};
+use crate::transaction::{Halt, Transaction};
 use crate::{Moment, Party, Refusal, coupon};
 
 /// The key prefix of the [`OrderRef`] records of orders with an undecided dispute.
@@ -37,18 +35,6 @@ const RETRY_HOLD: Duration = Duration::from_mins(30);
 
 /// The buyer and the order.
 type Id = (Party, OrderId);
-
-/// An entry of an index of orders.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct OrderRef(pub (Party, OrderId));
-
-impl Entity for OrderRef {
-    type Id = Key;
-
-    fn key(key: &Key) -> Key {
-        key.clone()
-    }
-}
 
 /// Where an order's payment stands.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

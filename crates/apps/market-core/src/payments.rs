@@ -1,0 +1,7 @@
+//! Payments and everything that reverses them: credits, refunds, disputes, and the rules for Stripe.
+
+pub mod payment;
+pub mod refund;
+#[doc(hidden)]
+pub mod reversal;
+pub mod stripe;

@@ -1,0 +1,8 @@
+//! Accounts, guests and sellers, and the notifications and e-mail that they get.
+
+#[doc(hidden)]
+pub mod guest;
+pub mod mail;
+pub mod member;
+pub mod notice;
+pub mod seller;
