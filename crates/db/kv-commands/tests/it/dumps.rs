@@ -64,8 +64,10 @@ fn cases(count: usize) -> Vec<(Vec<String>, Vec<String>)> {
     let each = |line: &dyn Fn(usize) -> String| (0..count).map(line).collect::<Vec<_>>();
     let all = |lines: &str| lines.split('|').map(str::to_owned).collect::<Vec<_>>();
     let counted = |name: &str, lines| [all(&format!("{name} k")), lines].concat();
-    let entries =
-        each(&|at| format!("XADD k {}-{} f{} {}", at / 3 + 1, at % 3 * 40_000, at / 50, item(at)));
+    // Servers disagree about a stream with the longest item, which has a test of its own.
+    let entries = each(&|at| {
+        format!("XADD k {}-{} f{} {:.16377}", at / 3 + 1, at % 3 * 40_000, at / 50, item(at))
+    });
     let groups = all(
         "XGROUP CREATE k idle 1-0|XGROUP CREATE k g 0|XREADGROUP GROUP g a COUNT 3 STREAMS k >\
          |XCLAIM k g b 0 1-40000 RETRYCOUNT 9|XDEL k 1-0",
@@ -117,6 +119,25 @@ fn payloads_are_interchangeable_with_redis() {
                 assert!(peers[to].run(read, b"") == *original, "{context}: {read:.80}");
             }
         }
+    }
+}
+
+#[test]
+fn a_stream_with_two_layouts_is_restored_whole_or_refused() {
+    let Some((_redis, mut peers)) = both() else {
+        return;
+    };
+    let payloads = peers.each_mut().map(|peer| {
+        peer.run("XADD k 1-0 f $ g h", &[b'x'; 16_378]);
+        peer.dump("k")
+    });
+    let original = peers[0].run("XRANGE k - +", b"");
+    for (from, to) in [(0, 0), (1, 0), (0, 1)] {
+        let reply = peers[to].run("RESTORE k 0 $ REPLACE", &payloads[from]);
+        let is_too_new =
+            matches!(&reply, Value::Error(it) if it.starts_with(b"ERR DUMP payload v"));
+        assert!(reply == OK || (to == 1 && is_too_new), "from {from} to {to}: {reply:?}");
+        assert!(peers[to].run("XRANGE k - +", b"") == original, "from {from} to {to}");
     }
 }
 
