@@ -285,6 +285,7 @@ fn a_clone_is_reported_and_its_history_is_restored_only_by_name() {
     let (mut original, mut clone) =
         (Cluster::start(1, &flags, Vec::new()), Cluster::start(1, "", Vec::new()));
     original.ask::<()>("SET owner both");
+    original.until_archived(location, original.now());
     let before = original.now();
     original.until_archived(location, before);
     (original.nodes[0], clone.nodes[0]) = (None, None);
