@@ -4,8 +4,8 @@ use self::Source::{Module, Named};
 
 /// Where rows come from.
 pub(super) enum Source {
-    /// A crate, and the constants of its `limits.rs` to omit: those that only tune the code, or
-    /// have a [`Named`] row. Every other limit gets a row with its documentation.
+    /// A crate or its folder, and the constants of its `limits.rs` to omit: those that only tune the
+    /// code, or have a [`Named`] row. Every other limit gets a row with its documentation.
     Module(&'static str, &'static [&'static str]),
     /// One row: a file as `CRATE/PATH` without `src`, expressions separated by `; `, and the text.
     /// They use the file's constants, `CONSTANT.field`, or `Type.field` for a type's default.
@@ -136,6 +136,8 @@ pub(super) const SECTIONS: &[(&str, &[Source])] = &[
         Named("geo-redis/transaction.rs", "QUEUE_BYTES_MAX", "The commands of a transaction."),
         Named("geo-redis/keyspace.rs", "TRANSACTION_BYTES_MAX",
             "The writes of a transaction or script."),
+        Named("geo-redis/commands/keys.rs", "RENAME_BYTES_MAX",
+            "The writes of `RENAME` of a hash or set."),
         Named("geo/redis/scripts.rs", "LIMITS.time; LIMITS.memory_bytes",
             "A script's run time, and its Lua heap."),
         Named("geo-redis/scan.rs", "CURSOR_BYTES_MAX", "Memory of a region's scan cursors."),
@@ -154,7 +156,7 @@ pub(super) const SECTIONS: &[(&str, &[Source])] = &[
             "Sampled points from which the silhouette is computed."),
     ]),
     ("Marketplace", &[
-        Module("market-core", &["HELD_MAX", "ROUND_REQUESTS_MAX", "SNAPSHOT_ROUND_REQUESTS_MAX"]),
+        Module("market-core/values", &["HELD_MAX", "ROUND_REQUESTS_MAX", "SNAPSHOT_ROUND_REQUESTS_MAX"]),
     ]),
     ("Text game", &[
         Named("mud/terminal.rs", "CONNECTIONS_MAX", "Connections of a telnet port."),

@@ -1,4 +1,4 @@
-//! Writing and reading the [checkpoint](crate::checkpoint) of one map task.
+//! Writing and reading the [checkpoint] of one map task.
 //!
 //! An attempt stores its run file, then creates the task's record if that is absent. An attempt that
 //! finds a record reports the stored result as its own. All attempts of a task therefore agree, even
