@@ -25,6 +25,8 @@ __all__ = ["setUpModule"]
 
 # Gives each of a few small files one task of its own.
 APART = ["--split-size=700", "--max-failures=1"]
+# An audit or a backup attempt would call a function a second time.
+ONCE = [*APART, "--audit=0", "--no-backups"]
 
 
 class Job(Case):
@@ -77,7 +79,7 @@ class Schemas(Job):
             totals = orders["total"].to_pylist()
             return pa.Table.from_pylist([{"n": n / 2 if n % 2 else n // 2} for n in totals])
 
-        found = self.job(None, halves, partition_by="total", reduces=7)
+        found = self.job(None, halves, partition_by="total", reduces=7, options=ONCE)
         self.assertEqual(found.sort_by("n"), pa.table({"n": [6, 13, 15, 22.5]}))
         self.assertEqual(calls.read_text(), "." * 7)
 
@@ -339,9 +341,10 @@ class Resuming(Job):
             return {"n": [sum(rows["n"].to_pylist()) + int(ready.read_text())]}
 
         with self.assertRaisesRegex(kontiki.KontikiError, "FileNotFoundError"):
-            self.job(slow, total, output=self.dir / "out")
+            self.job(slow, total, output=self.dir / "out", options=ONCE)
         ready.write_text("0")
-        self.assertEqual(self.job(slow, total, output=self.dir / "out"), pa.table({"n": [3]}))
+        found = self.job(slow, total, output=self.dir / "out", options=ONCE)
+        self.assertEqual(found, pa.table({"n": [3]}))
         self.assertEqual(calls.read_text(), ".")
 
 
