@@ -232,7 +232,11 @@ fn the_runbooks_work_with_the_settings_of_the_kubernetes_manifests() {
         Some(format!("KONTIKI_{name}={}\n", value.trim_end_matches(" }").trim_matches('"')))
     });
     let jobs = [BACKUP_JOB, RECOVER_JOB, RESTORE_JOB];
-    let commands = jobs.map(|job| between(job, "args: [", "]").replace(", ", " ").replace('"', ""));
+    // The backup's file begins with the job that binds its volume.
+    let commands = jobs.map(|job| {
+        let last = &job[job.rfind("args: [").unwrap()..];
+        between(last, "args: [", "]").replace(", ", " ").replace('"', "")
+    });
     let settings = Settings::Variables(variables.collect());
     follow(&settings, [1, 2, 3], commands.each_ref().map(String::as_str));
 }
