@@ -100,6 +100,9 @@ async fn a_node_that_starts_from_an_earlier_copy_is_refused_until_it_is_replaced
             log_of(directory.path(), node).contains("it lacks writes that it acknowledged")
         });
     }
+    wait_until("the node is not ready", || {
+        get(cluster.port(at, 2), "/readyz", "Host: localhost").contains(" 503 ")
+    });
 
     cluster.kill_node(at);
     std::fs::rename(&data, &copy).unwrap();

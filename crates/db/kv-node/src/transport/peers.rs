@@ -338,7 +338,15 @@ impl Transport {
         if is_new {
             tracing::error!("{}", describe_fence(node));
             self.save_stores_later();
+            self.reconnect(node);
         }
+    }
+
+    /// Ends the connection to a member, so that its data directory is checked again.
+    fn reconnect(&self, node: NodeId) {
+        self.inner.links.write().remove(&node);
+        // The map keeps the link; creating it starts the connection.
+        drop(self.link(node));
     }
 
     /// The Raft thread must not block on the disk.
@@ -527,6 +535,7 @@ impl Transport {
             if is_new {
                 tracing::info!("{from} reports that {} was replaced or fenced", replacement.node);
                 self.save_stores();
+                self.reconnect(replacement.node);
             }
         }
         Proofs::shared().learn(&take_proofs(body));
