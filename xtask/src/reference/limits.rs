@@ -17,8 +17,9 @@ type Known = BTreeMap<String, u128>;
 
 pub(super) fn page(tree: &Tree) -> Result<String> {
     let mut page = String::from(
-        "# Limits\n\nGenerated from the source code by `cargo xtask docs`; do not edit. These \
-         limits are fixed; the [configuration](configuration.md) has those that are settings.\n",
+        "# Limits\n\nGenerated from the source code by `cargo xtask docs`; do not edit. The \
+         limits that applications meet come first, and internal ones last. These limits are fixed; \
+         the [configuration](configuration.md) has those that are settings.\n",
     );
     let (crates, mut known) = (tree.crates(), Known::new());
     let read = |file: &str| {

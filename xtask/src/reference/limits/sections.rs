@@ -15,17 +15,41 @@ pub(super) enum Source {
 /// The titles and rows. An imported constant is taken from the last [`Module`] that defined it.
 #[rustfmt::skip]
 pub(super) const SECTIONS: &[(&str, &[Source])] = &[
-    ("Database", &[
-        Named("kv-core/limits.rs", "KEY_BYTES_MAX", "The longest key."),
+    ("Limits that applications meet", &[
+        Named("kv-core/limits.rs", "KEY_BYTES_MAX",
+            "A key. Redis allows 512 MiB. The error is `key is longer than 65472 bytes`."),
+        Named("kv-core/limits.rs", "STRING_BYTES_MAX",
+            "A string of a Redis client, as in Redis. The error for a string that would grow \
+             beyond it is `string exceeds maximum allowed size`."),
+        Named("kv-core/limits.rs", "ELEMENT_BYTES_MAX",
+            "One element of a hash, list, set, sorted set or stream, including a hash field's \
+             name. Redis allows 512 MiB. The error is `an argument of N bytes exceeds the limit` \
+             or `string exceeds maximum allowed size`. A whole collection may have any size."),
         Named("kv-core/limits.rs", "VALUE_BYTES_MAX",
-            "The longest value, except for a Redis client's strings."),
+            "Any other argument of a Redis command, and a value over gRPC or the line protocol. \
+             Redis allows 512 MiB. The error says that it `exceeds the limit`."),
+        Named("kv-resp/limits.rs", "QUEUED_COMMANDS_MAX; QUEUED_BYTES_MAX",
+            "The commands between `MULTI` and `EXEC`, and their size. Redis does not limit their \
+             number. The error is `the transaction exceeds 1,048,576 commands or 576 MiB`."),
+        Named("kv-resp/limits.rs", "WATCHED_KEYS_MAX; WATCHED_BYTES_MAX",
+            "The keys that a connection watches, and the size of their names. Redis has no limit. \
+             The error is `more than 32,768 keys or 2 MiB of their names are watched`."),
+        Named("kv-core/limits.rs", "WORKING_ELEMENTS_MAX; WORKING_BYTES_MAX",
+            "The elements that a command such as `SUNION`, `SORT` or `DUMP` processes, and their \
+             size. Redis has no limit. The error is `the command would process more than ..`."),
+        Named("kv-node/visitors.rs", "CLIENTS_MAX",
+            "The Redis clients of a node, authenticated or not, as in Redis by default. The line \
+             protocol has the same limit. The error is `max number of clients reached`."),
+        // The constant counts both configurations of a joint consensus.
+        Named("raft/limits.rs", "MEMBERS_MAX / 2",
+            "The nodes of a cluster, with its learners. Redis Cluster is meant for up to 1,000."),
+    ]),
+    ("Database", &[
         Module("kv-core", &[
-            "KEY_BYTES_MAX", "VALUE_BYTES_MAX", "ALARM_ELEMENTS_MAX", "OUTPUT_BYTES_MAX",
-            "PART_NAME_BYTES_MAX", "PEEKED_PAGES_MAX", "REMOVALS_KEPT_MIN",
+            "ALARM_ELEMENTS_MAX", "ELEMENT_BYTES_MAX", "KEY_BYTES_MAX", "OUTPUT_BYTES_MAX",
+            "PART_NAME_BYTES_MAX", "PEEKED_PAGES_MAX", "REMOVALS_KEPT_MIN", "STRING_BYTES_MAX",
+            "VALUE_BYTES_MAX", "WORKING_BYTES_MAX", "WORKING_ELEMENTS_MAX",
         ]),
-        Named("kv-core/limits.rs", "OUTPUT_BYTES_MAX",
-            "A larger reply of a collection command takes a slower path. Each element counts nine \
-             bytes besides its text."),
         Named("kv-core/limits.rs", "REMOVALS_KEPT_MIN; REMOVALS_KEPT_MS",
             "For `WATCH`, a group remembers a removed key until it has removed at least this many \
              others, or for this long."),
@@ -46,13 +70,11 @@ pub(super) const SECTIONS: &[(&str, &[Source])] = &[
         Named("kv-core/overlay.rs", "OVERLAY_BYTES_MAX", "The values of one `MGET` in a script."),
         Named("kv-core/overlay.rs", "STAGED_HELD_BYTES_MAX", "Records that a script reads."),
         Named("kv-core/overlay.rs", "STAGED_SIZE_MAX.bytes",
-            "Records that a round of scripts writes."),
+            "Records that a batch of scripts writes."),
         Named("kv-core/overlay.rs", "STAGED_SIZE_MAX.steps",
-            "Keys used, records written and keyspace events of a round, together."),
+            "Keys used, records written and keyspace events of a batch of scripts, together."),
         Named("kv-resp/executor/host.rs", "PUBLISHED_BYTES_MAX",
-            "Messages that a round publishes."),
-        Named("kv-resp/executor/round.rs", "ROUND_BYTES_AIM",
-            "Writes after which a round takes no further script."),
+            "Messages that a batch of scripts publishes."),
         Named("kv-resp/executor/round.rs", "RETRY_TIME_MAX; LOCKED_ATTEMPTS_MIN",
             "How long a script is retried after conflicts, and the attempts with locks that a long \
              one gets regardless."),
@@ -68,8 +90,6 @@ pub(super) const SECTIONS: &[(&str, &[Source])] = &[
         Named("kv-script/interpreter.rs", "LOAD_TIME", "The run time of a library's top level."),
     ]),
     ("Clients", &[
-        Named("kv-node/visitors.rs", "CLIENTS_MAX",
-            "Redis clients of a node, and line clients, authenticated or not."),
         Named("kv-grpc/lib.rs", "MESSAGE_BYTES_MAX", "A gRPC request."),
         Named("kv-grpc/kv_service.rs", "OPERATIONS_MAX",
             "Comparisons, and operations, of a gRPC transaction or of all those in a `Batch`."),
@@ -85,10 +105,12 @@ pub(super) const SECTIONS: &[(&str, &[Source])] = &[
     ]),
     ("Redis connections", &[
         Module("kv-resp", &[
-            "BATCHED_REQUEST_BYTES_MAX", "HANDOFF_MAX", "INLINE_QUEUE_BYTES_MAX",
-            "KEYS_BEHIND_WRITES_MAX", "PREFETCH_BYTES_MIN", "READ_AHEAD_BYTES_MAX",
-            "READ_BYTES_MAX", "ROUTED_READS_MAX", "SUBSCRIPTION_BYTES_MAX",
-            "VALUE_BYTES_BEHIND_WRITES_MAX", "VIEW_TIME_MAX",
+            "BATCHED_REQUEST_BYTES_MAX", "BATCH_COMMANDS_MAX", "CREATED_BYTES_MAX", "HANDOFF_MAX",
+            "INLINE_QUEUE_BYTES_MAX", "KEYS_BEHIND_WRITES_MAX", "PREFETCH_BYTES_MIN",
+            "QUEUED_BYTES_MAX", "QUEUED_COMMANDS_MAX", "READS_BEHIND_WRITES_MAX",
+            "READS_PER_VIEW_MAX", "READ_AHEAD_BYTES_MAX", "READ_BYTES_MAX", "ROUTED_READS_MAX",
+            "SUBSCRIPTION_BYTES_MAX", "VALUE_BYTES_BEHIND_WRITES_MAX", "VIEW_TIME_MAX",
+            "WATCHED_BYTES_MAX", "WATCHED_KEYS_MAX",
         ]),
         Named("kv-resp/limits.rs", "SUBSCRIPTION_BYTES_MAX; SUBSCRIPTION_OVERHEAD_BYTES",
             "Memory of one connection's subscriptions, and what each counts besides its name."),
@@ -98,18 +120,6 @@ pub(super) const SECTIONS: &[(&str, &[Source])] = &[
             "BATCH_REQUESTS_MAX", "PIPELINE_BYTES_MIN", "READ_BYTES_IN_BATCH_MAX",
             "ROUTED_READS_MAX", "UNSENT_BYTES_MAX",
         ]),
-    ]),
-    ("Raft", &[
-        // The constant counts both configurations of a joint consensus.
-        Named("raft/limits.rs", "MEMBERS_MAX / 2",
-            "Members of a group, including learners, and so nodes of a cluster."),
-        Module("raft", &[
-            "FORWARDED_BATCHES_MAX", "LEASE_MARKS_MAX", "MEMBERS_MAX", "READ_LEASE_REQUESTS_MAX",
-            "ROUNDS_REMEMBERED_MAX",
-        ]),
-    ]),
-    ("Write-ahead log", &[
-        Module("wal", &["CARRY_SEGMENTS_MIN", "ZERO_AHEAD_BYTES_MAX", "ZERO_AHEAD_BYTES_MIN"]),
     ]),
     ("Geo store", &[
         Named("geo-core/change.rs", "KEY_BYTES_MAX", "A key, set member or hash field."),
@@ -196,5 +206,30 @@ pub(super) const SECTIONS: &[(&str, &[Source])] = &[
         Named("miner-cli/stratum.rs", "BLOCKS_MAX",
             "Blocks that wait to be saved, and to be submitted."),
         Named("miner-cli/stratum.rs", "COMMAND_TIMEOUT", "The run time of `--submit-command`."),
+    ]),
+    ("Raft", &[
+        Module("raft", &[
+            "FORWARDED_BATCHES_MAX", "LEASE_MARKS_MAX", "MEMBERS_MAX", "READ_LEASE_REQUESTS_MAX",
+            "ROUNDS_REMEMBERED_MAX",
+        ]),
+    ]),
+    ("Write-ahead log", &[
+        Module("wal", &["CARRY_SEGMENTS_MIN", "ZERO_AHEAD_BYTES_MAX", "ZERO_AHEAD_BYTES_MIN"]),
+    ]),
+    ("Internal thresholds", &[
+        Named("kv-core/limits.rs", "OUTPUT_BYTES_MAX",
+            "A larger reply of a collection command takes a slower path. Each element counts nine \
+             bytes besides its text."),
+        Named("kv-resp/limits.rs", "BATCH_COMMANDS_MAX",
+            "The commands of one pipeline that are proposed together."),
+        Named("kv-resp/limits.rs", "CREATED_BYTES_MAX",
+            "The bytes of strings that those commands create by writing at an offset. No \
+             checkpoint frees memory, and no other client is served, until their entry is applied."),
+        Named("kv-resp/limits.rs", "READS_PER_VIEW_MAX",
+            "The reads of one pipeline that share a read view, which blocks writes."),
+        Named("kv-resp/limits.rs", "READS_BEHIND_WRITES_MAX",
+            "The consecutive reads of a pipeline that are proposed with the writes before them."),
+        Named("kv-resp/executor/round.rs", "ROUND_BYTES_AIM",
+            "The writes after which a batch of scripts takes no further script."),
     ]),
 ];
