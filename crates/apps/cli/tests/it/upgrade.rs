@@ -1,5 +1,5 @@
 //! A rolling upgrade from a binary of the previous release, named by `KONTIKI_OLD_BINARY`.
-//! `docs/compatibility.md` says how to build one.
+//! `docs/internals/formats.md` says how to build one.
 
 use std::ffi::OsString;
 use std::path::Path;
