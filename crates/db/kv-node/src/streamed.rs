@@ -1,6 +1,6 @@
 //! Streams the replies to reads from a pinned view of one replica, on this node or a peer.
 //!
-//! A peer is asked on a dedicated connection. The first item names the group, and a chunk has the
+//! A peer is asked in a [`PeerSession`]. The first item names the group, and a chunk has the
 //! reads. The peer confirms its pin with an empty chunk, and answers each further chunk with pieces.
 
 use core::time::Duration;
@@ -11,16 +11,14 @@ use engine::PinnedView;
 use group_core::{Freshness, ReadSet};
 use kv_core::Batch;
 use kv_core::streamed::{self, Piece, Sink};
-use listen::{ReadHalf, WriteHalf};
 use stdx::{GroupId, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::node::handle::ReplicaHandle;
-use crate::transport::frame::{FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind, take_u64};
+use crate::transport::frame::{FrameError, Kind, take_u64};
 use crate::transport::peers::Transport;
-use crate::transport::stream;
-use crate::verify::remote::{receive, send};
+use crate::transport::session::{Connection, PeerSession, SessionError};
 
 /// The pieces that wait for the client.
 const PIECES_MAX: usize = 4;
@@ -34,15 +32,8 @@ const TURN_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The pieces of the replies of one group, in order. Dropping it ends the read.
 pub(crate) enum GroupStream {
     Local(mpsc::Receiver<Result<Piece, String>>),
-    Remote(Box<Remote>),
-}
-
-pub(crate) struct Remote {
-    transport: Transport,
-    node: NodeId,
-    reader: ItemReader<ReadHalf>,
-    writer: WriteHalf,
-    chunk: Bytes,
+    /// With the rest of the last chunk.
+    Remote(Box<PeerSession>, Bytes),
 }
 
 impl GroupStream {
@@ -79,35 +70,24 @@ impl GroupStream {
         (node, group): (NodeId, GroupId),
         reads: &Batch,
     ) -> Result<Self, String> {
-        let (mut item, mut request) = (ItemBuilder::new(Kind::Read), BytesMut::new());
-        item.body().put_u64_le(group.get());
-        item.body().put_slice(&transport.hello(node)[HEADER_BYTES..]);
-        let (reader, writer) = stream::open(transport, node, item.finish()).await.map_err(text)?;
-        let (transport, chunk) = (transport.clone(), Bytes::new());
-        let mut remote = Box::new(Remote { transport, node, reader, writer, chunk });
+        let name_group = |first: &mut BytesMut| first.put_u64_le(group.get());
+        let opened = PeerSession::open(transport, node, Kind::Read, name_group).await;
+        let (mut peer, mut request) = (Box::new(opened.map_err(text)?), BytesMut::new());
         reads.encode(&mut request);
-        remote.ask(&request).await?;
-        Ok(Self::Remote(remote))
+        let chunk = peer.ask(&request).await.map_err(text)?;
+        Ok(Self::Remote(peer, chunk))
     }
 
     pub(crate) async fn next(&mut self) -> Result<Piece, String> {
         match self {
             Self::Local(pieces) => pieces.recv().await.ok_or("the read has ended early")?,
-            Self::Remote(remote) => {
-                if remote.chunk.is_empty() {
-                    remote.ask(&[]).await?;
+            Self::Remote(peer, chunk) => {
+                if chunk.is_empty() {
+                    *chunk = peer.ask(&[]).await.map_err(text)?;
                 }
-                Piece::decode(&mut remote.chunk).map_err(text)
+                Piece::decode(chunk).map_err(text)
             }
         }
-    }
-}
-
-impl Remote {
-    async fn ask(&mut self, request: &[u8]) -> Result<(), String> {
-        send(&mut self.writer, Kind::Chunk, request).await.map_err(text)?;
-        self.chunk = receive(&self.transport, self.node, &mut self.reader).await.map_err(text)?;
-        Ok(())
     }
 }
 
@@ -130,40 +110,32 @@ fn produce(reads: &Batch, mut pinned: PinnedView, sender: &mpsc::Sender<Result<P
 /// Serves a peer until it disconnects.
 pub(crate) async fn answer_read(
     home: &ReplicaHandle,
-    body: Bytes,
-    reader: &mut ItemReader<ReadHalf>,
-    mut writer: WriteHalf,
+    mut body: Bytes,
+    connection: Connection,
 ) -> Result<(), FrameError> {
-    match serve(home, body, reader, &mut writer).await {
-        Err(FrameError::Refused(why)) => send(&mut writer, Kind::Refusal, why.as_bytes()).await,
-        Err(FrameError::Closed) => Ok(()),
-        other => other,
-    }
+    let group = GroupId::new(take_u64(&mut body)?);
+    let mut peer = PeerSession::accept(&home.transport, body, connection).await?;
+    let outcome = serve(home, group, &mut peer).await;
+    peer.close(outcome).await
 }
 
 async fn serve(
     home: &ReplicaHandle,
-    mut body: Bytes,
-    reader: &mut ItemReader<ReadHalf>,
-    writer: &mut WriteHalf,
-) -> Result<(), FrameError> {
-    let refused = |why: String| FrameError::Refused(why.into());
-    let group = GroupId::new(take_u64(&mut body)?);
-    let peer = home.transport.check_hello(Kind::Hello, body, None)?;
-    let reads = Batch::decode(receive(&home.transport, peer, reader).await?);
-    let reads = reads.map_err(text).map_err(refused)?;
-    let replica = home.near(group).ok_or_else(|| refused("the group has moved".to_owned()))?;
+    group: GroupId,
+    peer: &mut PeerSession,
+) -> Result<(), SessionError> {
+    let reads = Batch::decode(peer.receive().await?).map_err(SessionError::refused)?;
+    let replica = home.near(group).ok_or_else(|| SessionError::refused("the group has moved"))?;
     let opened = GroupStream::local(&replica, reads, Freshness::Linearizable).await;
-    let (mut stream, mut chunk) = (opened.map_err(refused)?, BytesMut::new());
+    let (mut stream, mut chunk) = (opened.map_err(SessionError::Refused)?, BytesMut::new());
     loop {
-        send(writer, Kind::Chunk, &chunk).await?;
+        peer.ask(&chunk).await?;
         chunk.clear();
-        receive(&home.transport, peer, reader).await?;
         while chunk.is_empty()
             || chunk.len() < CHUNK_BYTES_AIM
                 && matches!(&stream, GroupStream::Local(pieces) if !pieces.is_empty())
         {
-            stream.next().await.map_err(refused)?.encode(&mut chunk);
+            stream.next().await.map_err(SessionError::Refused)?.encode(&mut chunk);
         }
     }
 }

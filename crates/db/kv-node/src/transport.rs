@@ -34,6 +34,7 @@ pub(crate) mod received;
 mod relay;
 pub(crate) mod reply;
 mod routes;
+pub(crate) mod session;
 mod standing;
 mod stores;
 pub(crate) mod stream;

@@ -31,8 +31,8 @@ use crate::features::level::Feature;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 use crate::shards::ShardError;
-use remote::Remote;
-use session::{Session, Step};
+use crate::transport::session::PeerSession;
+use session::{Session, Step, StepReply};
 
 /// The result of comparing a group's replicas. Internal.
 #[derive(Debug, Default)]
@@ -122,7 +122,16 @@ fn compare(encoded: &BTreeMap<NodeId, Bytes>) -> Comparison {
 
 enum Participant {
     Local(Session),
-    Remote(Box<Remote>),
+    Remote(Box<PeerSession>),
+}
+
+impl Participant {
+    async fn run(&mut self, step: Step) -> StepReply {
+        match self {
+            Self::Local(session) => session.run(step).await,
+            Self::Remote(peer) => peer.ask(&[step as u8]).await.map_err(|it| it.to_string()),
+        }
+    }
 }
 
 /// The replicas that still take part, and why the others do not.
@@ -139,8 +148,8 @@ impl Round {
             let opened = if node == home.node().identity.node {
                 Session::open(home, group, id).await.map(Participant::Local)
             } else {
-                let opened = Remote::open(&home.transport, node, group, id).await;
-                opened.map(|it| Participant::Remote(Box::new(it)))
+                let opened = remote::open(&home.transport, node, group, id).await;
+                opened.map(|it| Participant::Remote(Box::new(it))).map_err(|it| it.to_string())
             };
             match opened {
                 Ok(participant) => round.participants.push((node, participant)),
@@ -159,10 +168,7 @@ impl Round {
                 continue;
             };
             running.spawn(async move {
-                let reply = match &mut participant {
-                    Participant::Local(it) => timeout(step.timeout(), it.run(step)).await,
-                    Participant::Remote(it) => timeout(step.timeout(), it.run(step)).await,
-                };
+                let reply = timeout(step.timeout(), participant.run(step)).await;
                 let late = |_| Err(format!("no result after {} s", step.timeout().as_secs()));
                 (node, participant, reply.unwrap_or_else(late))
             });

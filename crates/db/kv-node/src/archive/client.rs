@@ -4,8 +4,8 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::{BufMut as _, Bytes};
-use listen::{Boxed, ReadHalf, WriteHalf};
+use bytes::Bytes;
+use listen::Boxed;
 use parking_lot::Mutex;
 use stdx::{GroupId, LogIndex, NodeId};
 use tokio::task::JoinSet;
@@ -15,9 +15,8 @@ use crate::archive::request::{ArchiveError, GroupState, Request, take_all, take_
 use crate::archive::session::Session;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
-use crate::transport::frame::{HEADER_BYTES, ItemBuilder, ItemReader, Kind, take_chunk};
-use crate::transport::stream;
-use crate::verify::remote::{receive, send};
+use crate::transport::frame::{Kind, take_chunk};
+use crate::transport::session::PeerSession;
 
 /// The timeout of a snapshot's requests. The first may wait for a checkpoint.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(240);
@@ -29,7 +28,7 @@ pub(super) type States = BTreeMap<GroupId, GroupState>;
 pub(super) enum Link {
     Local(Session),
     /// It connects with its first request.
-    Remote(NodeId, Option<Box<(ItemReader<ReadHalf>, WriteHalf)>>),
+    Remote(NodeId, Option<Box<PeerSession>>),
 }
 
 impl Link {
@@ -52,18 +51,15 @@ impl Link {
         home: &ReplicaHandle,
         request: Request,
     ) -> Result<Bytes, ArchiveError> {
-        let (node, connection) = match self {
+        let peer = match self {
             Self::Local(session) => return session.answer(home, request).await,
-            Self::Remote(node, Some(connection)) => (*node, connection),
+            Self::Remote(_, Some(peer)) => peer,
             Self::Remote(node, none) => {
-                let mut item = ItemBuilder::new(Kind::Archive);
-                item.body().put_slice(&home.transport.hello(*node)[HEADER_BYTES..]);
-                let opened = stream::open(&home.transport, *node, item.finish()).await?;
-                (*node, none.insert(Box::new(opened)))
+                let opened = PeerSession::open(&home.transport, *node, Kind::Archive, |_| ());
+                none.insert(Box::new(opened.await?))
             }
         };
-        send(&mut connection.1, Kind::Chunk, &request.encode()).await?;
-        Ok(receive(&home.transport, node, &mut connection.0).await?)
+        Ok(peer.ask(&request.encode()).await?)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Answers an archiver's requests from this node's replicas.
 //!
-//! A peer opens a dedicated connection with its hello, and then sends each request as a chunk. The
-//! reply is a chunk or a refusal.
+//! A peer opens a [`PeerSession`], and sends each request as a chunk. The reply is a chunk or a
+//! refusal.
 
 use core::fmt;
 use core::sync::atomic::Ordering;
@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use engine::SnapshotSource;
-use listen::{ReadHalf, WriteHalf};
 use stdx::{GroupId, LogIndex};
 use tokio::sync::oneshot;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -23,8 +22,8 @@ use crate::node::handle::ReplicaHandle;
 use crate::node::inbox::{Admin, Control};
 use crate::node::replica::Replica;
 use crate::shards::backoff::Backoff;
-use crate::transport::frame::{FrameError, ItemReader, Kind, put_chunk};
-use crate::verify::remote::{receive, send};
+use crate::transport::frame::{FrameError, put_chunk};
+use crate::transport::session::{Connection, PeerSession, SessionError};
 
 /// The approximate size of a reply with entries, or with a chunk of a snapshot.
 const REPLY_BYTES: usize = 1 << 20;
@@ -99,16 +98,20 @@ impl fmt::Debug for Session {
 pub(crate) async fn answer_archiver(
     home: &ReplicaHandle,
     hello: Bytes,
-    reader: &mut ItemReader<ReadHalf>,
-    mut writer: WriteHalf,
+    connection: Connection,
 ) -> Result<(), FrameError> {
-    let peer = home.transport.check_hello(Kind::Hello, hello, None)?;
+    let mut peer = PeerSession::accept(&home.transport, hello, connection).await?;
+    let outcome = serve(home, &mut peer).await;
+    peer.close(outcome).await
+}
+
+async fn serve(home: &ReplicaHandle, peer: &mut PeerSession) -> Result<(), SessionError> {
     let mut session = Session::default();
     loop {
-        let request = Request::decode(&mut receive(&home.transport, peer, reader).await?)?;
+        let request = Request::decode(&mut peer.receive().await?)?;
         match session.answer(home, request).await {
-            Ok(reply) => send(&mut writer, Kind::Chunk, &reply).await?,
-            Err(error) => send(&mut writer, Kind::Refusal, error.to_string().as_bytes()).await?,
+            Ok(reply) => peer.send(&reply).await?,
+            Err(error) => peer.refuse(&error.to_string()).await?,
         }
     }
 }

@@ -205,24 +205,23 @@ impl Owner for PeerEndpoint {
         self.replica.node.stop.borrow().is_some()
     }
 
-    fn serve_stream<'a>(
-        &'a self,
+    fn serve_stream(
+        &self,
         first: (Kind, Bytes),
-        reader: &'a mut ItemReader<ReadHalf>,
-        writer: WriteHalf,
-    ) -> Boxed<'a, Result<(), FrameError>> {
+        (mut reader, writer): (ItemReader<ReadHalf>, WriteHalf),
+    ) -> Boxed<'_, Result<(), FrameError>> {
         Box::pin(async move {
             let home = ReplicaHandle {
                 replica: Arc::clone(&self.replica),
                 transport: self.transport().ok_or(FrameError::Closed)?,
             };
             match first {
-                (Kind::Fetch, body) => answer_fetch(&home, body, reader, writer).await,
-                (Kind::Read, body) => answer_read(&home, body, reader, writer).await,
-                (Kind::Push, body) => bus::serve(&home, body, reader, writer).await,
-                (Kind::Archive, body) => answer_archiver(&home, body, reader, writer).await,
-                (Kind::Verify, body) => answer_verify(&home, body, reader, writer).await,
-                (_, body) => answer_follow(&home, body, reader, writer).await,
+                (Kind::Fetch, body) => answer_fetch(&home, body, (reader, writer)).await,
+                (Kind::Read, body) => answer_read(&home, body, (reader, writer)).await,
+                (Kind::Push, body) => bus::serve(&home, body, &mut reader, writer).await,
+                (Kind::Archive, body) => answer_archiver(&home, body, (reader, writer)).await,
+                (Kind::Verify, body) => answer_verify(&home, body, (reader, writer)).await,
+                (_, body) => answer_follow(&home, body, &mut reader, writer).await,
             }
         })
     }

@@ -146,8 +146,7 @@ async fn converse(
         kind,
         Kind::Fetch | Kind::Follow | Kind::Push | Kind::Read | Kind::Verify | Kind::Archive
     ) {
-        let (mut reader, writer) = reader.into_split();
-        let served = transport.owner().serve_stream((kind, body), &mut reader, writer);
+        let served = transport.owner().serve_stream((kind, body), reader.into_split());
         return served.await.map(|()| None);
     }
     let from = match transport.check_hello(kind, body, None) {

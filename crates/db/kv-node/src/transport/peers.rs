@@ -87,12 +87,11 @@ pub(crate) trait Owner: Send + Sync {
     /// Whether the node is shutting down, perhaps together with all others.
     fn is_ending(&self) -> bool;
     /// Serves a dedicated connection, on which a peer asks for a group's snapshot or changes.
-    fn serve_stream<'a>(
-        &'a self,
+    fn serve_stream(
+        &self,
         first: (Kind, Bytes),
-        reader: &'a mut ItemReader<ReadHalf>,
-        writer: WriteHalf,
-    ) -> Boxed<'a, Result<(), FrameError>>;
+        connection: (ItemReader<ReadHalf>, WriteHalf),
+    ) -> Boxed<'_, Result<(), FrameError>>;
     /// Handles another node's request.
     fn asked(
         &self,
