@@ -142,7 +142,11 @@ impl FjallEngine {
         }
         let Some(mut state) = self.state.try_write_for(LOCK_TIMEOUT) else {
             // During a long read, the next attempt has to wait for another full queue.
-            *self.read_state().store.admissions.lock() = Admissions::default();
+            match self.spin_for_state() {
+                Some(state) => *state.store.admissions.lock() = Admissions::default(),
+                // A long command holds the lock, and must not block this reader.
+                None => self.cache.is_due.store(true, Ordering::Relaxed),
+            }
             return;
         };
         let store = &mut state.store;

@@ -2,6 +2,7 @@
 
 use std::io::Read;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kv_core::eviction::{ExpiringKeys, ExpiryCursor};
 use kv_core::{Effect, Effects, Reply, SlotSet, Touched};
@@ -18,7 +19,7 @@ use crate::view::ReadView;
 
 /// Storage of one Raft group's state machine: one thread applies, many read.
 pub trait Engine: Send + Sync {
-    /// The index of the last applied entry.
+    /// The index of the last applied entry. It does not wait for the next one.
     fn applied(&self) -> LogIndex;
 
     /// The term of the last applied entry.
@@ -43,6 +44,12 @@ pub trait Engine: Send + Sync {
     /// A view that stays the same while it is held, between two commands. It blocks
     /// [`Self::apply`]: take it, read, drop it; never hold it across an `await`.
     fn view(&self) -> ReadView<'_>;
+
+    /// As [`Self::view`], unless that would wait for longer than `timeout`. Internal.
+    #[doc(hidden)]
+    fn view_within(&self, _timeout: Duration) -> Option<ReadView<'_>> {
+        Some(self.view())
+    }
 
     /// A view in which no entry is half applied. It waits for the current one. Internal.
     #[doc(hidden)]
@@ -166,7 +173,7 @@ pub trait Engine: Send + Sync {
         Ok(ExpiringKeys::default())
     }
 
-    /// Sizes and counters.
+    /// Sizes and counters. While an entry takes long, they are those from before it.
     fn stats(&self) -> EngineStats;
 
     /// Whether [`Self::apply`] will soon block for a checkpoint, or compaction needs writes to

@@ -36,13 +36,15 @@ use crate::reply_limit::ReplyLimit;
 use crate::slots::{Located, Slot, WARM_COUNT};
 use crate::snapshot::SnapshotSource;
 use crate::state::State;
-use crate::store::ChangedList;
+use crate::store::{ChangedList, Store};
 use crate::view::{ReadView, Source};
 
 /// Spins on the lock before a reader blocks: 10 to 40 us.
 const READ_SPINS: usize = 1_000;
 /// The interval at which the applier checks whether a checkpoint is waiting for it.
 const LOCK_PERIOD: Duration = Duration::from_millis(10);
+/// The time for which the counters are awaited while an entry is being applied.
+const STATS_TIMEOUT: Duration = Duration::from_millis(2);
 /// The commands of a chunk that ends in a run on one collection. The longer the run, the fewer
 /// pages each command copies, and the longer readers wait: here for 0.1 to 0.5 ms.
 const RUN_COMMANDS_MAX: usize = 128;
@@ -62,6 +64,10 @@ pub struct FjallEngine {
     pub(crate) apply_lock: Mutex<Applier>,
     /// Shared with the snapshot that is read from it.
     pub(crate) state: Arc<RwLock<State>>,
+    /// A copy of `State::applied`, readable during a long command.
+    applied: AtomicU64,
+    /// The counters for readers that find the state locked by a long command.
+    last_stats: Mutex<EngineStats>,
     poisoned: AtomicBool,
     /// The last checkpoint failed on a full disk.
     disk_full: AtomicBool,
@@ -133,6 +139,8 @@ impl FjallEngine {
             fetches: RwLock::default(),
             apply_lock: Mutex::new(applier),
             state: Arc::new(RwLock::new(State::new(store, saved))),
+            applied: AtomicU64::new(checkpointed.get()),
+            last_stats: Mutex::default(),
             poisoned: AtomicBool::new(false),
             disk_full: AtomicBool::new(false),
             memory_bytes_max: AtomicU64::new(options.memory_bytes_max.get()),
@@ -218,6 +226,7 @@ impl FjallEngine {
     ) -> Result<(), EngineError> {
         let (applied, was_restoring) = {
             let state = self.state.read();
+            count_records(&state.store, &mut self.last_stats.lock());
             (state.applied, state.machine.is_restoring())
         };
         if index <= applied {
@@ -233,6 +242,7 @@ impl FjallEngine {
         }
         let mut state = self.state.write();
         (state.applied, state.term, state.is_applying) = (index, term, false);
+        self.applied.store(index.get(), Ordering::Release);
         state.store.lock_bytes = kv_core::staged_lock_bytes(&state.machine);
         evict_after_entry(self, &mut state.store);
         let hides = (was_restoring, state.machine.is_restoring());
@@ -448,7 +458,7 @@ impl FjallEngine {
 
 impl Engine for FjallEngine {
     fn applied(&self) -> LogIndex {
-        self.state.read().applied
+        LogIndex::new(self.applied.load(Ordering::Acquire))
     }
 
     fn applied_term(&self) -> Term {
@@ -484,6 +494,12 @@ impl Engine for FjallEngine {
     fn view(&self) -> ReadView<'_> {
         self.admit_if_due();
         ReadView(Source::Fjall(FjallView::new(self)))
+    }
+
+    fn view_within(&self, timeout: Duration) -> Option<ReadView<'_>> {
+        self.admit_if_due();
+        let state = self.spin_for_state().or_else(|| self.state.try_read_for(timeout))?;
+        Some(ReadView(Source::Fjall(FjallView::of(self, state))))
     }
 
     fn view_between_entries(&self) -> ReadView<'_> {
@@ -549,6 +565,7 @@ impl Engine for FjallEngine {
         let mut next = State::new(store, saved);
         let mut state = self.state.write();
         next.store.snapshot_images = state.store.last_snapshot_images();
+        self.applied.store(next.applied.get(), Ordering::Release);
         let replaced = std::mem::replace(&mut *state, next);
         drop(state);
         self.checkpointed(&mut checkpoint, header.index);
@@ -655,24 +672,37 @@ impl Engine for FjallEngine {
 
     fn stats(&self) -> EngineStats {
         let history_bytes = self.history.bytes();
-        let state = self.state.read();
-        let store = &state.store;
+        let state = loop {
+            let state = self.state.try_read_for(STATS_TIMEOUT);
+            if state.is_some() || self.apply_lock.is_locked() {
+                break state;
+            }
+        };
+        let mut stats = self.last_stats.lock();
+        if let Some(State { store, .. }) = state.as_deref() {
+            count_records(store, &mut stats);
+            stats.resident_bytes = store.memory_bytes();
+            stats.disk_reads = store.disk.reads();
+            stats.disk_bytes = store.disk.bytes();
+            stats.damaged = store.disk.is_damaged();
+        }
         EngineStats {
-            keys: kv_core::Table::count(store),
-            expiring_keys: store.deadlines.count() + store.recent_replies.count(),
             expired_keys: self.expired.load(Ordering::Relaxed),
-            data_bytes: store.data_bytes + store.recent_replies.bytes(),
-            resident_keys: store.resident_keys,
-            resident_bytes: store.memory_bytes(),
             history_bytes,
-            dirty_bytes: store.dirty_bytes,
-            cleared: store.replaces_disk,
             checkpoint_index: self.checkpoint_index.load(Ordering::Acquire),
             checkpoints: self.checkpoints.load(Ordering::Relaxed),
-            disk_reads: store.disk.reads(),
             evictions: self.cache.evictions(),
-            disk_bytes: store.disk.bytes(),
-            damaged: store.disk.is_damaged(),
+            ..*stats
         }
     }
+}
+
+/// Updates the counters that every entry may change, and that cost nothing to read.
+fn count_records(store: &Store, stats: &mut EngineStats) {
+    stats.keys = kv_core::Table::count(store);
+    stats.expiring_keys = store.deadlines.count() + store.recent_replies.count();
+    stats.data_bytes = store.data_bytes + store.recent_replies.bytes();
+    stats.resident_keys = store.resident_keys;
+    stats.dirty_bytes = store.dirty_bytes;
+    stats.cleared = store.replaces_disk;
 }

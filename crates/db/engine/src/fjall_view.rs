@@ -28,7 +28,11 @@ pub(crate) struct FjallView<'a> {
 
 impl<'a> FjallView<'a> {
     pub(crate) fn new(engine: &'a FjallEngine) -> Self {
-        Self { state: engine.read_state(), engine }
+        Self::of(engine, engine.read_state())
+    }
+
+    pub(crate) const fn of(engine: &'a FjallEngine, state: RwLockReadGuard<'a, State>) -> Self {
+        Self { state, engine }
     }
 
     pub(crate) fn store(&self) -> &Store {

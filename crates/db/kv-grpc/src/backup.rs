@@ -76,7 +76,7 @@ impl Backups {
             let confirmed = handle.database().backup_barrier().await;
             confirmed.map_err(|error| status::of_read(error, handle))?;
         }
-        if handle.database().view().is_restoring() {
+        if handle.database().reads(kv_node::api::Freshness::Any).is_restoring() {
             let text = "a backup is being restored: there is nothing to back up until that is done";
             return Err(failed(Code::FailedPrecondition, text, "RESTORING"));
         }

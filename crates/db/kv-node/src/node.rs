@@ -3,7 +3,7 @@
 //! See `docs/internals/node.md` for the threads, the loop and what is durable when.
 
 mod abandon;
-mod blocking_permits;
+pub(crate) mod blocking_permits;
 mod bounded_clock;
 mod budget;
 mod checkpointer;
@@ -12,7 +12,6 @@ pub(crate) mod cold;
 pub(crate) mod disk_watch;
 mod enrol;
 mod fetcher;
-mod figures;
 pub(crate) mod full_disk;
 mod group;
 mod groups;
@@ -50,10 +49,11 @@ mod staged_throttle;
 pub(crate) mod staleness;
 pub(crate) mod start;
 pub(crate) mod status;
-mod system;
+pub(crate) mod summary;
 mod telemetry;
 pub(crate) mod timekeeping;
 mod upgrade;
+mod views;
 mod waiters;
 pub mod watches;
 mod worker;

@@ -7,7 +7,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use engine::PinnedView;
+use engine::{Engine, PinnedView, ReadView};
 use group_core::{Freshness, ReadSet};
 use kv_core::Batch;
 use kv_core::streamed::{self, Piece, Sink};
@@ -46,15 +46,13 @@ impl GroupStream {
         let turn = Arc::clone(&handle.replica.blocking_permits.streams).acquire_owned();
         let turn = timeout(TURN_WAIT_MAX, turn).await.ok().and_then(Result::ok);
         let turn = turn.ok_or("too many large replies are being sent")?;
-        let view = handle.fresh_view(freshness, || ReadSet::of(&reads)).await.map_err(text)?;
-        let mut keys = Vec::new();
-        for (read, _) in reads.each() {
-            view.machine().refusal(&read).map_or(Ok(()), Err).map_err(text)?;
-            read.for_each_key(&mut |key| keys.push(key));
+        if handle.replica.fresh_view_now(freshness, || ReadSet::of(&reads)).is_none() {
+            handle.barrier_for(freshness).await.map_err(text)?;
         }
-        let pinned = PinnedView::new(Arc::clone(&handle.replica.engine), &view, &keys);
-        let (pinned, (sender, pieces)) = (pinned.map_err(text)?, mpsc::channel(PIECES_MAX));
-        drop(view);
+        let engine = Arc::clone(&handle.replica.engine);
+        let pinning = handle.replica.read(move |view| (pin(engine, view, &reads), reads));
+        let (pinned, reads) = pinning.await;
+        let (pinned, (sender, pieces)) = (pinned?, mpsc::channel(PIECES_MAX));
         // It waits for the client, and so must not occupy one of the runtime's blocking threads.
         let thread = std::thread::Builder::new().name("large-reply".to_owned());
         let spawned = thread.spawn(move || {
@@ -89,6 +87,15 @@ impl GroupStream {
             }
         }
     }
+}
+
+fn pin(engine: Arc<dyn Engine>, view: &ReadView<'_>, reads: &Batch) -> Result<PinnedView, String> {
+    let mut keys = Vec::new();
+    for (read, _) in reads.each() {
+        view.machine().refusal(&read).map_or(Ok(()), Err).map_err(text)?;
+        read.for_each_key(&mut |key| keys.push(key));
+    }
+    PinnedView::new(engine, view, &keys).map_err(text)
 }
 
 fn produce(reads: &Batch, mut pinned: PinnedView, sender: &mpsc::Sender<Result<Piece, String>>) {

@@ -3,6 +3,7 @@
 //! The old directory is never changed. The work happens in a temporary copy, which is renamed when
 //! it is complete. The copy keeps the cluster's name, so that it starts with the old settings. It gets
 //! a new unique id, so that remaining nodes of the old cluster never talk to it.
+#![expect(clippy::disallowed_methods, reason = "the engines of a stopped node have no applier")]
 
 mod copy;
 mod error;

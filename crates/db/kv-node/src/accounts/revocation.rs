@@ -39,7 +39,7 @@ impl Database {
         let refusal = tokio::select! {
             acquired = LockCalls(self).acquire((name, owner), ttl, wait, pushes) => {
                 // Users and locks share a log, so a revocation that precedes the grant is applied.
-                permissions.applied(self.view().system());
+                permissions.applied(&self.home.replica.system_records());
                 match check() {
                     Ok(()) => return Ok(acquired),
                     Err(refusal) => refusal,

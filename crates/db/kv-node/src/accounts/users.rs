@@ -143,7 +143,7 @@ pub fn stored(records: &SystemRecords) -> Vec<(Vec<u8>, Vec<Vec<u8>>)> {
 /// Reads the system records linearizably.
 async fn present(handle: &Handle) -> Result<SystemRecords, UserError> {
     handle.database().read_barrier().await?;
-    Ok(handle.database().view().system().clone())
+    Ok(handle.database().home.replica.system_records())
 }
 
 /// Writes records unless a concurrent change intervened, and waits until this node has applied
@@ -167,7 +167,7 @@ async fn write(
     }
     handle.database().read_barrier().await?;
     // The apply thread does this too, but perhaps a moment later.
-    handle.admission().permissions().applied(handle.database().view().system());
+    handle.admission().permissions().applied(&handle.database().home.replica.system_records());
     Ok(true)
 }
 

@@ -6,7 +6,7 @@ use core::fmt;
 use std::io;
 
 use engine::{EngineError, SnapshotSource, Union};
-use kv_core::SlotSet;
+use kv_core::SLOT_COUNT;
 use tokio::runtime::Handle;
 
 use crate::node::handle::ReplicaHandle;
@@ -64,7 +64,7 @@ fn whole_snapshot(
     runtime: &Handle,
 ) -> Result<Option<Box<dyn SnapshotSource>>, EngineError> {
     let snapshot = settled::snapshot(home, runtime)?;
-    let has_all = home.view().slots().map(|slots| *slots == SlotSet::all());
+    let has_all = home.replica.summary().slot_count.map(|count| count == usize::from(SLOT_COUNT));
     Ok(match has_all {
         Some(false) => None,
         None if !home.was_sharded() => Some(snapshot),

@@ -212,7 +212,7 @@ impl Database {
     #[inline]
     #[must_use]
     pub fn view(&self) -> ReadView<'_> {
-        self.home.view()
+        self.home.replica.data.blocking_view()
     }
 
     /// Builds the key index and loads evicted records ahead of a listing, so that it holds its view
@@ -351,7 +351,7 @@ pub(super) async fn answer_batch(
     database: &Database,
     batch: &Batch,
 ) -> Result<Option<Vec<Reply>>, EngineError> {
-    let _prepared = database.home.run_preparation(database.home.preparation(batch)).await?;
+    let _prepared = database.home.prepare(batch).await?;
     let replies = database.complete_view().map(|view| view.answer_batch(batch));
     match replies.transpose()? {
         Some(replies) => database.home.finish(replies).await.map(Some),

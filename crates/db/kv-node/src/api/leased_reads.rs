@@ -44,7 +44,9 @@ impl LeasedReads<'_> {
         let leased = self.replicas.iter().enumerate().filter(|(_, (_, basis))| basis.is_some());
         for (at, (replica, _)) in leased {
             let own = keys.iter().zip(&replicas).filter(|it| *it.1 == Some(at));
-            replica.engine.view().prefetch(own.map(|(key, _)| *key));
+            if let Some(view) = replica.data.try_view() {
+                view.prefetch(own.map(|(key, _)| *key));
+            }
         }
     }
 
@@ -56,7 +58,7 @@ impl LeasedReads<'_> {
         let at = self.position_of(slot)?;
         let (replica, Some(basis)) = &self.replicas[at] else { return None };
         // One view at a time: holding those of several groups could deadlock with their writers.
-        let view = replica.engine.view();
+        let view = replica.data.try_view()?;
         if is_cold(replica) && !view.is_in_memory(key) {
             return None;
         }
@@ -86,7 +88,7 @@ impl LeasedReads<'_> {
             return Some(at);
         }
         let replica = self.database.home.node().replicas.get(group)?;
-        let basis = replica.basis(Freshness::Linearizable).filter(|_| !replica.is_applying_long());
+        let basis = replica.basis(Freshness::Linearizable);
         self.replicas.push((replica, basis));
         Some(self.replicas.len() - 1)
     }

@@ -95,7 +95,8 @@ fn answer_from(
     holder: Option<&LockHolder>,
     command: &Command<'_>,
 ) -> Result<Option<Reply>, EngineError> {
-    let view = handle.view();
+    // The executor has threads of its own.
+    let view = handle.replica.data.blocking_view();
     let reply = view.answer(command)?;
     let (Some(holder), Some(Reply::Error(ReplyError::Held))) = (holder, &reply) else {
         return Ok(reply);

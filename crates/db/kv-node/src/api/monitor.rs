@@ -104,8 +104,8 @@ impl Monitor {
             GroupStatus {
                 group: replica.group,
                 term: snapshot.term,
-                applied: replica.applied(),
-                keys: replica.stats().keys,
+                applied: replica.engine.applied(),
+                keys: replica.engine.stats().keys,
                 has_lease: replica.published.has_lease(),
                 lags: peers.map(|peer| (peer.id, peer.lag)).collect(),
             }
@@ -135,7 +135,7 @@ impl Monitor {
         let own = shared.node.identity.node;
         let clocks = self.home.clock_errors();
         // The snapshot may be 20 ms older than this. An applied entry is committed and in the log.
-        let applied = shared.applied();
+        let applied = shared.engine.applied();
         let members = snapshot.membership.members().into_iter().map(|node_id| {
             let progress = snapshot.progress.iter().find(|peer| peer.id == node_id);
             MemberStatus {
@@ -223,7 +223,7 @@ impl Monitor {
         let mut sums = [Counts::default(); 2];
         let replicas = self.home.node().replicas.all();
         for replica in replicas.iter().filter(|it| !it.is_retired()) {
-            let sizes = replica.database_sizes()?;
+            let sizes = replica.data.database_sizes()?;
             let pairs = sums.iter_mut().flatten().zip(sizes.into_iter().flatten());
             pairs.for_each(|(sum, count)| *sum += count);
         }
@@ -442,10 +442,10 @@ impl Monitor {
 
 /// The sizes and counters of all engines on this node.
 fn all_stats(home: &ReplicaHandle) -> EngineStats {
-    let mut stats = home.replica.stats();
+    let mut stats = home.replica.engine.stats();
     let replicas = home.node().replicas.all();
     let others = replicas.iter().filter(|it| it.group != home.replica.group);
-    for other in others.map(|other| other.stats()) {
+    for other in others.map(|other| other.engine.stats()) {
         stats.keys += other.keys;
         stats.expiring_keys += other.expiring_keys;
         stats.expired_keys += other.expired_keys;

@@ -113,7 +113,7 @@ impl<'a> Reads<'a> {
     pub fn paged_kind(self, key: &[u8]) -> Option<kv_core::Kind> {
         let group = self.database.group_of(key).unwrap_or(HOME_GROUP);
         let replica = self.database.home.node().replicas.get(group)?;
-        (!replica.is_applying_long()).then(|| replica.engine.view().paged_kind(key))?
+        replica.data.try_view()?.paged_kind(key)
     }
 
     /// Whether this node has no replica of a key, and so no hint of its size. Internal.
@@ -140,7 +140,7 @@ impl<'a> Reads<'a> {
     pub fn is_busy(self, key: Option<&[u8]>) -> bool {
         let home = &self.database.home;
         let group = key.and_then(|key| self.database.group_of(key)).unwrap_or(home.replica.group);
-        home.node().replicas.get(group).is_some_and(|it| it.is_applying_long())
+        home.node().replicas.get(group).is_some_and(|it| it.data.is_applying_long())
     }
 
     /// Whether these reads would return more bytes, by this node's replicas. Also a hint.
@@ -168,11 +168,14 @@ impl<'a> Reads<'a> {
     #[must_use]
     pub fn home_state(self) -> (kv_core::ClusterTime, kv_core::SystemRecords) {
         let replica = &self.database.home.replica;
-        let time = match replica.is_applying_long() {
-            true => replica.time.published(),
-            false => replica.engine.view().time(),
-        };
-        (time, replica.system_records())
+        (replica.time.published(), replica.system_records())
+    }
+
+    /// Whether this node's replica of the home group is restoring a backup. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_restoring(self) -> bool {
+        self.database.home.replica.summary().is_restoring
     }
 
     /// Waits until the system records of [`Self::home_state`] are linearizable, which a long

@@ -23,11 +23,12 @@ pub(super) async fn room_after(
     mut room: usize,
 ) -> Option<usize> {
     let mut began = Instant::now();
-    while !replica.is_applying_long() {
-        let Ok(command) = Command::decode(&mut encoded) else { break };
+    while let Ok(command) = Command::decode(&mut encoded) {
+        let measure = |view| reply_bytes(&view, &command, room.min(VALUE_BYTES_MAX));
         // A storage error is reported by the command itself.
-        let mut bytes =
-            reply_bytes(&replica.engine.view(), &command, room.min(VALUE_BYTES_MAX)).unwrap_or(0);
+        let Some(mut bytes) = replica.data.try_view().map(|it| measure(it).unwrap_or(0)) else {
+            break;
+        };
         if bytes == usize::MAX && room > VALUE_BYTES_MAX {
             let (replica, mut batch) = (Arc::clone(replica), Batch::new());
             batch.push(&command);
@@ -46,6 +47,6 @@ pub(super) async fn room_after(
 /// The size of the reply to a batch of one collection command; `None` if its keys cannot be read.
 fn pinned_bytes(replica: &Replica, batch: &Batch, bytes_max: usize) -> Option<usize> {
     let Some((Command::Call(call), _)) = batch.each().next() else { return None };
-    let pinned = PinnedView::new(Arc::clone(&replica.engine), &replica.engine.view(), call.keys());
+    let pinned = PinnedView::new(Arc::clone(&replica.engine), &replica.data.blocking_view(), call.keys());
     call.reply_bytes(&mut pinned.ok()?, bytes_max).ok()
 }

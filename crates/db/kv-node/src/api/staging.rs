@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::Database;
 use super::local_reads::LocalReads;
 use crate::error::ExecuteError;
-use crate::node::listings::run_blocking;
+use crate::node::blocking_permits::run_blocking;
 use crate::node::working_memory::WorkingMemory;
 use crate::shards::router::Router;
 
@@ -81,9 +81,9 @@ impl<'a> Staging<'a> {
     /// Whether a replica on this node may have a staged transaction, whose locks can last minutes.
     #[must_use]
     pub fn is_active(self) -> bool {
-        // A view would wait for a long command.
+        // A long command may be the first step of one.
         let replicas = self.0.home.node().replicas.all();
-        replicas.iter().any(|it| it.is_applying_long() || it.engine.view().machine().is_staging())
+        replicas.iter().any(|it| it.data.is_applying_long() || it.summary().is_staging)
     }
 
     /// Waits until no other overlay of this node is large.

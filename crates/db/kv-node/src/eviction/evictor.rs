@@ -61,12 +61,13 @@ impl EvictionHost for Host {
 
     async fn limit(&self) -> Result<Limit, QueryError> {
         self.home.read_barrier().await?;
-        Ok(Limit::of(self.home.view().system()))
+        Ok(Limit::of(&self.home.replica.system_records()))
     }
 
     async fn sizes(&self, step: u64) -> Vec<GroupSize> {
         let responses = self.home.node().push.broadcast(&Request::Sizes(step));
-        let mut groups: Vec<_> = sizes::parse(&sizes::report(self.home.node(), step)).collect();
+        let own = sizes::report(self.home.node(), step).await;
+        let mut groups: Vec<_> = sizes::parse(&own).collect();
         for response in responses {
             let counts = response.await.unwrap_or_default().counts;
             groups.extend(sizes::parse(&counts));

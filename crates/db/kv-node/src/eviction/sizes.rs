@@ -4,7 +4,9 @@
 //! for each group   id | applied index | bytes | keys | keys with a deadline | 8 cursors
 //! ```
 
-use engine::{Engine, EngineError, ReadView, cursor_of_slot};
+use std::sync::Arc;
+
+use engine::{EngineError, ReadView, cursor_of_slot};
 use kv_core::SLOT_COUNT;
 use kv_core::slot::CURSOR_ORDER_BITS;
 use shard_core::eviction::{CURSORS, GroupSize};
@@ -14,10 +16,12 @@ use super::state::Eviction;
 use crate::node::shared::Shared;
 
 /// Reports the groups that a node leads. The cursors are for scans of `step` keys; 0 asks for none.
-pub(crate) fn report(node: &Shared, step: u64) -> Vec<u64> {
+pub(crate) async fn report(node: &Shared, step: u64) -> Vec<u64> {
     let mut numbers = Vec::new();
-    for replica in node.led_groups().into_iter().filter_map(|it| node.replicas.get(it)) {
-        match measure(&node.push.eviction, replica.group, &*replica.engine, step) {
+    let led = node.led_groups().into_iter().filter_map(|it| node.replicas.get(it));
+    for replica in Vec::from_iter(led) {
+        let (hub, group) = (Arc::clone(&node.push), replica.group);
+        match replica.read(move |view| measure(&hub.eviction, group, view, step)).await {
             Ok(GroupSize { group, applied, bytes, keys, expiring, cursors }) => {
                 numbers.extend([group.get(), applied, bytes, keys, expiring]);
                 numbers.extend(cursors);
@@ -31,9 +35,9 @@ pub(crate) fn report(node: &Shared, step: u64) -> Vec<u64> {
 /// The size of a node's replicas, except those that cannot be read now.
 pub(crate) fn local_bytes(node: &Shared) -> u64 {
     let replicas = node.replicas.all();
-    let readable = replicas.iter().filter(|it| !it.is_applying_long());
-    let sizes =
-        readable.filter_map(|it| measure(&node.push.eviction, it.group, &*it.engine, 0).ok());
+    let sizes = replicas
+        .iter()
+        .filter_map(|it| measure(&node.push.eviction, it.group, &it.data.try_view()?, 0).ok());
     sizes.map(|it| it.bytes).sum()
 }
 
@@ -48,18 +52,17 @@ pub(super) fn parse(numbers: &[u64]) -> impl Iterator<Item = GroupSize> {
 fn measure(
     eviction: &Eviction,
     group: GroupId,
-    engine: &dyn Engine,
+    view: &ReadView<'_>,
     step: u64,
 ) -> Result<GroupSize, EngineError> {
-    let view = engine.view();
     let [keys, expiring] = view.database_sizes()?.map(|counts| counts.iter().sum::<u64>());
     Ok(GroupSize {
         group,
         applied: view.applied().get(),
-        bytes: eviction.counted_bytes(group, &view, keys),
+        bytes: eviction.counted_bytes(group, view, keys),
         keys,
         expiring,
-        cursors: if step == 0 { [0; CURSORS] } else { random_cursors(&view, step)? },
+        cursors: if step == 0 { [0; CURSORS] } else { random_cursors(view, step)? },
     })
 }
 
@@ -85,9 +88,10 @@ fn random_cursors(view: &ReadView<'_>, step: u64) -> Result<[u64; CURSORS], Engi
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "a test may block")]
 mod tests {
     use bytes::BytesMut;
-    use engine::MemoryEngine;
+    use engine::{Engine as _, MemoryEngine};
     use kv_core::shards::{Shift, ShiftStep};
     use kv_core::{Command, Put, SlotSet, begin_payload, hash_slot};
 
@@ -101,7 +105,7 @@ mod tests {
             begin_payload(&mut entry, 1);
             command.encode(&mut entry);
             engine.apply(engine.applied().next(), engine.applied_term(), &entry, None).unwrap();
-            measure(&eviction, GroupId::new(1), &engine, 0).unwrap().bytes
+            measure(&eviction, GroupId::new(1), &engine.view(), 0).unwrap().bytes
         };
         let small = bytes_after(&Command::Put(Put::new(b"a", b"small")));
         assert!(bytes_after(&Command::Put(Put::new(b"b", &[0; 1_000]))) > small + 1_000);

@@ -1,9 +1,11 @@
 //! Limits on the blocking threads that listings, `KEYS`, delayed reads, lagging watches and large
 //! changes occupy.
 
+use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 
 /// Listings of one replica that build the key index or read the disk at the same time.
 const PREPARATIONS_MAX: usize = 8;
@@ -48,5 +50,24 @@ impl Default for BlockingPermits {
             history_reads: Arc::new(Semaphore::new(HISTORY_READS_MAX)),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
         }
+    }
+}
+
+/// Runs `work` on a blocking thread, once `threads` has a permit.
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    threads: &Arc<Semaphore>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let permit = Arc::clone(threads).acquire_owned().await;
+    let permit = permit.expect("the semaphore is never closed");
+    let task = spawn_blocking(move || {
+        let _permit = permit;
+        work()
+    });
+    match task.await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(output) => output,
+        Err(Ok(panic)) => resume_unwind(panic),
+        // The runtime is shutting down, and is about to drop the caller.
+        Err(Err(_)) => core::future::pending().await,
     }
 }

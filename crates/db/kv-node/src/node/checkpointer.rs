@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use engine::{EngineStats, HistoryFile};
-use kv_core::machine::staged_bytes;
 use parking_lot::{Condvar, Mutex};
 use shard_core::CONTROLLER;
 use stdx::LogIndex;
@@ -191,7 +190,7 @@ impl CheckpointThread {
                 it.applied_bytes.load(Ordering::Relaxed).saturating_sub(persisted)
             });
             let Shared { config, large_operations, .. } = &*self.shared;
-            let staged = replicas.iter().map(|it| staged_bytes(it.engine.view().machine()));
+            let staged = replicas.iter().map(|it| it.summary().staged_bytes);
             large_operations.set_staged(staged.sum());
             let shares = Shares::of(config, large_operations, &stats, logged.collect());
             let history_file = self.has_room_for_history().then_some(&history_file);

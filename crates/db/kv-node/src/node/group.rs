@@ -41,32 +41,24 @@ pub(crate) struct Shell {
     pub(crate) commit_shown: LogIndex,
     /// Flushed between entries, and in every iteration of the worker.
     pub(crate) replies: ReplyBatch<LocalOutcome>,
-    /// The apply pool has the engine, so this thread must not wait for its lock.
-    pub(super) is_offloaded: bool,
     /// The time of its tasks since it last reserved a sweep.
     task_time: Duration,
 }
 
 impl Shell {
-    /// Publishes the time and the system records, which may have changed. Only the home group and
-    /// group 0 have such records.
+    /// Tells the rest of the node of the system records, which may have changed. Only the home
+    /// group and group 0 have such records.
     pub(crate) fn tell_system(&self) {
         let replica = &self.replica;
-        let view = replica.engine.view();
-        replica.time.publish(view.time());
         match replica.group {
             HOME_GROUP => {
-                replica.system.lock().on_applied(&view);
-                replica.node.permissions.applied(view.system());
-                replica.node.push.settings_applied(view.system());
+                let (newest, view) = (replica.system_records(), replica.data.blocking_view());
+                replica.node.permissions.applied(&newest);
+                replica.node.push.settings_applied(&newest);
                 replica.node.roster_applied(view.system());
                 replica.node.shards.home_applied(&view);
             }
-            CONTROLLER => {
-                let system = view.system().clone();
-                drop(view);
-                replica.node.shards.controller_applied(&system);
-            }
+            CONTROLLER => replica.node.shards.controller_applied(&replica.system_records()),
             _ => {}
         }
     }
@@ -128,14 +120,11 @@ impl Host for Shell {
     }
 
     fn publish_system_changes(&mut self, index: LogIndex, changes: &[SystemChange<'_>]) -> bool {
-        self.replica.group == HOME_GROUP && self.replica.system.lock().on_committed(index, changes)
+        self.replica.group == HOME_GROUP && self.replica.summary.lock().on_committed(index, changes)
     }
 
     fn applied_time(&self) -> ClusterTime {
-        if self.is_offloaded {
-            return self.replica.time.published();
-        }
-        self.replica.engine.view().time()
+        self.replica.time.published()
     }
 
     fn data_bytes(&self) -> u64 {
@@ -244,7 +233,6 @@ pub(crate) fn on_replica(raft: Raft, replica: Arc<Replica>) -> Group {
         notes: Vec::new(),
         commit_shown: LogIndex::ZERO,
         replies: ReplyBatch::new(),
-        is_offloaded: false,
         task_time: Duration::ZERO,
     };
     Group::new(shell.replica.group, raft, config, shell)
@@ -266,8 +254,7 @@ pub(crate) fn apply(
 
 /// Ends a task of the apply pool, with the same effects.
 pub(super) fn finish(group: &mut Group, task: ApplyTask, now: Instant) {
-    group.host.is_offloaded = false;
-    group.host.replica.is_applying_long.store(false, Ordering::Release);
+    group.host.replica.data.end_long_apply();
     let count = task.committed().entries.len();
     trace_apply(group, task.committed());
     let took = task.finish(group, now);
@@ -288,7 +275,9 @@ pub(super) fn apply_entry(
     replica.engine.apply(entry.index, entry.term, payload, replies).map_err(|error| {
         replica.node.damaged.fetch_or(error.is_damage(), Ordering::AcqRel);
         describe(&error)
-    })
+    })?;
+    replica.publish_applied();
+    Ok(())
 }
 
 fn trace_apply(group: &mut Group, committed: &Committed) {

@@ -72,7 +72,7 @@ impl ReadGuard<'_> {
     /// The applied state. Holding the view blocks apply, so drop it soon.
     #[must_use]
     pub fn view(&self) -> ReadView<'_> {
-        self.replica.engine.view()
+        self.replica.data.blocking_view()
     }
 
     /// Whether the read is linearizable: the lease is still valid, and its epoch has not changed
@@ -135,10 +135,7 @@ impl ReplicaHandle {
         loop {
             let refused;
             if replica.published.is_leading() {
-                let _prepared = match self.preparation(batch) {
-                    None => None,
-                    needed => Box::pin(self.prepare_entry(needed)).await,
-                };
+                let _prepared = self.prepare_entry(batch).await;
                 if let Some(fetching) = Fetching::of_commands(&self.replica, batch.bytes()) {
                     fetching.wait().await;
                 }
@@ -243,7 +240,7 @@ impl ReplicaHandle {
         Some(ReadGuard { replica: &self.replica, epoch })
     }
 
-    /// Waits until everything acknowledged before this call is applied here; then [`Self::view`] is
+    /// Waits until everything acknowledged before this call is applied here; then a view is
     /// linearizable. Cheap at a leader with a lease, and at the holder of a read lease with no
     /// entry in flight.
     ///
@@ -329,12 +326,6 @@ impl ReplicaHandle {
         !replica.published.is_leading()
             && (replica.node.full_disk.is_found_by(Finder::Log)
                 || replica.node.disk_calls.since().is_some_and(hangs))
-    }
-
-    /// The locally applied state: linearizable right after [`Self::read_barrier`], otherwise
-    /// possibly stale.
-    pub(crate) fn view(&self) -> ReadView<'_> {
-        self.replica.engine.view()
     }
 
     /// The leader and its gRPC address, if known.

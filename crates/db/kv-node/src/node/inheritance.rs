@@ -46,7 +46,7 @@ impl<'a> InheritedGuard<'a> {
     /// The applied state. Holding the view blocks apply, so drop it soon.
     #[must_use]
     pub fn view(&self) -> ReadView<'_> {
-        self.replica.engine.view()
+        self.replica.data.blocking_view()
     }
 
     /// Whether a read has the same result whether or not the undecided entries are committed.

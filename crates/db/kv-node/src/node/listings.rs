@@ -1,22 +1,28 @@
 //! Runs the slow parts of listings and `KEYS` on blocking threads, where they delay no write.
 
 use core::sync::atomic::Ordering;
-use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use engine::{DeferredReplies, EngineError, Preparation};
 use kv_core::{Batch, Command, Reply};
 use tokio::runtime;
-use tokio::sync::{Semaphore, oneshot};
-use tokio::task::spawn_blocking;
+use tokio::sync::oneshot;
 
+use crate::node::blocking_permits::run_blocking;
 use crate::node::handle::ReplicaHandle;
 
 impl ReplicaHandle {
-    /// What the listings of a batch need before they run, if anything. See [`Self::run_preparation`].
-    pub(crate) fn preparation(&self, batch: &Batch) -> Option<Preparation> {
-        let listings: Vec<_> = batch.each_except_calls().filter(has_listing).collect();
-        (!listings.is_empty()).then(|| self.view().prepare(listings))?
+    /// Prepares the listings of a batch, if it has any. Keep the result until they are done.
+    pub(crate) async fn prepare(&self, batch: &Batch) -> Result<Option<Preparation>, EngineError> {
+        if !batch.each_except_calls().any(|it| has_listing(&it)) {
+            return Ok(None);
+        }
+        let batch = batch.clone();
+        let preparing = async {
+            let needed = self.replica.read(move |view| view.prepare(batch.each_except_calls()));
+            self.run_preparation(needed.await).await
+        };
+        Box::pin(preparing).await
     }
 
     /// Runs a preparation; keep the result until the listings are done. The work continues if the
@@ -40,10 +46,10 @@ impl ReplicaHandle {
         run_blocking(&self.replica.blocking_permits.preparations, work).await
     }
 
-    /// As [`Self::run_preparation`] for listings in a log entry, which would otherwise scan while it is
+    /// As [`Self::prepare`] for listings in a log entry, which would otherwise scan while it is
     /// applied. They run even if this fails.
-    pub(crate) async fn prepare_entry(&self, needed: Option<Preparation>) -> Option<Preparation> {
-        self.run_preparation(needed).await.unwrap_or_else(|error| {
+    pub(crate) async fn prepare_entry(&self, batch: &Batch) -> Option<Preparation> {
+        self.prepare(batch).await.unwrap_or_else(|error| {
             tracing::error!("could not prepare a listing: {error}");
             None
         })
@@ -82,23 +88,4 @@ pub(super) fn has_listing(command: &Command<'_>) -> bool {
     let mut is_found = matches!(command, Command::Scan { .. });
     kv_core::view::for_each_listing(command, &mut |_| is_found = true);
     is_found
-}
-
-/// Runs `work` on a blocking thread, once `threads` has a permit.
-pub(crate) async fn run_blocking<T: Send + 'static>(
-    threads: &Arc<Semaphore>,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> T {
-    let permit = Arc::clone(threads).acquire_owned().await;
-    let permit = permit.expect("the semaphore is never closed");
-    let task = spawn_blocking(move || {
-        let _permit = permit;
-        work()
-    });
-    match task.await.map_err(tokio::task::JoinError::try_into_panic) {
-        Ok(output) => output,
-        Err(Ok(panic)) => resume_unwind(panic),
-        // The runtime is shutting down, and is about to drop the caller.
-        Err(Err(_)) => core::future::pending().await,
-    }
 }

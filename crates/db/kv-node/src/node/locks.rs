@@ -7,7 +7,6 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use group_core::{Freshness, ReadSet};
 use kv_core::types::locks;
 use kv_core::{
     Batch, Claimant, Command, Fence, HeldLock, LockCommand, Passed, Reply, ReplyError, Turn,
@@ -98,8 +97,9 @@ impl Database {
         &self,
         name: &[u8],
     ) -> Result<Option<(HeldLock, Duration)>, ReadError> {
-        let reads = self.reads(Freshness::Linearizable);
-        let found = reads.home_view(|| ReadSet::Everything).await?.lock(name);
+        self.read_barrier().await?;
+        let name = name.to_vec();
+        let found = self.home.replica.read(move |view| view.lock(&name)).await;
         Ok(found.map(|lock| {
             let left_ms = lock.ends_ms.saturating_sub(self.home.replica.time.now_ms());
             (lock, Duration::from_millis(left_ms))
@@ -134,7 +134,7 @@ impl LockCalls<'_> {
             // extended it. Acquiring it again would restart the shorter time to live.
             if core::mem::replace(&mut is_repeat, true)
                 && self.0.read_barrier().await.is_ok()
-                && let Turn::Holds(token) = self.0.view().turn(name, owner)
+                && let Turn::Holds(token) = self.turn(name, owner).await
             {
                 return Ok(Some(token));
             }
@@ -175,11 +175,16 @@ impl LockCalls<'_> {
         };
         // After a reset this replica may still lag behind the owner's last request.
         taken.iter().find(|it| matches!(it, Push::LockGranted(_)))?;
-        let turn = self.0.view().turn(name, owner);
-        match turn {
+        match self.turn(name, owner).await {
             Turn::Holds(token) => Some(token),
             Turn::Waits(_) | Turn::Out => None,
         }
+    }
+
+    /// An owner's position in the queue of a lock, as this node has applied it.
+    async fn turn(self, name: &[u8], owner: &[u8]) -> Turn {
+        let (name, owner) = (name.to_vec(), owner.to_vec());
+        self.0.home.replica.read(move |view| view.turn(&name, &owner)).await
     }
 
     /// Runs a lock command. All are idempotent, so an unknown outcome is retried.

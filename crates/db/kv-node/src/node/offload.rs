@@ -13,7 +13,6 @@ use std::sync::Arc;
 use group_core::ApplyTask;
 use kv_core::batch::take_payload_header;
 use kv_core::cost::count_if_bounded;
-use kv_core::machine::has_prepared_matching;
 use raft::{Committed, Entry, Payload};
 use stdx::{GroupId, Instant, LogIndex};
 
@@ -60,7 +59,7 @@ impl Reason {
             let Some(commands) = is_small.then(count).flatten() else {
                 return Some(Self::Long);
             };
-            if has_prepared_matching(replica.engine.view().machine()) {
+            if replica.summary.lock().has_prepared_matching {
                 return Some(Self::Long);
             }
             if commands == 0 && has_backlog(replica) {
@@ -121,9 +120,8 @@ impl Offload {
             begun.unwrap_or_else(|| fetch(&replica, entry))
         });
         let fetches: Vec<_> = fetches.collect();
-        group.host.is_offloaded = true;
         if reason == Reason::Long {
-            replica.begin_long_apply(now);
+            replica.data.begin_long_apply(now);
         }
         let task = ApplyTask::begin(group, committed, now);
         if fetches.is_empty() {

@@ -87,7 +87,7 @@ fn propose_prepared(handle: &ReplicaHandle, submission: Submission) {
             if let Some(fetching) = fetching {
                 fetching.wait().await;
             }
-            leader.prepare_entry(leader.preparation(&submission.batch)).await
+            leader.prepare_entry(&submission.batch).await
         };
         let prepared = tokio::time::timeout(limit, prepare).await;
         match prepared {

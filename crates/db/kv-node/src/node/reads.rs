@@ -12,7 +12,6 @@ use crate::clock;
 use crate::error::ReadError;
 use crate::node::cold::Fetching;
 use crate::node::handle::ReplicaHandle;
-use crate::node::listings::run_blocking;
 use crate::node::publish::LeaseEpoch;
 use crate::node::replica::Replica;
 
@@ -82,7 +81,7 @@ impl Replica {
         reads: impl FnOnce() -> ReadSet<'k>,
     ) -> Option<ReadView<'_>> {
         let basis = self.basis(freshness)?;
-        let view = self.engine.view();
+        let view = self.data.try_view()?;
         (self.covers(&basis, &view, reads) && basis.confirm(self)).then_some(view)
     }
 }
@@ -98,7 +97,7 @@ impl ReplicaHandle {
             return Ok(view);
         }
         self.barrier_for(freshness).await?;
-        Ok(self.view())
+        Ok(self.replica.data.view_in_task())
     }
 
     /// A read barrier, with the timeout and the error that suit a freshness.
@@ -120,16 +119,10 @@ pub(crate) async fn answer_batch(
     if let Some(fetching) = Fetching::of_commands(replica, batch.bytes()) {
         fetching.wait().await;
     }
-    if !replica.is_applying_long()
-        && let Some(view) = replica.fresh_view_now(Freshness::Linearizable, || ReadSet::of(batch))
-    {
+    if let Some(view) = replica.fresh_view_now(Freshness::Linearizable, || ReadSet::of(batch)) {
         return Ok(view.answer_batch(batch));
     }
     handle.read_barrier().await?;
-    if !replica.is_applying_long() {
-        return Ok(handle.view().answer_batch(batch));
-    }
-    let (owned, batch) = (Arc::clone(replica), batch.clone());
-    let read = move || owned.engine.view().answer_batch(&batch);
-    Ok(run_blocking(&replica.blocking_permits.delayed_reads, read).await)
+    let batch = batch.clone();
+    Ok(replica.read(move |view| view.answer_batch(&batch)).await)
 }

@@ -4,24 +4,21 @@ use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use engine::{Engine, EngineError, EngineStats};
-use kv_core::database::Counts;
+use engine::{Engine, ReadView};
 use kv_core::{Batch, SystemRecords};
 use parking_lot::{Mutex, RwLock};
-use stdx::{GroupId, Instant, LogIndex};
-use tokio::runtime::{Handle, RuntimeFlavor};
+use stdx::GroupId;
 use tokio::sync::watch;
-use tokio::task::block_in_place;
 
-use crate::node::blocking_permits::BlockingPermits;
+use crate::node::blocking_permits::{BlockingPermits, run_blocking};
 use crate::node::budget::dirty_bytes_max;
-use crate::node::figures::Figures;
 use crate::node::full_disk::Refusal;
 use crate::node::publish::Published;
 use crate::node::shared::Shared;
 use crate::node::staleness::Staleness;
-use crate::node::system::PublishedSystem;
+use crate::node::summary::Summary;
 use crate::node::timekeeping::Timekeeping;
+use crate::node::views::Views;
 use crate::node::waiters::Waiters;
 use crate::verify::state::Verification;
 
@@ -32,8 +29,9 @@ pub(crate) struct Replica {
     /// The bound on this replica's staleness.
     pub(crate) staleness: Staleness,
     pub(crate) engine: Arc<dyn Engine>,
+    pub(crate) data: Views,
     pub(crate) time: Timekeeping,
-    pub(super) system: Mutex<PublishedSystem>,
+    pub(super) summary: Mutex<Summary>,
     pub(crate) waiters: Arc<Waiters>,
     pub(crate) blocking_permits: BlockingPermits,
     pub(crate) verification: Verification,
@@ -41,8 +39,6 @@ pub(crate) struct Replica {
     pub(crate) applied_bytes: AtomicU64,
     /// A snapshot is being installed, which holds the engine's checkpoint lock.
     pub(crate) is_installing: AtomicBool,
-    pub(super) is_applying_long: AtomicBool,
-    figures: Mutex<Figures>,
     /// The group has moved to other nodes: this replica must get no requests.
     is_retired: AtomicBool,
     pub(super) needs_full_peer: AtomicBool,
@@ -68,21 +64,24 @@ impl Replica {
             subscriber.deliver(effects);
             hub.applied(effects);
         }));
-        let applied = engine.view().time();
+        let (data, mut summary) = (Views::new(Arc::clone(&engine)), Summary::default());
+        let view = data.blocking_view();
+        summary.on_applied(&view);
+        let applied = view.time();
+        drop(view);
         Self {
             group,
             published,
             staleness: Staleness::default(),
             time: Timekeeping::new(node.identity.node, applied, clock_error),
             engine,
-            system: Mutex::default(),
+            data,
+            summary: Mutex::new(summary),
             waiters,
             blocking_permits: BlockingPermits::default(),
             verification: Verification::default(),
             applied_bytes: AtomicU64::new(0),
             is_installing: AtomicBool::new(false),
-            is_applying_long: AtomicBool::new(false),
-            figures: Mutex::default(),
             is_retired: AtomicBool::new(false),
             needs_full_peer: AtomicBool::new(false),
             used: watch::Sender::new(()),
@@ -97,60 +96,41 @@ impl Replica {
         self.time.published().date_of(now_ms)
     }
 
-    /// Whether the apply pool has a command that may keep views waiting for seconds. Threads that
-    /// also serve other groups should take none.
-    pub(crate) fn is_applying_long(&self) -> bool {
-        self.is_applying_long.load(Ordering::Acquire)
+    /// The replica's metadata. It never waits for a command.
+    pub(crate) fn summary(&self) -> Summary {
+        self.summary.lock().clone()
     }
 
-    /// Notes that the apply pool gets such a command, and keeps the [`Figures`] from before it.
-    pub(super) fn begin_long_apply(&self, now: Instant) {
-        self.figures.lock().update(&*self.engine, now);
-        self.is_applying_long.store(true, Ordering::Release);
-    }
-
-    pub(crate) fn applied(&self) -> LogIndex {
-        self.during_long_apply(|it| it.applied).unwrap_or_else(|| self.engine.applied())
-    }
-
-    pub(crate) fn stats(&self) -> EngineStats {
-        self.during_long_apply(|it| it.stats).unwrap_or_else(|| self.engine.stats())
-    }
-
-    pub(crate) fn is_staging(&self) -> bool {
-        let before = self.during_long_apply(|it| it.is_staging);
-        before.unwrap_or_else(|| self.engine.view().machine().is_staging())
-    }
-
-    pub(crate) fn database_sizes(&self) -> Result<[Counts; 2], EngineError> {
-        let before = self.during_long_apply(|it| it.database_sizes);
-        before.map_or_else(|| self.engine.view().database_sizes(), Ok)
-    }
-
-    fn during_long_apply<T>(&self, read: impl FnOnce(&Figures) -> T) -> Option<T> {
-        self.is_applying_long().then(|| read(&self.figures.lock()))
-    }
-
-    /// The newest system records that this replica of the home group knows.
+    /// The system records of the [`Self::summary`].
     pub(crate) fn system_records(&self) -> SystemRecords {
-        let view = (!self.is_applying_long()).then(|| self.engine.view());
-        self.system.lock().newest(view.as_ref())
+        self.summary.lock().system.clone()
+    }
+
+    /// Publishes the time and the summary. The thread that has changed the engine calls this,
+    /// before any client gets a reply.
+    pub(super) fn publish_applied(&self) {
+        let view = self.data.blocking_view();
+        self.time.publish(view.time());
+        self.summary.lock().on_applied(&view);
+    }
+
+    /// Reads the data. If the replica is applying a long command, a blocking thread waits for it.
+    pub(crate) async fn read<T: Send + 'static>(
+        self: &Arc<Self>,
+        read: impl FnOnce(&ReadView<'_>) -> T + Send + 'static,
+    ) -> T {
+        if let Some(view) = self.data.try_view() {
+            return read(&view);
+        }
+        let replica = Arc::clone(self);
+        let waiting = move || read(&replica.data.blocking_view());
+        run_blocking(&self.blocking_permits.delayed_reads, waiting).await
     }
 
     /// Whether the engine has over half of its dirty limit, and a checkpoint can help.
     pub(super) fn check_backlog(&self) -> bool {
-        self.stats().dirty_bytes > dirty_bytes_max(&self.node.config) / 2
+        self.engine.stats().dirty_bytes > dirty_bytes_max(&self.node.config) / 2
             && !self.node.full_disk.is_full()
-    }
-
-    /// Reads the engine for a spawned task of the node. If that may wait, the thread's other tasks
-    /// move to another one first.
-    pub(crate) fn read_in_task<'a, T>(&'a self, read: impl FnOnce(&'a dyn Engine) -> T) -> T {
-        let has_threads = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
-        if self.is_applying_long() && Handle::try_current().is_ok_and(has_threads) {
-            return block_in_place(|| read(&*self.engine));
-        }
-        read(&*self.engine)
     }
 
     /// Whether the group has moved to other nodes.

@@ -336,6 +336,7 @@ impl Assembly {
         let Self { config, identity, data, book, stores, features, recovery, listener } = self;
         let Recovery { log, home, others } = recovery;
         let trace = open_trace(&config, &data)?;
+        #[expect(clippy::disallowed_methods, reason = "no thread applies entries yet")]
         let permissions = Permissions::new(kv_commands::catalogue(), home.engine.view().system());
         let is_pending =
             config.cluster.peers().len() > 1 && home.restored.last_index == LogIndex::ZERO;

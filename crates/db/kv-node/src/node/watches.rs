@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use crate::node::handle::ReplicaHandle;
-use crate::node::listings::run_blocking;
+use crate::node::blocking_permits::run_blocking;
 use crate::node::push::{Push, PushLimits, PushQueue};
 use crate::node::waiters::{CHUNK_BYTES, Registration};
 

@@ -372,6 +372,7 @@ impl Worker {
                 group.raft.on_snapshot_chunk_stored(now, snapshot, bytes);
             }),
             Control::Installed { group, snapshot, index } => raft(self, group, &mut |group| {
+                group.host.replica.publish_applied();
                 group.installed(now, snapshot, index);
                 group.host.tell_system();
             }),

@@ -74,8 +74,7 @@ impl<'a> Cluster<'a> {
     #[must_use]
     pub fn pending_flushes(self) -> usize {
         let replicas = self.0.home.node().replicas.all();
-        let readable = replicas.iter().filter(|it| !it.is_applying_long());
-        readable.filter(|it| it.engine.view().machine().remap().is_some()).count()
+        replicas.iter().filter(|it| it.summary().is_remapping).count()
     }
 
     /// Drops the caches of this node's clients after a flush, unless the feed has done so: groups

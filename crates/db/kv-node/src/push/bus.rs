@@ -267,7 +267,7 @@ async fn respond(
                 response.names.push(lines.into());
             }
         }
-        Request::Sizes(step) => response.counts = sizes::report(home.node(), step),
+        Request::Sizes(step) => response.counts = sizes::report(home.node(), step).await,
         Request::Usage(hashes) => response.counts = hub.eviction.usage(&hashes),
         Request::Inspect(hash) => {
             let usage = hub.eviction.inspect(hash);

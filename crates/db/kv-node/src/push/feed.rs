@@ -57,7 +57,7 @@ async fn until_unused(hub: &Hub) {
 pub(super) async fn sync(home: &ReplicaHandle) -> Result<(), ReadError> {
     home.read_barrier().await?;
     let hub = &home.node().push;
-    hub.settings_applied(home.view().system());
+    hub.settings_applied(&home.replica.system_records());
     hub.eviction.fit_table();
     if hub.events.borrow().is_on() {
         until_following(home).await?;
@@ -80,7 +80,7 @@ pub(super) async fn catch_up(handle: &ReplicaHandle) {
     if !is_followed || handle.read_barrier().await.is_err() {
         return;
     }
-    let applied = handle.view().applied();
+    let applied = handle.replica.engine.applied();
     loop {
         let next = undelivered.borrow_and_update().get(&group).copied();
         let Some(next) = next.filter(|next| *next <= applied) else { return };

@@ -51,17 +51,17 @@ impl GroupClient {
 
     /// Whether a replica on this node has a staged transaction.
     pub(super) fn is_staging(&self) -> bool {
-        self.node.replicas.all().iter().any(|it| it.is_staging())
+        self.node.replicas.all().iter().any(|it| it.summary().is_staging)
     }
 
     /// Waits while a local replica moves the records of a `FLUSHDB` or `SWAPDB`, and makes progress.
     pub(crate) async fn until_remapped(&self) {
         for replica in self.node.replicas.all() {
             let mut backoff = Backoff::new(self.node.config.leader_wait);
-            let progress = || replica.engine.view().machine().remap().cloned();
-            let mut last = progress();
+            let progress = || replica.read(|view| view.machine().remap().cloned());
+            let mut last = progress().await;
             while last.is_some() && backoff.wait().await {
-                if core::mem::replace(&mut last, progress()) != last {
+                if core::mem::replace(&mut last, progress().await) != last {
                     backoff = Backoff::new(self.node.config.leader_wait);
                 }
             }

@@ -81,7 +81,7 @@ pub(super) async fn take_part(home: &ReplicaHandle) -> ReplicaHandle {
 }
 
 async fn begin(home: &ReplicaHandle) -> Result<ReplicaHandle, String> {
-    let initial_voters = || home.view().system().get(INITIAL_VOTERS).cloned();
+    let initial_voters = || home.replica.system_records().get(INITIAL_VOTERS).cloned();
     if initial_voters().is_none() {
         home.wait_ready().await;
         let founded = Controller::new(home).found_controller().await;
@@ -101,7 +101,7 @@ async fn begin(home: &ReplicaHandle) -> Result<ReplicaHandle, String> {
 
 /// Removes the records that have moved to group 0 from the home group.
 pub(super) async fn tidy(home: &ReplicaHandle) -> Result<(), ShardError> {
-    let system = home.view().system().clone();
+    let system = home.replica.system_records();
     let writes: Vec<_> = inherited(&system).map(|(name, _)| (name, None)).collect();
     if !writes.is_empty() {
         let expected = Vec::new();
@@ -122,7 +122,7 @@ impl Shared {
     /// Group 0's locally applied records; empty if this node has no replica of it.
     pub(super) fn controller_records(&self) -> SystemRecords {
         let controller = self.replicas.get(CONTROLLER);
-        controller.map_or_else(SystemRecords::default, |it| it.engine.view().system().clone())
+        controller.map_or_else(SystemRecords::default, |it| it.system_records())
     }
 }
 
@@ -190,11 +190,11 @@ impl Controller {
         Box::pin(async move {
             let controller = self.wait_for_controller().await?;
             controller.read_barrier().await?;
-            if controller.view().system().get(RECORD).is_none() {
+            if controller.replica.system_records().get(RECORD).is_none() {
                 self.write_first_records().await?;
                 controller.read_barrier().await?;
             }
-            Ok(controller.view().system().clone())
+            Ok(controller.replica.system_records())
         })
     }
 
@@ -215,7 +215,7 @@ impl Controller {
 
     /// Writes group 0's initial records, unless another node has done so.
     async fn write_first_records(&self) -> Result<(), ShardError> {
-        let system = self.groups.home()?.view().system().clone();
+        let system = self.groups.home()?.replica.system_records();
         let mut first = bytes::BytesMut::new();
         let mut writes: Vec<_> =
             inherited(&system).map(|(name, value)| (name, Some(value))).collect();

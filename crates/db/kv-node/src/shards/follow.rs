@@ -421,7 +421,7 @@ pub(crate) async fn begin_here(
     from: Option<LogIndex>,
 ) -> Result<Watch, FollowError> {
     handle.read_barrier().await?;
-    let next = handle.view().applied().next();
+    let next = handle.replica.engine.applied().next();
     let from = from.unwrap_or(next);
     if from > next {
         return Err(FollowError::Future { from, latest: LogIndex::new(next.get() - 1) });

@@ -59,7 +59,7 @@ fn record_of(node: &str) -> Vec<u8> {
 async fn report(handle: &ReplicaHandle, requests: &[u64]) -> Result<(), ShardError> {
     let led = handle.node().led_groups().into_iter();
     let led = led.filter_map(|group| handle.node().replicas.get(group));
-    let bytes = led.map(|it| (it.group, it.read_in_task(engine::Engine::stats).data_bytes));
+    let bytes = led.map(|it| (it.group, it.engine.stats().data_bytes));
     let (window, period) = (Loads::SPAN, handle.node().config.load_period);
     let per_window = |count: u64| u128::from(count) * window.as_nanos() / period.as_nanos();
     let requests = requests.iter().map(|count| per_window(*count).try_into());

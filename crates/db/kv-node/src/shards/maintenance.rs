@@ -4,9 +4,8 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::Engine;
 use kv_core::shards::ShiftStep;
-use kv_core::{SLOT_COUNT, SlotSet};
+use kv_core::SLOT_COUNT;
 use shard_core::{Leader as _, lead};
 use stdx::GroupId;
 use tokio::task::JoinSet;
@@ -151,7 +150,7 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
             adopt_rules_to_serve(&handle, &home).await;
         }
         if group == HOME_GROUP {
-            handle.node().shards.come_together(&handle.replica.read_in_task(Engine::view));
+            handle.node().shards.come_together(&handle.replica.data.view_in_task());
             if handle.is_sharded()
                 && let Err(error) = Box::pin(declare_resp_address(&handle)).await
             {
@@ -186,7 +185,7 @@ fn is_at_rest(handle: &ReplicaHandle) -> bool {
         let group = known.configuration.groups.get(&handle.replica.group);
         group.is_none_or(|it| it.before.is_empty())
     });
-    is_placed && !handle.replica.read_in_task(Engine::view).is_restoring()
+    is_placed && !handle.replica.summary().is_restoring
 }
 
 /// Runs the next step of slot migration. Returns whether there may be more.
@@ -195,14 +194,14 @@ async fn tend_once(handle: &ReplicaHandle) -> Result<bool, ShardError> {
     let Some(known) = handle.node().shards.known() else {
         return Ok(false);
     };
-    if group != HOME_GROUP && handle.replica.read_in_task(Engine::view).slots().is_none() {
+    if group != HOME_GROUP && handle.replica.summary().slot_count.is_none() {
         Migrations::new(handle).shift(0, ShiftStep::Found).await?;
     }
-    let slots = handle.replica.read_in_task(Engine::view).slots().map(SlotSet::len);
+    let slots = handle.replica.summary().slot_count;
     count_slots(group, slots.unwrap_or_else(|| SLOT_COUNT.into()));
     // A restore would take the target for one of its groups, and abort.
     let gives =
-        known.givers.contains(&group) && !handle.replica.read_in_task(Engine::view).is_restoring();
+        known.givers.contains(&group) && !handle.replica.summary().is_restoring;
     lead(&Migrations::new(handle), &known.configuration, gives).await
 }
 

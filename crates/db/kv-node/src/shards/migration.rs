@@ -98,7 +98,7 @@ impl MigrationHost for Migration<'_> {
         let mut next = Some(Bookmark::default());
         while let Some(bookmark) = next {
             let limits = throttle.limits();
-            let exported = handle.view().export(&slots, &bookmark, limits.bytes);
+            let exported = handle.replica.data.view_in_task().export(&slots, &bookmark, limits.bytes);
             let exported = exported.map_err(|error| failed(&error))?;
             let Exported { records, data_bytes, next: end } = exported;
             next = end;
@@ -146,7 +146,7 @@ impl MigrationHost for Migration<'_> {
     }
 
     fn bring(&self, id: u64, round: u64, keys: &[Box<[u8]>]) -> Result<(Batch, usize), ShardError> {
-        let (now_ms, view) = (self.owner.source.now_ms(), self.owner.source.view());
+        let (now_ms, view) = (self.owner.source.now_ms(), self.owner.source.replica.data.view_in_task());
         let mut bytes = 0;
         // A value can fill a whole entry, in which case it is sent alone.
         let few = keys.iter().take_while(|key| {
@@ -179,11 +179,11 @@ impl MigrationHost for Migration<'_> {
     }
 
     fn versions_of(&self, slots: &SlotSet) -> Vec<(u16, u64)> {
-        self.owner.source.view().versions_of(slots)
+        self.owner.source.replica.data.view_in_task().versions_of(slots)
     }
 
     fn sealing(&self, slots: &SlotSet) -> ShiftStep<'static> {
-        kv_core::View::machine(&self.owner.source.view()).sealing(slots)
+        self.owner.source.replica.data.view_in_task().machine().sealing(slots)
     }
 
     async fn catch_up(&self) -> Result<(), ShardError> {

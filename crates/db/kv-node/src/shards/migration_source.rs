@@ -3,7 +3,6 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use engine::Engine;
 use kv_core::shards::{ShiftStep, Underway};
 use kv_core::{Reply, SlotSet};
 use shard_core::{Configuration, Configurer, Leader, Outcome, SlotMigration, hand_over};
@@ -97,7 +96,7 @@ impl Leader for Migrations<'_> {
     }
 
     fn shifts(&self) -> Vec<Underway> {
-        self.source.replica.read_in_task(Engine::view).shifts()
+        self.source.replica.data.view_in_task().shifts()
     }
 
     async fn shift(&self, id: u64, step: ShiftStep<'_>) -> Result<Reply, ShardError> {

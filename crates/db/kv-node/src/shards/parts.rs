@@ -5,7 +5,6 @@ use core::time::Duration;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use engine::Engine;
 use kv_core::overlay::CONFLICT;
 use kv_core::shards::{HeldPart, is_staged};
 use kv_core::staging::StagingLimits;
@@ -113,15 +112,16 @@ impl ReplicaHandle {
             if let Command::Read(read) = command
                 && !read.holder.is_empty()
             {
-                let parts = self.view().parts_older_than(0);
-                if let Some(part) = parts.into_iter().find(|it| *it.id == *read.holder) {
-                    let (router, group) = (Router::new(self), self.replica.group);
-                    self.transport.spawn(async move {
-                        if let Err(error) = release_part(&router, group, &part).await {
-                            tracing::debug!("{group}: read unlock failed: {}", describe(&error));
-                        }
-                    });
-                }
+                let (handle, holder) = (self.clone(), read.holder.to_vec());
+                self.transport.spawn(async move {
+                    let parts = handle.replica.read(|view| view.parts_older_than(0)).await;
+                    let (router, group) = (Router::new(&handle), handle.replica.group);
+                    if let Some(part) = parts.into_iter().find(|it| *it.id == *holder)
+                        && let Err(error) = release_part(&router, group, &part).await
+                    {
+                        tracing::debug!("{group}: read unlock failed: {}", describe(&error));
+                    }
+                });
             }
         }
     }
@@ -140,7 +140,7 @@ pub(super) async fn end_abandoned(handle: ReplicaHandle) {
         let role = *leadership.borrow_and_update();
         let leads = role.serves && handle.was_sharded();
         let parts = match role.serves {
-            true => handle.replica.read_in_task(Engine::view).parts_older_than(0),
+            true => handle.replica.read(|view| view.parts_older_than(0)).await,
             false => Vec::new(),
         };
         // A former leader resets the gauge once; the next leader reports it from then on.

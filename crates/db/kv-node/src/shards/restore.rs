@@ -9,7 +9,6 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 
 use bytes::BytesMut;
-use engine::Engine;
 use kv_core::layout::take_record;
 use kv_core::restore::{RESTORED, decision_record};
 use kv_core::system::RESTORES;
@@ -244,8 +243,7 @@ impl Router {
         let no_leader = ExecuteError::NoLeader { leader: None };
         let home = self.groups().of_group(HOME_GROUP).ok_or(no_leader)?;
         home.read_barrier().await.map_err(|_| no_leader)?;
-        let decided = home.view().system().get(name).map(|record| record.value == RESTORED);
-        Ok(decided)
+        Ok(home.replica.system_records().get(name).map(|record| record.value == RESTORED))
     }
 
     /// Applies the decision in a group.
@@ -272,7 +270,7 @@ impl Router {
     /// one.
     async fn forget_decisions(&self, id: u64) -> Result<(), ExecuteError> {
         let home = self.groups().of_group(HOME_GROUP);
-        let system = home.map(|home| home.view().system().clone());
+        let system = home.map(|home| home.replica.system_records());
         let own = decision_record(id);
         let names = system.iter().flat_map(|system| system.list(RESTORES));
         let names: Vec<_> = names.filter(|(name, _)| **name != own).collect();
@@ -295,7 +293,7 @@ pub(super) struct Sealed(Option<(u64, Instant)>);
 impl Sealed {
     /// Resolves a restore that its coordinator left undecided.
     pub(super) async fn tick(&mut self, handle: &ReplicaHandle) -> Result<(), ExecuteError> {
-        let sealed = handle.replica.read_in_task(Engine::view).sealed_restore();
+        let sealed = handle.replica.summary().sealed_restore;
         let Some(id) = sealed else {
             self.0 = None;
             return Ok(());

@@ -203,7 +203,7 @@ impl ReplicaHandle {
                 tracing::error!("could not read: {error}");
                 ExecuteError::NoLeader { leader: None }
             };
-            let prepared = self.run_preparation(self.preparation(batch)).await;
+            let prepared = self.prepare(batch).await;
             let _prepared = prepared.map_err(failed)?;
             let replies = answer_batch(self, batch).await.map_err(execute_error)?;
             let replies = replies.map_err(failed)?;

@@ -274,6 +274,7 @@ pub(crate) fn clean_up(dir: &Path) -> Result<(), StartError> {
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "a test may block")]
 mod tests {
     use engine::{FjallEngine, MemoryEngine, Options};
     use kv_core::begin_payload;

@@ -40,7 +40,7 @@ pub(super) fn snapshot(
 
 fn try_snapshot(home: &ReplicaHandle) -> Result<Option<Box<dyn SnapshotSource>>, EngineError> {
     let is_halfway = |it: &StateMachine| it.is_staging() || it.remap().is_some();
-    if is_halfway(home.view().machine()) {
+    if is_halfway(home.replica.data.blocking_view().machine()) {
         return Ok(None);
     }
     // One may begin before the snapshot is cut, which only its own header tells.
