@@ -21,13 +21,12 @@ mod keepalive;
 mod large_put;
 mod listing;
 mod lock;
-mod mute;
 mod notices;
 mod observe;
 mod once;
 mod optimistic;
+mod output;
 mod overflow;
-mod owed;
 mod push;
 mod reads;
 mod redirect;
@@ -60,6 +59,7 @@ use resp::{Decoder, Encoder, Protocol, Request};
 use self::auth::{Auth, Denial, admit};
 use self::batch::Budget;
 use self::large_put::LargePut;
+use self::output::{Output, Streamed};
 use super::clients::Client;
 use super::denials::Origin;
 use super::error::{CommandError, check_lengths, not_upgraded};
@@ -152,12 +152,10 @@ pub(super) struct Connection {
     arrived: Instant,
     /// The time that reads have taken since the connection last yielded its thread.
     read_time: Duration,
-    output: BytesMut,
+    output: Output,
     batch: Batch,
     pending: Vec<Pending>,
     budget: Budget,
-    /// At most the reads of one batch, with the replies between them, or those of one `EXEC`.
-    owed: Vec<owed::Owed>,
     /// This replica cannot follow the leader, so the reads of the next batch run there.
     reads_at_leader: bool,
     /// The commands queued since `MULTI`.
@@ -170,7 +168,6 @@ pub(super) struct Connection {
     /// Notices wait for a blocking pop. The mailbox will not signal them again.
     are_notices_held: bool,
     marks: observe::Marks,
-    mute: mute::Mute,
     written: written::Written,
 }
 
@@ -199,11 +196,10 @@ impl Connection {
             prefetched: 0,
             arrived: Instant::now(),
             read_time: Duration::ZERO,
-            output: BytesMut::new(),
+            output: Output::default(),
             batch: Batch::new(),
             pending: Vec::new(),
             budget: Budget::default(),
-            owed: Vec::new(),
             reads_at_leader: false,
             transaction: None,
             terms: once::KeptTerms::default(),
@@ -212,14 +208,13 @@ impl Connection {
             mode: notices::Mode::default(),
             are_notices_held: false,
             marks: observe::Marks::default(),
-            mute: mute::Mute::default(),
             written: written::Written::default(),
         }
     }
 
     /// Runs requests until one must wait.
     fn process(&mut self) -> Next {
-        if !self.owed.is_empty() {
+        if self.output.has_streams() {
             return Next::Stream;
         }
         if !self.auth.is_current(&self.frontend)
@@ -230,14 +225,13 @@ impl Connection {
         let are_reads_cold = self.frontend.handle.database().reads(self.freshness()).are_cold();
         loop {
             self.mark();
-            if self.mute.has_skipped() {
-                match (self.pending.len(), self.mode.deferred) {
-                    (0, 0) => self.mute.end(&mut self.output),
-                    (0, _) => return Next::Deferred,
-                    _ => return Next::Execute,
+            if self.output.has_skipped() {
+                if !self.pending.is_empty() {
+                    return Next::Execute;
                 }
+                self.output.end_skip();
             }
-            if self.output.len() >= limits::OUTPUT_BYTES_MAX {
+            if self.output.bytes() >= limits::OUTPUT_BYTES_MAX {
                 return Next::Flush;
             }
             if self.read_time >= limits::READ_TURN_TIME && self.done < self.input.len() {
@@ -273,7 +267,7 @@ impl Connection {
             Ok(None) | Err(_) if waiting => return Some(Next::Execute),
             Ok(None) => return Some(Next::Read),
             Err(error) => {
-                Encoder::new(&mut self.output, self.protocol).error(&format!("ERR {error}"));
+                self.output.encoder(self.protocol).error(&format!("ERR {error}"));
                 return Some(Next::Close);
             }
         };
@@ -289,9 +283,12 @@ impl Connection {
         }
         let admitted = redirect::admit_here(&self.frontend, &self.client, &self.auth, &request);
         let parties = (&*self.frontend, &*self.client);
+        let deferred = self.output.deferred_count();
+        if deferred > 0 && admitted.as_ref().is_ok_and(|it| !joins_deferred(*it, deferred)) {
+            return Some(Next::Deferred);
+        }
         let command = match admitted.and_then(|it| self.mode.admit(parties, it, &request)) {
-            Ok(None) => return Some(Next::Deferred),
-            Ok(Some(command)) => command,
+            Ok(command) => command,
             Err(Rejected::Hangup | Rejected::Throttled) if waiting => return Some(Next::Execute),
             Err(Rejected::Throttled) => return Some(Next::Throttle),
             Err(Rejected::Hangup) => return Some(Next::Close),
@@ -344,7 +341,7 @@ impl Connection {
             Handler::Read(read) if waiting || self.reads_at_leader => self.add_read(command, read),
             _ if waiting => Some(Next::Execute),
             Handler::Read(read) => match self.read_locally(self.freshness()) {
-                Ok(_) => (!self.owed.is_empty()).then_some(Next::Stream),
+                Ok(_) => self.output.has_streams().then_some(Next::Stream),
                 Err(Fallback::Wait) => Some(Next::Barrier),
                 Err(Fallback::Route) => self.add_read(command, read),
             },
@@ -358,7 +355,7 @@ impl Connection {
 
     /// Runs the command that the input begins with.
     fn run_local(&mut self, command: Command) -> Option<Next> {
-        if self.mode.deferred == 0 {
+        if self.output.deferred_count() == 0 {
             // A message precedes the reply to a later `PING` or `UNSUBSCRIBE`.
             self.write_notices();
         }
@@ -368,19 +365,17 @@ impl Connection {
         let began = Instant::now();
         // As in Redis, the confirmations of subscriptions are pushes, and so are never muted.
         let confirms = matches!(command.spec.role, Role::Subscribe { .. } | Role::Unsubscribe);
-        if confirms {
-            self.mute.cut(&mut self.output);
-        }
-        let mut encoder = Encoder::new(&mut self.output, self.protocol);
+        let protocol = self.protocol;
         let mut session = Session {
             frontend: &self.frontend,
             client: &self.client,
             protocol: &mut self.protocol,
         };
-        let result = session.run(command, &request, &mut encoder);
-        if confirms {
-            self.mute.keep(self.output.len());
-        }
+        let mut run = |out: &mut Encoder<'_>| session.run(command, &request, out);
+        let result = match confirms {
+            true => self.output.notify(protocol, run),
+            false => run(&mut self.output.encoder(protocol)),
+        };
         self.done += request.consumed();
         self.count(command);
         let stats = self.frontend.stats.thread(self.thread);
@@ -390,12 +385,16 @@ impl Connection {
         self.mode = notices::Mode::of(&self.client, self.protocol);
         match result {
             Ok(Flow::Continue) => None,
+            Ok(Flow::Defer(job)) => {
+                self.output.defer(protocol, *job);
+                None
+            }
             Ok(Flow::Reply(replies)) => {
-                self.mute.set(replies, &mut self.output);
+                self.output.set_replies(replies);
                 None
             }
             Ok(Flow::Reset) => {
-                self.mute.resume(b"+RESET\r\n", &mut self.output);
+                self.output.resume(b"+RESET\r\n");
                 self.transaction = None;
                 self.watched = watched::Watched::default();
                 self.client.select(0);
@@ -450,7 +449,7 @@ impl Connection {
         }
         self.frontend.stats.thread(self.thread).errors.add(1);
         if self.pending.is_empty() {
-            Encoder::new(&mut self.output, self.protocol).error(error.text());
+            self.output.encoder(self.protocol).error(error.text());
         } else {
             self.pending.push(Pending::Error(error));
         }
@@ -514,19 +513,23 @@ async fn divert_if_large(connection: &mut Connection, at: usize, read: Batch) {
     all.each().take(all.len() - 1).for_each(|(_, it)| connection.batch.push_encoded(it));
     connection.execute().await;
     let request = Bytes::copy_from_slice(&connection.input[at..connection.done]);
-    connection.owed.push(owed::Owed::Write(request));
+    connection.output.stream(Streamed::Write(request));
 }
 
 /// Answers `SYNC`, which is a connection's last request.
 async fn send_dump(connection: &mut Connection) -> io::Result<()> {
-    let mut dump = match dump::begin(&connection.frontend, &mut connection.output).await {
+    let mut dump = match dump::begin(&connection.frontend).await {
         Ok(dump) => dump,
         Err(error) => {
             connection.refuse(error);
             return connection.flush().await;
         }
     };
-    while !connection.client.is_stopped() && dump.append_to(&mut connection.output).await? {
+    connection.output.encoder(connection.protocol).raw(dump.head().as_bytes());
+    while !connection.client.is_stopped()
+        && let Some(part) = dump.next_part().await?
+    {
+        connection.output.encoder(connection.protocol).raw(&part);
         tokio::time::timeout(dump::CHUNK_TIME_MAX, connection.flush()).await??;
     }
     Ok(())
@@ -617,6 +620,12 @@ fn outside_batch(
         Some(blocking) => Some(Next::Block(command, blocking)),
         None => (!budget.admits(frontend, command, request, is_waiting)).then_some(Next::Execute),
     }
+}
+
+/// Whether a command may run before this many deferred ones have completed. Only consecutive
+/// `PUBLISH` commands do, so that they share a round trip.
+const fn joins_deferred(command: Command, deferred: usize) -> bool {
+    matches!(command.spec.role, Role::Publish { .. }) && deferred < limits::BATCH_COMMANDS_MAX
 }
 
 /// Returns true if the batch must run before it takes a write of this many bytes.

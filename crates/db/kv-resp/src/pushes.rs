@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kv_node::api::push::{Kind, Message};
 use kv_node::api::shards::Places;
-use resp::{Encoder, Protocol};
 use tokio::sync::oneshot;
 
 /// The part of a client's state that concerns server pushes.
@@ -18,8 +17,6 @@ pub(super) struct Pushes {
     pub(super) subscription_bytes: usize,
     pub(super) tracking: Option<Tracking>,
     pub(super) is_monitor: bool,
-    /// The replies that the output still lacks, in order.
-    pub(super) deferred: Vec<Deferred>,
     /// Present while the client is blocked.
     pub(super) unblock: Option<oneshot::Sender<Unblock>>,
 }
@@ -56,17 +53,7 @@ pub(super) enum Unblock {
     Error,
 }
 
-/// The rest of a local command that must wait for other nodes. Its reply is inserted afterwards, so
-/// it works inside `MULTI` too, and consecutive `PUBLISH`es share a round trip.
-#[derive(Debug)]
-pub(super) struct Deferred {
-    /// The offset of its reply in the output.
-    pub(super) at: usize,
-    pub(super) protocol: Protocol,
-    pub(super) job: Job,
-}
-
-/// What a [`Deferred`] command does.
+/// The rest of a local command that must wait for other nodes.
 #[derive(Debug)]
 pub(super) enum Job {
     Publish(Message),
@@ -90,11 +77,6 @@ pub(super) enum Job {
 }
 
 impl Pushes {
-    /// Leaves the reply of the current command to a job.
-    pub(super) fn defer(&mut self, out: &Encoder<'_>, job: Job) {
-        self.deferred.push(Deferred { at: out.len(), protocol: out.protocol(), job });
-    }
-
     pub(super) fn is_subscribed(&self) -> bool {
         self.subscriptions.iter().any(|names| !names.is_empty())
     }

@@ -18,6 +18,7 @@ use super::denials::Denials;
 use super::diagnostics::{Monitors, Timings};
 use super::error::NOT_IN_TRANSACTION;
 use super::executor::Executor;
+use super::pushes::Job;
 use super::scans::Scans;
 use super::sentinel::Sentinel;
 use super::stats::Stats;
@@ -86,35 +87,38 @@ impl Session<'_> {
         handler(self, request, out).inspect_err(|_| out.truncate(before))
     }
 
-    /// Runs a local command of a transaction. Once the output has reached `end`, a long reply such
-    /// as that of `COMMAND` is replaced by an error.
+    /// Runs a local command of a transaction. Once the output `is_full`, a long reply such
+    /// as that of `COMMAND` is replaced by an error. Returns the job that completes it, if any.
     pub(super) fn run_queued(
         &mut self,
         command: Command,
         request: &Request<'_>,
         out: &mut Encoder<'_>,
-        end: usize,
-    ) -> Result<(), CommandError> {
+        is_full: bool,
+    ) -> Result<Option<Box<Job>>, CommandError> {
         let before = out.len();
-        if matches!(
-            self.run(command, request, out)?,
-            Flow::Dump | Flow::Reply(Replies::Off | Replies::Skip)
-        ) {
-            return Err(NOT_IN_TRANSACTION);
+        match self.run(command, request, out)? {
+            Flow::Dump | Flow::Reply(Replies::Off | Replies::Skip) => {
+                return Err(NOT_IN_TRANSACTION);
+            }
+            Flow::Defer(job) => return Ok(Some(job)),
+            _ => {}
         }
-        if before > end && out.len() - before > CommandError::REPLY_TOO_LARGE.text().len() {
+        if is_full && out.len() - before > CommandError::REPLY_TOO_LARGE.text().len() {
             out.truncate(before);
             return Err(CommandError::REPLY_TOO_LARGE);
         }
-        Ok(())
+        Ok(None)
     }
 }
 
 /// What happens after a command.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Debug)]
 pub(super) enum Flow {
     /// The next command runs.
     Continue,
+    /// A job writes the reply, or the rest of it.
+    Defer(Box<Job>),
     /// The reply is sent and the connection closed.
     Close,
     /// The connection drops its transaction, its watched keys and its user.
@@ -125,6 +129,12 @@ pub(super) enum Flow {
     Reply(Replies),
     /// The connection pauses first.
     Sleep(Duration),
+}
+
+impl From<Job> for Flow {
+    fn from(job: Job) -> Self {
+        Self::Defer(Box::new(job))
+    }
 }
 
 /// The argument of `CLIENT REPLY`.

@@ -47,6 +47,7 @@ pub(super) async fn room_after(
 /// The size of the reply to a batch of one collection command; `None` if its keys cannot be read.
 fn pinned_bytes(replica: &Replica, batch: &Batch, bytes_max: usize) -> Option<usize> {
     let Some((Command::Call(call), _)) = batch.each().next() else { return None };
-    let pinned = PinnedView::new(Arc::clone(&replica.engine), &replica.data.blocking_view(), call.keys());
+    let pinned =
+        PinnedView::new(Arc::clone(&replica.engine), &replica.data.blocking_view(), call.keys());
     call.reply_bytes(&mut pinned.ok()?, bytes_max).ok()
 }

@@ -10,7 +10,8 @@ use crate::node::shared::Shared;
 /// The response is empty unless the node leads the group, and can read it now.
 pub(crate) async fn report(node: &Shared, group: GroupId, from: ExpiryCursor) -> Response {
     let replica = node.replicas.get(group);
-    let Some(replica) = replica.filter(|it| it.published.is_leading() && !it.data.is_applying_long())
+    let Some(replica) =
+        replica.filter(|it| it.published.is_leading() && !it.data.is_applying_long())
     else {
         return Response::default();
     };

@@ -13,8 +13,8 @@ use stdx::LogIndex;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use crate::node::handle::ReplicaHandle;
 use crate::node::blocking_permits::run_blocking;
+use crate::node::handle::ReplicaHandle;
 use crate::node::push::{Push, PushLimits, PushQueue};
 use crate::node::waiters::{CHUNK_BYTES, Registration};
 

@@ -4,8 +4,8 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::shards::ShiftStep;
 use kv_core::SLOT_COUNT;
+use kv_core::shards::ShiftStep;
 use shard_core::{Leader as _, lead};
 use stdx::GroupId;
 use tokio::task::JoinSet;
@@ -200,8 +200,7 @@ async fn tend_once(handle: &ReplicaHandle) -> Result<bool, ShardError> {
     let slots = handle.replica.summary().slot_count;
     count_slots(group, slots.unwrap_or_else(|| SLOT_COUNT.into()));
     // A restore would take the target for one of its groups, and abort.
-    let gives =
-        known.givers.contains(&group) && !handle.replica.summary().is_restoring;
+    let gives = known.givers.contains(&group) && !handle.replica.summary().is_restoring;
     lead(&Migrations::new(handle), &known.configuration, gives).await
 }
 

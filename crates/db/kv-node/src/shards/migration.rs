@@ -98,7 +98,8 @@ impl MigrationHost for Migration<'_> {
         let mut next = Some(Bookmark::default());
         while let Some(bookmark) = next {
             let limits = throttle.limits();
-            let exported = handle.replica.data.view_in_task().export(&slots, &bookmark, limits.bytes);
+            let exported =
+                handle.replica.data.view_in_task().export(&slots, &bookmark, limits.bytes);
             let exported = exported.map_err(|error| failed(&error))?;
             let Exported { records, data_bytes, next: end } = exported;
             next = end;
@@ -146,7 +147,8 @@ impl MigrationHost for Migration<'_> {
     }
 
     fn bring(&self, id: u64, round: u64, keys: &[Box<[u8]>]) -> Result<(Batch, usize), ShardError> {
-        let (now_ms, view) = (self.owner.source.now_ms(), self.owner.source.replica.data.view_in_task());
+        let (now_ms, view) =
+            (self.owner.source.now_ms(), self.owner.source.replica.data.view_in_task());
         let mut bytes = 0;
         // A value can fill a whole entry, in which case it is sent alone.
         let few = keys.iter().take_while(|key| {

@@ -212,10 +212,8 @@ fn parse_id(argument: &[u8]) -> Result<u64, CommandError> {
         .ok_or(CommandError::fixed("ERR Invalid client ID"))
 }
 
-fn list(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let job = Job::ListClients(encoded(request)?, list_here(session.frontend, request)?);
-    session.client.pushes.lock().defer(out, job);
-    Ok(Flow::Continue)
+fn list(session: &mut Session<'_>, request: &Request<'_>, _out: &mut Encoder<'_>) -> Done {
+    Ok(Job::ListClients(encoded(request)?, list_here(session.frontend, request)?).into())
 }
 
 fn encoded(request: &Request<'_>) -> Result<Bytes, CommandError> {
@@ -324,11 +322,9 @@ fn kill(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
         }
     }
     if count == 0 && filter.names_one() {
-        let job = Job::KillClient { request: encoded(request)?, is_old_form };
-        session.client.pushes.lock().defer(out, job);
-    } else {
-        write_killed(count, is_old_form, out)?;
+        return Ok(Job::KillClient { request: encoded(request)?, is_old_form }.into());
     }
+    write_killed(count, is_old_form, out)?;
     Ok(if own { Flow::Close } else { Flow::Continue })
 }
 

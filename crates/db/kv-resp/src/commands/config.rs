@@ -251,11 +251,10 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
             Setting::Unchanged => {}
         }
     }
-    if records.is_empty() {
-        out.ok();
-    } else {
-        session.client.pushes.lock().defer(out, Job::Configure(records.into_iter().collect()));
+    if !records.is_empty() {
+        return Ok(Job::Configure(records.into_iter().collect()).into());
     }
+    out.ok();
     Ok(Flow::Continue)
 }
 

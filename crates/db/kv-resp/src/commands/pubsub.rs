@@ -72,7 +72,7 @@ fn subscribe(
         confirm(out, SUBSCRIBED[kind as usize], Some(name), count);
     }
     if !hear_events.is_empty() && database.event_filter().is_on() {
-        pushes.defer(out, Job::SkipOldEvents(kind, hear_events));
+        return Ok(Job::SkipOldEvents(kind, hear_events).into());
     }
     Ok(Flow::Continue)
 }
@@ -103,15 +103,9 @@ fn unsubscribe(
     Ok(Flow::Continue)
 }
 
-fn defer(session: &Session<'_>, out: &Encoder<'_>, job: Job) -> Done {
-    session.client.pushes.lock().defer(out, job);
-    Ok(Flow::Continue)
-}
-
-fn publish(kind: Kind, session: &Session<'_>, request: &Request<'_>, out: &Encoder<'_>) -> Done {
+fn publish(kind: Kind, _session: &Session<'_>, request: &Request<'_>, _out: &Encoder<'_>) -> Done {
     check_name(&request[1])?;
-    let message = Message::new(kind, &request[1], &request[2]);
-    defer(session, out, Job::Publish(message))
+    Ok(Job::Publish(Message::new(kind, &request[1], &request[2])).into())
 }
 
 /// The job that answers a subcommand of `PUBSUB`.
@@ -137,8 +131,8 @@ pub(crate) fn query_job(request: &Request<'_>) -> Result<Job, CommandError> {
     }
 }
 
-fn query(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    defer(session, out, query_job(request)?)
+fn query(_session: &mut Session<'_>, request: &Request<'_>, _out: &mut Encoder<'_>) -> Done {
+    Ok(query_job(request)?.into())
 }
 
 fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {

@@ -136,10 +136,8 @@ fn tracking(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<
     if tracking.redirect.is_some() {
         broker.redirect_from(client.id, client.open_mailbox());
     }
-    let mut pushes = client.pushes.lock();
-    pushes.tracking = Some(tracking);
-    pushes.defer(out, Job::AwaitTracking);
-    Ok(Flow::Continue)
+    client.pushes.lock().tracking = Some(tracking);
+    Ok(Job::AwaitTracking.into())
 }
 
 fn caching(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use accounts::commands::Categories;
 use accounts::rules::{Asked, Denied};
-use bytes::BytesMut;
 use kv_commands::arguments::text;
 use kv_commands::hello::{NO_PASSWORD, UNAUTHENTICATED, WRONG_PASSWORD};
 use kv_commands::{Command, Control, Flags, Handler, Role, Spec};
 use kv_core::database::split;
 use kv_node::api::accounts::{Caller, Known, Scope, UserError, users};
-use resp::{Encoder, Request};
+use resp::Request;
 
 use super::notices::Mode;
+use super::output::Output;
 use super::transaction::NOT_IN_TRANSACTION;
 use super::{Connection, Next, Rejected, check};
 use crate::clients::Client;
@@ -268,8 +268,7 @@ impl Connection {
             let is_known = permissions.refresh(&mut self.auth.caller);
             self.auth.set_caller(&self.client, None);
             if was_known && !is_known {
-                Encoder::new(&mut self.output, self.protocol)
-                    .error("NOAUTH Authentication required.");
+                self.output.encoder(self.protocol).error("NOAUTH Authentication required.");
                 return Some(Next::Close);
             }
         }
@@ -308,7 +307,7 @@ struct UserCommand<'a> {
     session: Session<'a>,
     auth: &'a mut Auth,
     mode: &'a mut Mode,
-    output: &'a mut BytesMut,
+    output: &'a mut Output,
 }
 
 impl UserCommand<'_> {
@@ -349,7 +348,7 @@ impl UserCommand<'_> {
             _ => return Err(CommandError::SYNTAX),
         };
         self.authenticate(name, password).await?;
-        Encoder::new(self.output, *self.session.protocol).ok();
+        self.output.encoder(*self.session.protocol).ok();
         Ok(())
     }
 
@@ -362,7 +361,7 @@ impl UserCommand<'_> {
         if self.auth.caller.who().is_none() {
             return Err(UNAUTHENTICATED);
         }
-        let mut encoder = Encoder::new(self.output, *self.session.protocol);
+        let mut encoder = self.output.encoder(*self.session.protocol);
         hello(&mut self.session, hello_words, &mut encoder);
         *self.mode = Mode::of(self.session.client, *self.session.protocol);
         Ok(())
@@ -403,7 +402,7 @@ impl UserCommand<'_> {
             let names: Vec<&[u8]> = words[2..].iter().map(|name| &name[..]).collect();
             let removed =
                 users::remove(&frontend.handle, &names).await.map_err(|error| of_user(&error))?;
-            Encoder::new(self.output, *self.session.protocol).count(removed);
+            self.output.encoder(*self.session.protocol).count(removed);
             return Ok(());
         }
         let rules = words.split_off(3);
@@ -414,7 +413,7 @@ impl UserCommand<'_> {
             self.auth.caller.knows(&changed);
             self.auth.set_caller(self.session.client, None);
         }
-        Encoder::new(self.output, *self.session.protocol).ok();
+        self.output.encoder(*self.session.protocol).ok();
         Ok(())
     }
 }

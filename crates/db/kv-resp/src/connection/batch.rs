@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use bytes::Bytes;
 use engine::ReadView;
 use kv_commands::{
     Command, Context, Flags, Growth, Placement, Read, ReplyWindow, Source, Spec, returns_value,
@@ -16,9 +17,10 @@ use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::{Kind, Reply, Transaction};
 use kv_node::api::shards::Order;
 use kv_node::api::{Database, Feature, Freshness, Pipeline, ReadSet};
-use resp::{Decoder, Encoder, Request};
+use resp::{Decoder, Request};
 
 use super::notices::OwnWrites;
+use super::output::Streamed;
 use super::reads::Applied;
 use super::reruns::{Reruns, may_pass_writes};
 use super::{Connection, Next, Pending};
@@ -289,12 +291,12 @@ impl Connection {
     fn answer(&mut self, replies: &[Reply]) {
         let stats = self.frontend.stats.thread(self.thread);
         let mut decoder = Decoder::new(limits::REQUEST);
-        let mut out = Encoder::new(&mut self.output, self.protocol);
         let now_ms = || self.frontend.handle.database().now_ms();
         let mut context = Context::new(&now_ms).with_accesses(&*self.frontend);
         let (mut replies, mut reruns) = (replies.iter(), Reruns::default());
         let last_write = self.pending.iter().rposition(|it| matches!(it, Pending::Reply(..)));
         for (position, pending) in self.pending.drain(..).enumerate() {
+            let mut out = self.output.encoder(self.protocol);
             match pending {
                 Pending::Error(error) => out.error(error.text()),
                 Pending::Reply(command, shape) => match replies.next() {
@@ -319,7 +321,9 @@ impl Connection {
                                 && (!precedes_write
                                     || may_move(&self.frontend, &self.input[at..self.done])) =>
                         {
-                            reruns.push(spec, &request, &self.input[at..], out.len());
+                            reruns.add(spec, &request);
+                            let bytes = &self.input[at..][..request.consumed()];
+                            self.output.stream(Streamed::Read(Bytes::copy_from_slice(bytes)));
                         }
                         Err(error) => out.error(error.text()),
                     }
@@ -327,7 +331,6 @@ impl Connection {
             }
         }
         stats.add_hits(context.hits);
-        reruns.finish(&mut self.output, &mut self.owed);
     }
 
     /// Answers a batch that failed. Its reads may still succeed from this node's view.
@@ -340,7 +343,7 @@ impl Connection {
         };
         let stats = self.frontend.stats.thread(self.thread);
         let mut decoder = Decoder::new(limits::REQUEST);
-        let mut out = Encoder::new(&mut self.output, self.protocol);
+        let mut out = self.output.encoder(self.protocol);
         let now_ms = || database.now_ms();
         let mut context = Context::new(&now_ms).with_accesses(&*self.frontend);
         // A write with an unknown outcome may be in the view, and an earlier read must not see it.

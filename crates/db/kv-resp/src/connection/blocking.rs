@@ -16,7 +16,7 @@ use kv_node::api::Freshness;
 use kv_node::api::accounts::Caller;
 use kv_node::api::push::{Outages, Waiting};
 use push_core::{BlockingCommand, Outage, Overtime, PopSession};
-use resp::{Decoder, Encoder};
+use resp::Decoder;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -138,7 +138,7 @@ impl Connection {
             // Whatever the client does next, no node still reserves an element for this command.
             wait.waiting.leave().await;
         }
-        let mut out = Encoder::new(&mut self.output, self.protocol);
+        let mut out = self.output.encoder(self.protocol);
         match outcome {
             Ok(Some(reply)) => write_reply(&reply, command.spec.name, Shape::Plain, &mut out),
             Ok(None) => out.null_array(),

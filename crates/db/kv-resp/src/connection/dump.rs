@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::thread;
 
 use backup::export::{Destination, export};
-use bytes::BytesMut;
 use stdx::error::describe;
 use tokio::sync::mpsc;
 
@@ -31,20 +30,21 @@ pub(super) struct Dump {
 }
 
 impl Dump {
-    /// Appends the next part; false at the end. After an error the delimiter is never sent.
-    pub(super) async fn append_to(&mut self, output: &mut BytesMut) -> io::Result<bool> {
-        let Some(chunk) = self.chunks.recv().await else { return Ok(false) };
+    /// The start of the reply.
+    pub(super) fn head(&self) -> String {
+        format!("$EOF:{}\r\n", self.delimiter)
+    }
+
+    /// The next part; `None` at the end. After an error the delimiter is never sent.
+    pub(super) async fn next_part(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let Some(chunk) = self.chunks.recv().await else { return Ok(None) };
         let chunk = chunk.inspect_err(|it| tracing::warn!("a dump failed: {}", describe(it)))?;
-        output.extend_from_slice(chunk.as_deref().unwrap_or(self.delimiter.as_bytes()));
-        Ok(true)
+        Ok(Some(chunk.unwrap_or_else(|| self.delimiter.clone().into_bytes())))
     }
 }
 
-/// Starts a dump, and writes the head of the reply.
-pub(super) async fn begin(
-    frontend: &Frontend,
-    output: &mut BytesMut,
-) -> Result<Dump, CommandError> {
+/// Starts a dump.
+pub(super) async fn begin(frontend: &Frontend) -> Result<Dump, CommandError> {
     let busy = CommandError::fixed("TRYAGAIN this node is sending too many dumps: try another one");
     let permit = Arc::clone(&frontend.dumps).try_acquire_owned().map_err(|_| busy)?;
     frontend.handle.database().backup_barrier().await.map_err(CommandError::of_read)?;
@@ -60,9 +60,7 @@ pub(super) async fn begin(
         drop(sink.0.blocking_send(done.map(|_| None)));
     };
     thread::Builder::new().name("dump".to_owned()).spawn(convert).map_err(CommandError::generic)?;
-    let delimiter = random::hex(40);
-    output.extend_from_slice(format!("$EOF:{delimiter}\r\n").as_bytes());
-    Ok(Dump { chunks: receiver, delimiter })
+    Ok(Dump { chunks: receiver, delimiter: random::hex(40) })
 }
 
 struct Sink(mpsc::Sender<Chunk>);

@@ -20,15 +20,15 @@ use kv_core::staging::Tail;
 use kv_core::{Batch, Reply, ReplyError, SlotSet};
 use kv_node::api::accounts::scope_tokens;
 use kv_node::api::{Database, Feature, Freshness, ReadSet, ReplyStream, Staging};
-use resp::{Encoder, Request};
+use resp::Request;
 
 use super::batch::placement;
 use super::notices::OwnWrites;
 use super::once::KeptTerms;
+use super::output::Streamed;
 use super::overflow::Forecast;
-use super::owed::Owed;
 use super::reads::Applied;
-use super::transaction::{NOT_IN_TRANSACTION, Queue, for_each_in};
+use super::transaction::{Ending, NOT_IN_TRANSACTION, Queue, for_each_in};
 use super::watched::Watched;
 use super::{Connection, check, overflow};
 use crate::databases::{self, selected_by};
@@ -294,7 +294,7 @@ impl Connection {
         queue: &Arc<Queue>,
         watched: &Watched,
         terms: &KeptTerms,
-    ) -> Result<(), CommandError> {
+    ) -> Result<Ending, CommandError> {
         let frontend = Arc::clone(&self.frontend);
         let database = frontend.handle.database();
         let (shared, selected) =
@@ -316,8 +316,8 @@ impl Connection {
         }
         let writes = plan.writes || terms.has_fence();
         let fits_a_view = !writes && !plan.excludes_view && plan.parts.len() <= BATCH_COMMANDS_MAX;
-        if fits_a_view && self.answer_from_a_view(queue, &plan, watched).await? {
-            return Ok(());
+        if fits_a_view && let Some(ending) = self.answer_from_a_view(queue, &plan, watched).await? {
+            return Ok(ending);
         }
         let is_upgraded = database.supports(Feature::Level11);
         if let Some(name) = plan.listing.filter(|_| writes && !is_upgraded) {
@@ -338,49 +338,46 @@ impl Connection {
             Some(Reply::Transaction(done))
                 if !writes && plan.needs_rerun(database, &done.replies) =>
             {
-                return Box::pin(self.execute_optimistically(queue, watched)).await;
+                Box::pin(self.execute_optimistically(queue, watched)).await
             }
             Some(Reply::Transaction(done)) if done.succeeded => {
                 let watched = (!writes).then_some(watched);
                 self.write_replies(queue, &plan, watched, Results::Replies(&done.replies));
+                Ok(Ending::Answered)
             }
-            Some(Reply::Transaction(_)) => {
-                Encoder::new(&mut self.output, self.protocol).null_array();
-            }
+            Some(Reply::Transaction(_)) => Ok(Ending::Discarded),
             Some(reply) if (!writes || terms.is_empty()) && needs_executor(database, &reply) => {
-                return Box::pin(self.execute_optimistically(queue, watched)).await;
+                Box::pin(self.execute_optimistically(queue, watched)).await
             }
-            Some(Reply::Error(error)) => return Err(CommandError::of_reply(error, "exec")),
-            _ => return Err(CommandError::NO_REPLY),
+            Some(Reply::Error(error)) => Err(CommandError::of_reply(error, "exec")),
+            _ => Err(CommandError::NO_REPLY),
         }
-        Ok(())
     }
 
-    /// Answers a read-only transaction from one view. False if it must be routed.
+    /// Answers a read-only transaction from one view. `None` if it must be routed.
     async fn answer_from_a_view(
         &mut self,
         queue: &Queue,
         plan: &Plan,
         watched: &Watched,
-    ) -> Result<bool, CommandError> {
+    ) -> Result<Option<Ending>, CommandError> {
         let frontend = Arc::clone(&self.frontend);
         let view =
             frontend.handle.database().reads(Freshness::Linearizable).view(|| ReadSet::Everything);
-        let Some(view) = view.await.map_err(CommandError::of_read)? else { return Ok(false) };
+        let Some(view) = view.await.map_err(CommandError::of_read)? else { return Ok(None) };
         match watched.holds(&view)? {
-            Some(true) => {
-                let (start, selected) = (self.output.len(), self.client.database());
-                if !self.write_replies(queue, plan, Some(watched), Results::View(&view)) {
-                    // Of the commands that run under a view, only `SELECT` has an effect.
-                    self.output.truncate(start);
-                    self.client.select(selected);
-                    return Ok(false);
-                }
-            }
-            Some(false) => Encoder::new(&mut self.output, self.protocol).null_array(),
-            None => return Ok(false),
+            Some(true) => {}
+            Some(false) => return Ok(Some(Ending::Discarded)),
+            None => return Ok(None),
         }
-        Ok(true)
+        let (start, selected) = (self.output.mark(), self.client.database());
+        if self.write_replies(queue, plan, Some(watched), Results::View(&view)) {
+            return Ok(Some(Ending::Answered));
+        }
+        // Of the commands that run under a view, none is deferred, and only `SELECT` has an effect.
+        self.output.rewind(start);
+        self.client.select(selected);
+        Ok(None)
     }
 
     /// `watched` is given if the transaction may run again, to stream its replies. Returns false
@@ -393,18 +390,19 @@ impl Connection {
         mut results: Results<'_, '_>,
     ) -> bool {
         let (frontend, user) = (&*self.frontend, self.auth.user());
-        let mut out = Encoder::new(&mut self.output, self.protocol);
+        let (output, protocol) = (&mut self.output, self.protocol);
         let mut session = Session { frontend, client: &self.client, protocol: &mut self.protocol };
         let now_ms = || frontend.handle.database().now_ms();
         let mut context = Context::new(&now_ms).with_accesses(frontend);
         let mut parts = plan.parts.iter();
-        let (start, end, mut is_cut) = (out.len(), out.len() + REPLY_BYTES_MAX, false);
-        out.array(parts.len());
+        let (mark, start, mut is_cut) = (output.mark(), output.bytes(), false);
+        output.encoder(protocol).array(parts.len());
         queue.for_each(|request| {
-            let out = &mut out;
+            let is_full = output.bytes() > start + REPLY_BYTES_MAX;
+            let out = &mut output.encoder(protocol);
             let result = match parts.next() {
                 Some(Part::Read(..) | Part::Listing(..))
-                    if out.len() > end && matches!(results, Results::View(_)) =>
+                    if is_full && matches!(results, Results::View(_)) =>
                 {
                     Err(CommandError::REPLY_TOO_LARGE)
                 }
@@ -427,7 +425,12 @@ impl Connection {
                     results.list(listing, &is_visible).map(|it| it.write(out))
                 }
                 // A local command cannot close or pause the connection from here.
-                Some(Part::Local(command)) => session.run_queued(*command, request, out, end),
+                Some(Part::Local(command)) => {
+                    match session.run_queued(*command, request, out, is_full) {
+                        Ok(Some(job)) => return output.defer(protocol, *job),
+                        other => other.map(drop),
+                    }
+                }
                 Some(Part::Unwatch) => {
                     out.ok();
                     Ok(())
@@ -440,11 +443,15 @@ impl Connection {
                 out.error(error.text());
             }
         });
-        is_cut |= out.len() - start > ReplyStream::scaled_bytes_max(frontend.handle.database());
+        let bytes_max = ReplyStream::scaled_bytes_max(frontend.handle.database());
+        is_cut |= output.bytes().saturating_sub(start) > bytes_max;
         let is_cut = is_cut && frontend.handle.database().supports(Feature::Level11);
         if let Some(watched) = watched.filter(|_| is_cut && plan.has_only_reads()) {
-            out.truncate(start);
-            self.owed.push(Owed::Transaction(queue.segments.concat().into(), watched.keys.clone()));
+            output.rewind(mark);
+            output.stream(Streamed::Transaction(
+                queue.segments.concat().into(),
+                watched.keys.clone(),
+            ));
         }
         frontend.stats.thread(self.thread).add_hits(context.hits);
         !is_cut || plan.has_only_reads()

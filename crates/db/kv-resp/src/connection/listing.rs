@@ -49,7 +49,7 @@ impl Connection {
             Err(error) => Err(error),
         };
         match reply {
-            Ok(reply) => self.output.unsplit(reply),
+            Ok(reply) => self.output.append(reply),
             Err(error) => self.refuse(error),
         }
         let (stats, now) = (self.frontend.stats.thread(self.thread), Instant::now());

@@ -9,7 +9,7 @@ use accounts::commands::Access;
 use kv_commands::arguments::unsigned;
 use kv_node::api::accounts::{Bounds, Caller, Permissions};
 use kv_node::api::push::{Awaited, Outages, PushQueue};
-use resp::{Encoder, Request};
+use resp::Request;
 
 use super::Connection;
 use crate::error::{CommandError, FromNode as _};
@@ -74,7 +74,7 @@ impl Connection {
         };
         match taken.and_then(|taken| taken.map_err(CommandError::of_lock)) {
             Ok(token) => {
-                let mut out = Encoder::new(&mut self.output, self.protocol);
+                let mut out = self.output.encoder(self.protocol);
                 match token {
                     Some(token) => out.integer(i64::try_from(token).unwrap_or(i64::MAX)),
                     None => out.null(),

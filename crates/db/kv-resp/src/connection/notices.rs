@@ -9,7 +9,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use kv_commands::{Command, Flags, Role, Spec};
+use kv_commands::{Command, Flags, Spec};
 use kv_core::{Batch, Reply};
 use kv_node::api::push::{Cluster, Kind, Message, Notice};
 use resp::{Encoder, Protocol, Request};
@@ -18,8 +18,7 @@ use super::{Connection, Rejected};
 use crate::clients::Client;
 use crate::commands::write_killed;
 use crate::error::{CommandError, FromNode as _};
-use crate::limits;
-use crate::pushes::{Deferred, Job, Pushes, Tracking};
+use crate::pushes::{Job, Pushes, Tracking};
 use crate::session::Frontend;
 
 /// The longest time for which notices wait for the reply to a blocking pop.
@@ -32,7 +31,6 @@ pub(super) struct Mode {
     is_restricted: bool,
     pub(super) is_tracking: bool,
     pub(super) is_no_loop: bool,
-    pub(super) deferred: usize,
 }
 
 impl Mode {
@@ -43,28 +41,21 @@ impl Mode {
             is_restricted: protocol == Protocol::Resp2 && pushes.is_subscribed(),
             is_tracking: pushes.tracking.is_some(),
             is_no_loop: pushes.tracking.as_ref().is_some_and(|it| it.no_loop),
-            deferred: pushes.deferred.len(),
         }
     }
 
-    /// Checks a request against the mode, and tracks the keys that it reads. `None` if deferred
-    /// commands must complete first.
+    /// Checks a request against the mode, and tracks the keys that it reads.
     #[inline]
     pub(super) fn admit(
         self,
         (frontend, client): (&Frontend, &Client),
         command: Command,
         request: &Request<'_>,
-    ) -> Result<Option<Command>, Rejected> {
+    ) -> Result<Command, Rejected> {
         if self == Self::default() {
-            return Ok(Some(command));
+            return Ok(command);
         }
-        let Spec { name, flags, role, .. } = command.spec;
-        let joins =
-            matches!(role, Role::Publish { .. }) && self.deferred < limits::BATCH_COMMANDS_MAX;
-        if self.deferred > 0 && !joins {
-            return Ok(None);
-        }
+        let Spec { name, flags, .. } = command.spec;
         if self.is_restricted && !flags.has(Flags::WHILE_SUBSCRIBED) {
             return Err(Rejected::Error(CommandError::new(format!(
                 "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT \
@@ -74,7 +65,7 @@ impl Mode {
         if self.is_tracking {
             track(frontend, client, command.spec, request);
         }
-        Ok(Some(command))
+        Ok(command)
     }
 
     /// Ends the client's subscriptions, tracking and monitoring.
@@ -180,68 +171,59 @@ impl Connection {
         }
         let may_see = |key: &[u8]| caller.who().is_some_and(|it| it.user.may_see(key));
         let pushes = self.client.pushes.lock();
-        self.mute.cut(&mut self.output);
-        let mut out = Encoder::new(&mut self.output, self.protocol);
-        for mut notice in mailbox.take() {
-            if let Notice::InvalidateMany(keys) = &mut notice {
-                keys.retain(|key| may_see(key));
+        self.output.notify(self.protocol, |out| {
+            for mut notice in mailbox.take() {
+                if let Notice::InvalidateMany(keys) = &mut notice {
+                    keys.retain(|key| may_see(key));
+                }
+                if revealed_key(&notice).is_none_or(may_see) {
+                    write_notice(&notice, &pushes, out);
+                }
             }
-            if revealed_key(&notice).is_none_or(may_see) {
-                write_notice(&notice, &pushes, &mut out);
-            }
-        }
-        self.mute.keep(self.output.len());
+        });
     }
 
-    /// Runs the deferred jobs in order, and inserts their replies into the output.
+    /// Runs the jobs of the deferred replies, if there are any.
+    #[inline]
     pub(super) async fn complete_deferred(&mut self) {
-        let deferred = core::mem::take(&mut self.client.pushes.lock().deferred);
-        let (written, mut copied) = (self.output.split(), 0);
-        let mut copy_through = |at: usize, output: &mut BytesMut| {
-            output.extend_from_slice(written.get(copied..at).unwrap_or_default());
-            copied = at;
-        };
-        let (mut deferred, mut counts) = (deferred.into_iter(), Vec::new().into_iter());
-        while let Some(Deferred { at, protocol, job }) = deferred.next() {
-            copy_through(at, &mut self.output);
-            let result = match job {
-                Job::Publish(first) => {
-                    if counts.len() == 0 {
-                        let messages = consecutive_messages(first, deferred.as_slice());
-                        let database = self.frontend.handle.database();
-                        counts = database.publish(messages).await.into_iter();
-                    }
-                    let count = counts.next().map_or(0, u64::cast_signed);
-                    Encoder::new(&mut self.output, protocol).integer(count);
-                    Ok(())
-                }
-                job => {
-                    let mut out = Encoder::new(&mut self.output, protocol);
-                    run_job(job, &self.frontend, &self.client, &mut out).await
-                }
-            };
-            if let Err(error) = result {
-                self.frontend.stats.thread(self.thread).errors.add(1);
-                Encoder::new(&mut self.output, protocol).error(error.text());
-            }
+        if self.output.deferred_count() > 0 {
+            Box::pin(self.run_jobs()).await;
         }
-        copy_through(written.len(), &mut self.output);
+    }
+
+    async fn run_jobs(&mut self) {
+        let mut jobs = self.output.take_jobs().into_iter();
+        let mut replies = Vec::with_capacity(jobs.len());
+        let (mut counts, mut reply) = (Vec::new().into_iter(), BytesMut::new());
+        while let Some((protocol, job)) = jobs.next() {
+            let mut out = Encoder::new(&mut reply, protocol);
+            if let Job::Publish(first) = job {
+                if counts.len() == 0 {
+                    let messages = consecutive_messages(first, jobs.as_slice());
+                    counts = self.frontend.handle.database().publish(messages).await.into_iter();
+                }
+                out.integer(counts.next().map_or(0, u64::cast_signed));
+            } else if let Err(error) = run_job(job, &self.frontend, &self.client, &mut out).await {
+                self.frontend.stats.thread(self.thread).errors.add(1);
+                out.error(error.text());
+            }
+            replies.push(reply.split());
+        }
+        self.output.complete(replies);
         self.mode = Mode::of(&self.client, self.protocol);
     }
 }
 
 /// Waits for the invalidations of a connection's writes, and puts its own behind their replies.
 pub(super) async fn add_invalidations(connection: &mut Connection) {
-    if connection.mode.deferred > 0 {
-        connection.complete_deferred().await;
-    }
+    connection.complete_deferred().await;
     let written = core::mem::take(&mut connection.written);
     written.until_invalidated(connection.frontend.handle.database()).await;
     connection.write_notices();
 }
 
-fn consecutive_messages(first: Message, rest: &[Deferred]) -> Vec<Message> {
-    let others = rest.iter().map_while(|deferred| match &deferred.job {
+fn consecutive_messages(first: Message, rest: &[(Protocol, Job)]) -> Vec<Message> {
+    let others = rest.iter().map_while(|(_, job)| match job {
         Job::Publish(message) => Some(message.clone()),
         _ => None,
     });

@@ -37,8 +37,8 @@ impl Connection {
         if self.mode.is_tracking && self.transaction.is_none() {
             Consumed::since(self, self.marks.shown).end_caching();
         }
-        if self.mute.is_skipping() && self.marks.shown < self.done {
-            self.mute.count_request();
+        if self.output.is_skipping() && self.marks.shown < self.done {
+            self.output.count_request();
         }
         if self.frontend.eviction().is_recording()
             || self.frontend.handle.database().broker().has_caches()

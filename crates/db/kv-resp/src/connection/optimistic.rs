@@ -5,12 +5,12 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use kv_commands::{Command, Control, Handler};
-use resp::{Decoder, Encoder};
+use resp::Decoder;
 
 use super::redirect::admit_here;
-use super::transaction::{NOT_IN_TRANSACTION, Queue};
+use super::transaction::{Ending, NOT_IN_TRANSACTION, Queue};
 use super::watched::Watched;
-use super::{Connection, check, owed};
+use super::{Connection, check};
 use crate::error::CommandError;
 use crate::executor::{Caller, Work};
 use crate::limits;
@@ -46,7 +46,7 @@ impl Connection {
             && let Ok(command) = admit_here(&self.frontend, &self.client, &self.auth, &request)
             && command.spec.runs_script()
             // `CLIENT CACHING` and `CLIENT REPLY SKIP` apply to one request.
-            && !(self.mode.is_tracking || self.mute.is_skipping())
+            && !(self.mode.is_tracking || self.output.is_skipping())
         {
             end += request.consumed();
             ends.push((command, end));
@@ -65,7 +65,7 @@ impl Connection {
             let stats = self.frontend.stats.thread(self.thread);
             stats.spend(command.index, share);
             match reply {
-                Ok(reply) => self.output.unsplit(reply),
+                Ok(reply) => self.output.append(reply),
                 Err(error) => self.refuse(error),
             }
         }
@@ -77,38 +77,35 @@ impl Connection {
         &mut self,
         queue: &Queue,
         watched: &Watched,
-    ) -> Result<(), CommandError> {
+    ) -> Result<Ending, CommandError> {
         let requests = queue.segments.clone();
         let work = Work::Transaction(self.caller(), requests, watched.keys.clone());
         let outcome = self.frontend.run_optimistically(work).await?;
-        let out = &mut Encoder::new(&mut self.output, self.protocol);
         if outcome.is_discarded {
-            out.null_array();
-            return Ok(());
+            return Ok(Ending::Discarded);
         }
-        let frontend = &*self.frontend;
+        let (frontend, output, protocol) = (&*self.frontend, &mut self.output, self.protocol);
         let mut session = Session { frontend, client: &self.client, protocol: &mut self.protocol };
-        // Local commands refer to offsets in the output, so no reply before one can be moved.
-        let copied = outcome.encoded.iter().rposition(Option::is_none).map_or(0, |at| at + 1);
         let mut replies = outcome.encoded.into_iter();
-        let end = out.len() + kv_commands::REPLY_BYTES_MAX;
-        out.array(replies.len());
-        let mut head = replies.by_ref().take(copied);
+        let end = output.bytes() + kv_commands::REPLY_BYTES_MAX;
+        output.encoder(protocol).array(replies.len());
         queue.for_each(|request| {
-            let Some(reply) = head.next() else { return };
+            let Some(reply) = replies.next() else { return };
             if let Some(reply) = reply {
-                return out.raw(&reply);
+                return output.append(reply);
             }
+            let (is_full, out) = (output.bytes() > end, &mut output.encoder(protocol));
             let result = match check(frontend, request).map(|it| (it, it.spec.handler)) {
-                Ok((command, Handler::Local)) => session.run_queued(command, request, out, end),
+                Ok((command, Handler::Local)) => session.run_queued(command, request, out, is_full),
                 Ok((_, Handler::Control(Control::Unwatch))) => return out.ok(),
                 _ => Err(NOT_IN_TRANSACTION),
             };
-            result.unwrap_or_else(|error| out.error(error.text()));
+            match result {
+                Ok(None) => {}
+                Ok(Some(job)) => output.defer(protocol, *job),
+                Err(error) => out.error(error.text()),
+            }
         });
-        for reply in replies.flatten() {
-            owed::append(&mut self.output, &mut self.owed, reply);
-        }
-        Ok(())
+        Ok(Ending::Answered)
     }
 }

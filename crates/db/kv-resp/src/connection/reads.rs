@@ -15,7 +15,7 @@ use resp::{Decoder, Encoder, Request};
 
 use super::Connection;
 use super::auth::admit;
-use super::owed::Owed;
+use super::output::Streamed;
 use crate::error::{CommandError, FromNode as _};
 use crate::limits::{self, VIEW_TIME_MAX};
 
@@ -38,6 +38,17 @@ impl Records for Applied<'_, '_> {
         let found = self.0.get_page(key).map_err(CommandError::storage)?;
         Ok(found.map(|found| (found.meta, found.value)))
     }
+}
+
+/// Why a series of reads has ended.
+#[derive(Eq, PartialEq)]
+enum Stop {
+    /// The next request needs something else.
+    Done,
+    /// They take too long.
+    Late,
+    /// The reply to the last one, which is this request, must be streamed.
+    Large(Bytes),
 }
 
 impl Connection {
@@ -63,8 +74,8 @@ impl Connection {
         // Only `step` redirects, and reads from several views may be reordered.
         let is_single =
             !guard.is_atomic() && (frontend.redirects || frontend.order == Order::Strict);
-        let (done, written, mut is_first) = (self.done, self.output.len(), true);
-        let is_late = self.answer_reads(|spec, read, request, context, encoder| {
+        let (done, written, mut is_first) = (self.done, self.output.mark(), true);
+        let stop = self.answer_reads(|spec, read, request, context, encoder| {
             if is_single && !core::mem::take(&mut is_first) {
                 return None;
             }
@@ -75,12 +86,15 @@ impl Connection {
         });
         let fallback = guard.fallback();
         if self.done > done && guard.confirm() {
-            return Ok(is_late);
+            if let Stop::Large(request) = stop {
+                self.output.stream(Streamed::Read(request));
+                return Ok(false);
+            }
+            return Ok(stop == Stop::Late);
         }
         // Discard the unconfirmed replies, so that their requests run again.
         self.done = done;
-        self.output.truncate(written);
-        self.owed.clear();
+        self.output.rewind(written);
         self.decoder.restart();
         Err(fallback)
     }
@@ -103,8 +117,7 @@ impl Connection {
         }
     }
 
-    /// Answers the reads that the input begins with, until `answer` declines one. Returns true if
-    /// it stops because they take too long.
+    /// Answers the reads that the input begins with, until `answer` declines one.
     fn answer_reads(
         &mut self,
         mut answer: impl FnMut(
@@ -114,18 +127,19 @@ impl Connection {
             &mut Context<'_>,
             &mut Encoder<'_>,
         ) -> Option<Result<(), CommandError>>,
-    ) -> bool {
+    ) -> Stop {
         let end = readable_end(self);
         let bytes_max = ReplyStream::scaled_bytes_max(self.frontend.handle.database());
         let stats = self.frontend.stats.thread(self.thread);
-        let mut encoder = Encoder::new(&mut self.output, self.protocol);
+        let is_single = self.mode.is_tracking || self.output.is_skipping();
+        let mut encoder = self.output.encoder(self.protocol);
         let now_ms = || self.frontend.handle.database().now_ms();
         let mut context = Context::new(&now_ms).with_accesses(&*self.frontend);
         let began = Instant::now();
-        let (mut last, mut since, mut is_late) = (None, began, false);
+        let (mut last, mut since, mut stop) = (None, began, Stop::Done);
         for _ in 0..limits::READS_PER_VIEW_MAX {
             let before = encoder.len();
-            if before >= limits::OUTPUT_BYTES_MAX || self.done >= end || !self.owed.is_empty() {
+            if before >= limits::OUTPUT_BYTES_MAX || self.done >= end || stop != Stop::Done {
                 break;
             }
             let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
@@ -139,19 +153,16 @@ impl Connection {
                 }
                 break;
             }
-            let Ok(command) = admit(&self.frontend, &self.auth, &request) else {
-                break;
-            };
-            let Handler::Read(read) = command.spec.handler else {
-                break;
-            };
+            let Ok(command) = admit(&self.frontend, &self.auth, &request) else { break };
+            let Handler::Read(read) = command.spec.handler else { break };
             // These need `step`, which has seen only the first read.
-            let is_special = self.mode.is_tracking
-                || self.mute.is_skipping()
-                || command.spec.flags.has(Flags::BLOCKING.with(Flags::READS_ACCESSES));
+            let is_special =
+                is_single || command.spec.flags.has(Flags::BLOCKING.with(Flags::READS_ACCESSES));
             let may_wait = last.is_some() && !is_special && !command.spec.flags.has(Flags::FAST);
-            is_late = may_wait && began.elapsed() >= VIEW_TIME_MAX;
-            if is_late || is_special && last.is_some() {
+            if may_wait && began.elapsed() >= VIEW_TIME_MAX {
+                stop = Stop::Late;
+            }
+            if stop == Stop::Late || is_special && last.is_some() {
                 break;
             }
             let Some(result) = answer(command.spec, read, &request, &mut context, &mut encoder)
@@ -161,7 +172,7 @@ impl Connection {
             if result == Err(CommandError::ANSWER_TOO_LARGE) || encoder.len() - before > bytes_max {
                 encoder.truncate(before);
                 let bytes = &self.input[self.done..][..request.consumed()];
-                self.owed.push(Owed::Read(Bytes::copy_from_slice(bytes)));
+                stop = Stop::Large(Bytes::copy_from_slice(bytes));
             } else if let Err(error) = result {
                 encoder.error(error.text());
                 stats.errors.add(1);
@@ -177,7 +188,7 @@ impl Connection {
                 since = now;
             }
         }
-        let Some(index) = last else { return false };
+        let Some(index) = last else { return stop };
         self.client.last_command.store(index, Ordering::Relaxed);
         stats.add_hits(context.hits);
         let now = Instant::now();
@@ -185,7 +196,7 @@ impl Connection {
         stats.reads.record(now - self.arrived);
         self.read_time += now - began;
         self.took(now - began);
-        is_late
+        stop
     }
 }
 

@@ -5,18 +5,15 @@
 
 use std::collections::BTreeSet;
 
-use bytes::{Bytes, BytesMut};
 use kv_commands::{CommandTable, Handler, Lookup, Spec};
 use resp::{Decoder, Request};
 
-use super::owed::Owed;
 use crate::limits;
 
 /// The reads of one batch that run again.
 #[derive(Default)]
 pub(super) struct Reruns {
-    /// Each request, after the offset in the output at which its reply belongs.
-    reads: Vec<(usize, Bytes)>,
+    has_any: bool,
     keys: BTreeSet<Vec<u8>>,
 }
 
@@ -24,24 +21,13 @@ impl Reruns {
     /// Whether a read must run again too, or it could return an earlier state than one before it.
     #[inline]
     pub(super) fn affect(&self, spec: &Spec, request: &Request<'_>, precedes_write: bool) -> bool {
-        !self.reads.is_empty()
+        self.has_any
             && (!precedes_write || spec.keys_of(request).any(|key| self.keys.contains(key)))
     }
 
-    /// Adds the request that `input` begins with.
-    pub(super) fn push(&mut self, spec: &Spec, request: &Request<'_>, input: &[u8], offset: usize) {
+    pub(super) fn add(&mut self, spec: &Spec, request: &Request<'_>) {
         self.keys.extend(spec.keys_of(request).map(<[u8]>::to_vec));
-        self.reads.push((offset, Bytes::copy_from_slice(&input[..request.consumed()])));
-    }
-
-    /// Takes the replies after the first of these reads from the output.
-    #[inline]
-    pub(super) fn finish(self, output: &mut BytesMut, owed: &mut Vec<Owed>) {
-        let first = owed.len();
-        for (offset, request) in self.reads.into_iter().rev() {
-            owed.extend([Owed::Encoded(output.split_off(offset)), Owed::Read(request)]);
-        }
-        owed[first..].reverse();
+        self.has_any = true;
     }
 }
 

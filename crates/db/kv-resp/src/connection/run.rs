@@ -71,7 +71,7 @@ impl Connection {
                 Next::Fetch(reads) => {
                     self.frontend.handle.database().reads(self.freshness()).fetch(&reads).await;
                 }
-                Next::Stream => Box::pin(self.send_owed()).await?,
+                Next::Stream => Box::pin(self.send_streams()).await?,
                 Next::Deferred => self.complete_deferred().await,
                 Next::Block(command, blocking) => {
                     if !Box::pin(self.block(command, *blocking)).await? {

@@ -8,7 +8,6 @@ use kv_commands::arguments::is;
 use kv_core::SlotSet;
 use kv_node::api::Handle;
 use kv_node::api::shards::{Configuration, ShardError};
-use resp::Encoder;
 use stdx::{GroupId, NodeId};
 
 use super::Connection;
@@ -40,7 +39,7 @@ impl Connection {
                 protocol: &mut self.protocol,
             };
             let protocol = *session.protocol;
-            let mut out = Encoder::new(&mut self.output, protocol);
+            let mut out = self.output.encoder(protocol);
             migration_status(&session, &request, &mut out);
             self.done += request.consumed();
             return;
@@ -51,7 +50,7 @@ impl Connection {
             Ok(requested) => change(&self.frontend.handle, requested).await,
             Err(error) => Err(error),
         };
-        let mut out = Encoder::new(&mut self.output, self.protocol);
+        let mut out = self.output.encoder(self.protocol);
         match result {
             // Redis replies with a task id, by which the client can poll the status.
             Ok(number) if control == Control::Migration && is(&words[2], "IMPORT") => {

@@ -5,7 +5,6 @@ use core::pin::Pin;
 use core::task::{Context, Poll, Waker, ready};
 use std::io;
 
-use bytes::{Buf as _, BytesMut};
 use kv_node::api::accounts::UNAUTHENTICATED_REQUEST_BYTES_MAX;
 use listen::{Held, QuotaExceeded, Stream};
 use resp::Decoder;
@@ -13,7 +12,7 @@ use tokio::io::AsyncWrite as _;
 use tokio::time::{Sleep, sleep};
 
 use super::backlog::Backlog;
-use super::mute::Mute;
+use super::output::Output;
 use crate::clients::Client;
 use crate::limits;
 
@@ -76,8 +75,7 @@ impl Socket {
 /// One flush of the output.
 pub(super) struct Sender<'a> {
     pub(super) socket: &'a mut Socket,
-    pub(super) output: &'a mut BytesMut,
-    pub(super) mute: &'a mut Mute,
+    pub(super) output: &'a mut Output,
     pub(super) client: &'a Client,
     pub(super) is_authenticated: bool,
     pub(super) request_bytes: usize,
@@ -86,16 +84,13 @@ pub(super) struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    /// Writes the output.
+    /// Writes the output, up to its first slot that is not ready.
     #[inline]
     pub(super) fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while !self.output.is_empty() {
-            match Pin::new(self.socket.stream()).poll_write(context, self.output)? {
+        while let bytes @ [_, ..] = self.output.sendable() {
+            match Pin::new(self.socket.stream()).poll_write(context, bytes)? {
                 Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                Poll::Ready(sent) => {
-                    self.output.advance(sent);
-                    self.mute.keep(self.output.len());
-                }
+                Poll::Ready(sent) => self.output.advance(sent),
                 Poll::Pending => return self.poll_stalled(context).map(Err),
             }
             self.stall = None;
@@ -125,7 +120,7 @@ impl Sender<'_> {
             if self.socket.backlog.bytes() > limits::BACKLOG_BYTES_MAX {
                 break format!("more than {} MiB are waiting", limits::BACKLOG_BYTES_MAX >> 20);
             }
-            if let Err(error) = self.socket.hold(self.request_bytes + self.output.len()) {
+            if let Err(error) = self.socket.hold(self.request_bytes + self.output.bytes()) {
                 break error.to_string();
             }
         };

@@ -5,7 +5,7 @@ use core::time::Duration;
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use kv_commands::{Context, Handler, Method, Placement, Read, Spec, StreamedReply, Walk};
 use kv_core::{Batch, Command, Compare, Reply, SlotSet};
 use kv_node::api::{Database, Feature, Freshness, ReplyStream};
@@ -13,7 +13,7 @@ use resp::{Decoder, Encoder, Request};
 use tokio::time::timeout;
 
 use super::database::scoped;
-use super::owed::{Owed, States};
+use super::output::{States, Streamed};
 use super::{Connection, check};
 use crate::error::CommandError;
 use crate::executor::Work;
@@ -75,40 +75,43 @@ impl Plan {
     }
 }
 
+/// The part of a streamed reply that is not in the output yet.
+#[derive(Default)]
+struct Unsent {
+    bytes: BytesMut,
+    /// The client has an earlier part, so an error can no longer replace the reply.
+    has_begun: bool,
+}
+
 impl Connection {
-    /// Sends the replies that the connection owes. It must close if one breaks off.
-    pub(super) async fn send_owed(&mut self) -> io::Result<()> {
-        self.owed.reverse();
-        while !self.owed.is_empty() {
-            // It charges those that are still listed to the client's quota.
+    /// Sends the streamed replies. The connection must close if one breaks off.
+    pub(super) async fn send_streams(&mut self) -> io::Result<()> {
+        while self.output.has_streams() {
             self.flush().await?;
-            let Some(owed) = self.owed.pop() else { break };
-            let mut has_sent = false;
-            let outcome = match owed {
-                Owed::Read(request) => send(self, &request, None, &mut has_sent).await,
-                Owed::Write(request) => execute(self, request, None).await,
-                Owed::Transaction(requests, watched) => {
-                    send(self, &requests, Some(&watched), &mut has_sent).await
-                }
-                Owed::Encoded(replies) => {
-                    self.output.unsplit(replies);
-                    Ok(())
+            let requests = self.output.next_stream().expect("all earlier output is sent");
+            let mut unsent = Unsent::default();
+            let outcome = match requests {
+                Streamed::Read(request) => send(self, &request, None, &mut unsent).await,
+                Streamed::Write(request) => execute(self, request, None, &mut unsent).await,
+                Streamed::Transaction(requests, watched) => {
+                    send(self, &requests, Some(&watched), &mut unsent).await
                 }
             };
             match outcome {
                 Ok(()) => {}
                 Err(Failure::Client(error)) => return Err(error),
-                Err(Failure::Read(error)) if has_sent => {
+                Err(Failure::Read(error)) if unsent.has_begun => {
                     tracing::warn!("closing Redis client {}: {}", self.client.peer, error.text());
                     return Err(io::Error::other(String::from(error)));
                 }
                 Err(Failure::Read(error)) => {
-                    self.output.clear();
-                    self.refuse(error);
+                    self.frontend.stats.thread(self.thread).errors.add(1);
+                    unsent.bytes.clear();
+                    Encoder::new(&mut unsent.bytes, self.protocol).error(error.text());
                 }
             }
+            self.output.end_stream(unsent.bytes);
         }
-        self.owed.shrink_to_fit();
         Ok(())
     }
 }
@@ -117,7 +120,7 @@ async fn send(
     connection: &mut Connection,
     encoded: &[u8],
     watched: Option<&States>,
-    has_sent: &mut bool,
+    unsent: &mut Unsent,
 ) -> Result<(), Failure> {
     let frontend = Arc::clone(&connection.frontend);
     let (database, protocol) = (frontend.handle.database(), connection.protocol);
@@ -126,7 +129,7 @@ async fn send(
     let reads: Vec<_> = reads.each().map(|(read, _)| read).collect();
     let listings: Vec<_> = listings.each().map(|(read, _)| read).collect();
     if !reads.iter().all(|read| can_be_pinned(database, read)) {
-        return execute(connection, Bytes::copy_from_slice(encoded), watched).await;
+        return execute(connection, Bytes::copy_from_slice(encoded), watched, unsent).await;
     }
     let freshness = watched.map_or_else(|| connection.freshness(), |_| Freshness::Linearizable);
     let mut stream = ReplyStream::with_listings(database, &reads, &listings, freshness).await?;
@@ -134,10 +137,10 @@ async fn send(
         // Keys that are unchanged now were so at the instant of the read.
         let compares: Vec<_> = watched.iter().map(|it| Compare::unchanged(&it.0, it.1)).collect();
         if !ReplyStream::all_hold(database, compares).await? {
-            Encoder::new(&mut connection.output, protocol).null_array();
+            Encoder::new(&mut unsent.bytes, protocol).null_array();
             return Ok(());
         }
-        Encoder::new(&mut connection.output, protocol).array(parts.len());
+        Encoder::new(&mut unsent.bytes, protocol).array(parts.len());
     }
     let (mut rest, mut decoder) = (encoded, Decoder::new(limits::REQUEST));
     for (spec, part) in parts {
@@ -146,21 +149,22 @@ async fn send(
             Part::Read(read, count) => (read, count),
             Part::Listing(mut walk) => {
                 let listed = stream.next_listing().ok_or(Failure::Read(CommandError::NO_REPLY))?;
-                write_listing(connection, spec, &mut walk, &listed);
+                write_listing(connection, spec, &mut walk, &listed, unsent);
                 continue;
             }
         };
         let mut reply = StreamedReply::begin(
             (spec, read),
             request,
-            &mut Encoder::new(&mut connection.output, protocol),
+            &mut Encoder::new(&mut unsent.bytes, protocol),
         );
         while left > 0 {
             let piece = stream.next_piece().await?;
-            let is_last = reply.push(piece, &mut Encoder::new(&mut connection.output, protocol));
+            let is_last = reply.push(piece, &mut Encoder::new(&mut unsent.bytes, protocol));
             left -= usize::from(is_last.map_err(Failure::Read)?);
-            if connection.output.len() >= limits::OUTPUT_BYTES_MAX {
-                *has_sent = true;
+            if unsent.bytes.len() >= limits::OUTPUT_BYTES_MAX {
+                unsent.has_begun = true;
+                connection.output.continue_stream(unsent.bytes.split());
                 let flushed = timeout(STALL_MAX, connection.flush()).await;
                 flushed
                     .map_err(|_| "the client does not read it".to_owned())?
@@ -168,16 +172,22 @@ async fn send(
                 connection.yield_thread().await;
             }
         }
-        let out = &mut Encoder::new(&mut connection.output, protocol);
+        let out = &mut Encoder::new(&mut unsent.bytes, protocol);
         reply.end(&mut Context::new(&|| database.now_ms()), out);
     }
     Ok(())
 }
 
-fn write_listing(connection: &mut Connection, spec: &Spec, walk: &mut Walk, listed: &Reply) {
+fn write_listing(
+    connection: &Connection,
+    spec: &Spec,
+    walk: &mut Walk,
+    listed: &Reply,
+    unsent: &mut Unsent,
+) {
     let permissions = connection.frontend.handle.admission().permissions();
     let is_visible = permissions.listable(connection.auth.user(), spec.name);
-    let out = &mut Encoder::new(&mut connection.output, connection.protocol);
+    let out = &mut Encoder::new(&mut unsent.bytes, connection.protocol);
     match walk.feed(listed, &is_visible) {
         Ok(()) => walk.write(out),
         Err(error) => out.error(error.text()),
@@ -185,10 +195,12 @@ fn write_listing(connection: &mut Connection, spec: &Spec, walk: &mut Walk, list
 }
 
 /// Runs one request, or with `watched` those of a transaction.
+#[expect(clippy::needless_pass_by_ref_mut, reason = "a shared connection is not `Send`")]
 async fn execute(
     connection: &mut Connection,
     requests: Bytes,
     watched: Option<&States>,
+    unsent: &mut Unsent,
 ) -> Result<(), Failure> {
     if !connection.frontend.handle.database().supports(Feature::Level11) {
         return Err(Failure::Read(CommandError::ANSWER_TOO_LARGE));
@@ -197,14 +209,14 @@ async fn execute(
     let work = Work::Transaction(connection.caller(), vec![requests], states);
     let outcome = connection.frontend.run_optimistically(work).await.map_err(Failure::Read)?;
     if outcome.is_discarded {
-        Encoder::new(&mut connection.output, connection.protocol).null_array();
+        Encoder::new(&mut unsent.bytes, connection.protocol).null_array();
         return Ok(());
     }
     if watched.is_some() {
-        Encoder::new(&mut connection.output, connection.protocol).array(outcome.encoded.len());
+        Encoder::new(&mut unsent.bytes, connection.protocol).array(outcome.encoded.len());
     }
     for reply in outcome.encoded {
-        connection.output.unsplit(reply.ok_or(Failure::Read(CommandError::NO_REPLY))?);
+        unsent.bytes.unsplit(reply.ok_or(Failure::Read(CommandError::NO_REPLY))?);
     }
     Ok(())
 }

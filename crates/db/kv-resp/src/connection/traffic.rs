@@ -10,46 +10,38 @@ use std::time::Instant;
 
 use bytes::{Buf as _, BytesMut};
 use listen::Boxed;
-use resp::{Encoder, Protocol};
+use resp::Protocol;
 use tokio::io::AsyncReadExt as _;
 
 use super::backlog::Backlog;
 use super::observe::Marks;
-use super::owed::Owed;
 use super::socket::Sender;
 use super::{Connection, keepalive};
 use crate::limits;
 
 impl Connection {
-    /// Sends the output.
+    /// Sends the output, up to its first streamed reply.
     pub(super) async fn flush(&mut self) -> io::Result<()> {
-        if self.mode.deferred > 0 {
-            self.complete_deferred().await;
-        }
-        self.mute.cut(&mut self.output);
-        if self.output.is_empty() {
+        self.complete_deferred().await;
+        if self.output.sendable().is_empty() {
             return Ok(());
         }
-        let request_bytes = request_bytes(self) + self.owed.iter().map(Owed::bytes).sum::<usize>();
-        let refused = self.socket.hold(request_bytes + self.output.len());
+        let request_bytes = request_bytes(self);
+        let refused = self.socket.hold(request_bytes + self.output.bytes());
         if let Err(error) = &refused {
             // Replace the pending output with a final error.
             self.output.clear();
-            Encoder::new(&mut self.output, self.protocol).error(&format!("ERR {error}"));
+            self.output.encoder(self.protocol).error(&format!("ERR {error}"));
         }
-        let bytes = self.output.len();
-        let Self { socket, output, mute, client, auth, .. } = self;
+        let before = self.output.bytes();
+        let Self { socket, output, client, auth, .. } = self;
         let is_authenticated = auth.user().is_some();
         let mut sender =
-            Sender { socket, output, mute, client, is_authenticated, request_bytes, stall: None };
+            Sender { socket, output, client, is_authenticated, request_bytes, stall: None };
         poll_fn(move |context| sender.poll_send(context)).await?;
-        self.frontend.stats.thread(self.thread).bytes_out.add(bytes as u64);
-        // The capacity excludes the bytes that were sent, although they are still allocated.
-        if self.output.capacity() > limits::OUTPUT_BYTES_KEPT || bytes > limits::OUTPUT_BYTES_MAX {
-            self.output = BytesMut::new();
-        } else {
-            self.output.clear();
-        }
+        let sent = before - self.output.bytes();
+        self.frontend.stats.thread(self.thread).bytes_out.add(sent as u64);
+        self.output.shrink(sent);
         refused.map_err(io::Error::other)
     }
 
@@ -138,7 +130,7 @@ impl Connection {
         (self.input, self.socket.backlog) = (BytesMut::new(), Backlog::default());
         // The caller may be cancelled during the flush, and must not continue reading.
         self.client.stop();
-        Encoder::new(&mut self.output, self.protocol).error(error);
+        self.output.encoder(self.protocol).error(error);
         self.flush().await?;
         Ok(0)
     }
@@ -150,7 +142,7 @@ pub(super) fn is_paced(connection: &Connection) -> bool {
     let is_large = connection.transaction.as_ref().is_some_and(|it| {
         it.count > keepalive::UNPACED_COMMANDS_MAX || it.bytes > keepalive::UNPACED_BYTES_MAX
     });
-    is_large && is_output_final(connection)
+    is_large && connection.output.is_complete()
 }
 
 /// Whether the client gets heartbeats while it waits for the node.
@@ -158,27 +150,22 @@ pub(super) fn is_paced(connection: &Connection) -> bool {
 pub(super) fn has_heartbeats(connection: &Connection) -> bool {
     connection.protocol == Protocol::Resp3
         && connection.client.accepts_heartbeats.load(Ordering::Relaxed)
-        && is_output_final(connection)
-}
-
-/// Muted and deferred replies are edits of the output.
-fn is_output_final(connection: &Connection) -> bool {
-    !connection.mute.is_active() && connection.mode.deferred == 0
+        && connection.output.is_complete()
 }
 
 /// Whether the client is still sending, and hence does not wait for the output.
 pub(super) fn is_receiving(connection: &mut Connection) -> bool {
-    !connection.output.is_empty()
+    connection.output.bytes() > 0
         && (connection.done < connection.input.len() || connection.socket.has_input())
 }
 
 /// Sends the output, except for the keepalive's reserve.
 pub(super) async fn flush_surplus(connection: &mut Connection) -> io::Result<()> {
-    let surplus = connection.output.len().saturating_sub(keepalive::RESERVE_BYTES);
-    let reserve = connection.output[surplus..].to_vec();
-    connection.output.truncate(surplus);
+    let mut surplus = connection.output.take_all();
+    let reserve = surplus.split_off(surplus.len().saturating_sub(keepalive::RESERVE_BYTES));
+    connection.output.put_back(surplus);
     connection.flush().await?;
-    connection.output.extend_from_slice(&reserve);
+    connection.output.put_back(reserve);
     Ok(())
 }
 
@@ -201,14 +188,11 @@ pub(super) async fn with_keepalive(
 ) {
     let (has_heartbeats, frontend) = (has_heartbeats(connection), Arc::clone(&connection.frontend));
     let mut stream = connection.socket.stream.take().expect("no other step is running");
-    // The output stays in place, because deferred replies refer to its offsets.
-    let earlier = connection.output.to_vec();
-    let (mut unsent, mut heartbeat) = (earlier.as_slice(), &[][..]);
+    let earlier = connection.output.take_all();
+    let (mut unsent, mut heartbeat) = (&earlier[..], &[][..]);
     let running: Boxed<'_, ()> = Box::pin(async {
         step(connection).await;
-        if connection.mode.deferred > 0 {
-            connection.complete_deferred().await;
-        }
+        connection.complete_deferred().await;
     });
     let pacing = async {
         let mut sent = keepalive::trickle(&mut stream, &mut unsent).await;
@@ -230,11 +214,9 @@ pub(super) async fn with_keepalive(
     }
     let sent = earlier.len() - unsent.len();
     connection.socket.stream = Some(stream);
-    connection.output.advance(sent);
-    if !heartbeat.is_empty() {
-        let replies = core::mem::replace(&mut connection.output, heartbeat.into());
-        connection.output.unsplit(replies);
-    }
+    // At most one of the two has a rest.
+    connection.output.put_back(unsent.into());
+    connection.output.put_back(heartbeat.into());
     connection.frontend.stats.thread(connection.thread).bytes_out.add(sent as u64);
 }
 

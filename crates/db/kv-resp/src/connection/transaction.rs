@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use kv_commands::{Command, CommandTable, Control, Handler, Role};
 use kv_node::api::Staging;
-use resp::{Decoder, Encoder, Request, encode_request};
+use resp::{Decoder, Request, encode_request};
 
 use super::notices::{revoke, track};
 use super::watched::Watched;
@@ -15,6 +15,15 @@ use crate::denials::Origin;
 use crate::error::CommandError;
 pub(super) use crate::error::NOT_IN_TRANSACTION;
 use crate::limits;
+
+/// The way in which an `EXEC` has ended, unless it has failed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Ending {
+    /// Its commands have run, and the output has their replies.
+    Answered,
+    /// A watched key had changed, and nothing has run.
+    Discarded,
+}
 
 /// Commands between `MULTI` and `EXEC`.
 #[derive(Debug, Default)]
@@ -112,7 +121,7 @@ impl Connection {
         queue.push(&request, staging.map_or(usize::MAX, |it| it.chunk_bytes.min(it.bytes_max)));
         queue.selected =
             selected_by(self.frontend.handle.database(), command.spec, &request).or(queue.selected);
-        self.output.extend_from_slice(b"+QUEUED\r\n");
+        self.output.encoder(self.protocol).raw(b"+QUEUED\r\n");
     }
 
     /// Runs a command about transactions that the input begins with.
@@ -139,18 +148,18 @@ impl Connection {
         let error = match (control, open) {
             (Control::Multi, false) => {
                 self.transaction = Some(Queue::default());
-                self.output.extend_from_slice(b"+OK\r\n");
+                self.output.encoder(self.protocol).ok();
                 return None;
             }
             (Control::Discard, true) => {
                 self.transaction = None;
                 self.watched = Watched::default();
-                self.output.extend_from_slice(b"+OK\r\n");
+                self.output.encoder(self.protocol).ok();
                 return None;
             }
             (Control::Unwatch, _) => {
                 self.watched = Watched::default();
-                self.output.extend_from_slice(b"+OK\r\n");
+                self.output.encoder(self.protocol).ok();
                 return None;
             }
             (Control::Exec, true) => return Some(Next::Transaction),
@@ -168,7 +177,7 @@ impl Connection {
             _ => return None,
         };
         // These errors do not abort an open transaction.
-        Encoder::new(&mut self.output, self.protocol).error(error);
+        self.output.encoder(self.protocol).error(error);
         None
     }
 
@@ -177,7 +186,6 @@ impl Connection {
         let queue = Arc::new(self.transaction.take().unwrap_or_default().close());
         let watched = core::mem::take(&mut self.watched);
         let terms = core::mem::take(&mut self.terms);
-        let before = self.output.len();
         let (mut is_denied, mut changes_tracking) = (false, false);
         let mut commands = Vec::with_capacity(queue.count);
         for (nth, segment) in queue.segments.iter().enumerate() {
@@ -214,14 +222,13 @@ impl Connection {
         } else {
             self.execute_queue(&queue, &watched, &terms).await
         };
-        if let Err(error) = result {
-            self.output.truncate(before);
-            return self.refuse(error);
-        }
-        // After a change of a watched key, the reply is a null and nothing has run.
-        if !matches!(self.output.get(before..), Some(b"*-1\r\n" | b"_\r\n")) {
-            let calls = &self.frontend.stats.thread(self.thread).calls;
-            commands.iter().for_each(|index| calls[usize::from(*index)].add(1));
+        match result {
+            Ok(Ending::Answered) => {
+                let calls = &self.frontend.stats.thread(self.thread).calls;
+                commands.iter().for_each(|index| calls[usize::from(*index)].add(1));
+            }
+            Ok(Ending::Discarded) => self.output.encoder(self.protocol).null_array(),
+            Err(error) => return self.refuse(error),
         }
         if changes_tracking {
             // Those commands ran after the reads.

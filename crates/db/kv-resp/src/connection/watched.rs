@@ -99,7 +99,7 @@ impl Connection {
             self.watched.keys = vec![(key, Operand::Version(u64::MAX))];
         }
         match result {
-            Ok(()) => self.output.extend_from_slice(b"+OK\r\n"),
+            Ok(()) => self.output.encoder(self.protocol).ok(),
             Err(error) => self.refuse(error),
         }
     }
