@@ -46,7 +46,7 @@ pub use contact::Contact;
 pub use error::{AdminError, ExecuteError, ReadError};
 pub use group::Group;
 #[doc(hidden)]
-pub use group::propose::pause_proposals;
+pub use group::propose::{pause_proposals, transfer_time};
 pub use group::publish::{Leadership, Publication};
 #[doc(hidden)]
 pub use group::read::read_system;

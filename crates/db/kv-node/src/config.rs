@@ -107,7 +107,8 @@ pub struct Config {
     /// Bytes that wait to be sent to one other node; the oldest Raft messages are dropped for
     /// newer ones. Default 64 MiB.
     pub peer_queue_max: ByteSize,
-    /// The timeout after which a pending write gets an unknown outcome. Default 5 s.
+    /// The timeout after which a pending write gets an unknown outcome. A large write gets another
+    /// second for each MiB. Default 5 s.
     pub execute_timeout: Duration,
     /// The time for which requests wait for a leader before they are refused. Default 2 s, which
     /// covers an ordinary election.

@@ -9,6 +9,9 @@
 //! through tonic (one at a time: 24 us and 44 us; 64 KiB frames: 54 us and 97 us). The port is
 //! shared with gRPC: the first byte of a connection identifies the protocol.
 //!
+//! While large messages [load] a connection, heartbeats and votes overtake them on a second one,
+//! which is dialled when it is first needed. So no size of an entry causes an election.
+//!
 //! While the link between two nodes is broken, their connections go through a third: see [`probe`]
 //! and [`relay`].
 //!
@@ -26,6 +29,7 @@ mod fuzz;
 mod inbound;
 mod join;
 mod link;
+mod load;
 mod outbox;
 pub(crate) mod peers;
 mod probe;

@@ -383,6 +383,31 @@ impl Message {
         }
     }
 
+    /// Whether the message is short, keeps a leader in office or elects one, and causes no
+    /// retransmission if it arrives early. See [`crate::Raft::on_overtake`]. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_overtake(&self) -> bool {
+        match self {
+            Self::AppendEntries(append) => append.entries.is_empty(),
+            Self::AppendEntriesReply(reply) => {
+                matches!(reply.outcome, AppendOutcome::Accepted { .. })
+            }
+            Self::RequestPreVote(_)
+            | Self::RequestPreVoteReply(_)
+            | Self::RequestVote(_)
+            | Self::RequestVoteReply(_)
+            | Self::ReadIndex(_)
+            | Self::ReadIndexReply(_) => true,
+            Self::InstallSnapshot(_)
+            | Self::InstallSnapshotReply(_)
+            | Self::TimeoutNow(_)
+            | Self::SnapshotOffer(_)
+            | Self::PullSnapshot(_)
+            | Self::SnapshotPiece(_) => false,
+        }
+    }
+
     /// A copy without entries, which postpones the receiver's timeout but extends no lease. A driver
     /// may send it at any later time, since it is no more than a duplicate.
     ///

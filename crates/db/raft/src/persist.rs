@@ -234,6 +234,13 @@ impl Persister {
         number <= self.completed
     }
 
+    /// Leaves a pause of the driver out of the age of the writes in flight.
+    pub(crate) fn on_pause(&mut self, pause: Duration) {
+        for write in &mut self.in_flight {
+            write.since = write.since.after(pause);
+        }
+    }
+
     /// The start of the oldest write in flight.
     pub(crate) fn waiting_since(&self) -> Option<Instant> {
         self.in_flight.front().map(|write| write.since)

@@ -87,6 +87,8 @@ pub(crate) struct Peer {
     /// When entries were last sent, and in which round, to detect their loss.
     pub(crate) sent_at: Instant,
     pub(crate) sent_round: Round,
+    /// When a message last overtook what had been sent to it.
+    pub(crate) overtaken_at: Instant,
     /// Entries are being read from disk for it.
     pub(crate) fetch: Option<FetchId>,
     /// A heartbeat is due.
@@ -169,6 +171,7 @@ impl Peer {
             awaited: LogIndex::ZERO,
             sent_at: now,
             sent_round: Round::default(),
+            overtaken_at: Instant::EPOCH,
             matched_round: Round::default(),
             fetch: None,
             heartbeat_due: false,

@@ -323,16 +323,38 @@ impl Leader {
 
 impl Raft {
     /// The driver has been busy since its last call. A leader has asked its followers nothing
-    /// meanwhile, so their silence does not count against its quorum.
+    /// meanwhile, so their silence does not count against its quorum. Nor has it taken the disk's
+    /// completions, so the time does not count towards a stall.
     pub fn on_pause(&mut self, now: Instant) {
         let pause = now.since(self.node.now);
         self.node.advance_clock(now);
+        self.node.persister.on_pause(pause);
         if !self.is_quiesced()
             && let Role::Leader(leader) = &mut self.role
         {
             for peer in &mut leader.peers {
                 peer.last_contact = peer.last_contact.after(pause);
             }
+        }
+    }
+
+    /// The driver lets a message to `peer` overtake others, which may be on their way for as
+    /// long as `transit`. Its reply does not prove their loss, so they are not sent again. Internal.
+    #[doc(hidden)]
+    pub fn on_overtake(&mut self, peer: NodeId, transit: Duration) {
+        let Role::Leader(leader) = &mut self.role else {
+            return;
+        };
+        let round = leader.rounds.current();
+        let Some(peer) = leader.peer_mut(peer) else {
+            return;
+        };
+        let sent_at = match &peer.flow {
+            Flow::Snapshot(sending) => sending.since,
+            Flow::Probe { .. } | Flow::Replicate(_) => peer.sent_at,
+        };
+        if self.node.now.since(sent_at) <= transit {
+            (peer.sent_round, peer.overtaken_at) = (round, self.node.now);
         }
     }
 

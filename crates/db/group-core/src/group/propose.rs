@@ -223,7 +223,7 @@ impl<H: Host> Group<H> {
                 let parts = waiting.drain(..).map(|(writer, batch)| (writer, batch.len()));
                 let proposal = Proposal {
                     since: now,
-                    deadline: now.after(self.config.execute_timeout),
+                    deadline: now.after(self.config.execute_timeout + transfer_time(bytes)),
                     parts: parts.collect(),
                 };
                 self.proposals.push(proposed, proposal);
@@ -268,4 +268,12 @@ fn backpressure<H: Host>(group: &Group<H>, now: Instant) -> Option<Instant> {
     let long_task = group.task_began.filter(|began| now.since(*began) > TASK_AGE_MAX);
     let saturated = group.saturation.map(|it| it.since.after(group.config.execute_timeout));
     saturated.or_else(|| long_task.map(|began| began.after(TASK_TIME_MAX)))
+}
+
+/// The time that a write of this size gets beyond its timeout, for crossing the network: a second
+/// for each whole MiB. Internal.
+#[doc(hidden)]
+#[must_use]
+pub const fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_secs((bytes >> 20) as u64)
 }

@@ -150,7 +150,7 @@ impl ReplicaHandle {
                 let leader = self.wait_for_leader(deadline).await?;
                 // If the leader is this node, forwarding fails: it is about to lead, or just
                 // stepped down.
-                let given_up = self.give_up_on(leader);
+                let given_up = self.give_up_on(leader, batch);
                 match self.transport.forward(leader, replica.group, batch, given_up).await {
                     Err(error @ ExecuteError::NoLeader { .. }) => refused = error,
                     // The leader is shutting down, not this node: another one will be elected.
@@ -204,7 +204,7 @@ impl ReplicaHandle {
     /// Returns when a forwarded request should be abandoned: after the timeout, or once another
     /// node leads and the old leader has had time to reply. A paused or partitioned leader never
     /// replies, although its connection stays open.
-    pub(crate) async fn give_up_on(&self, asked: NodeId) {
+    pub(crate) async fn give_up_on(&self, asked: NodeId, batch: &Batch) {
         let mut leadership = self.replica.published.watch_leadership();
         let replaced = async {
             let other = |known: &Leadership| known.leader.is_some_and(|leader| leader != asked);
@@ -212,7 +212,7 @@ impl ReplicaHandle {
                 sleep(DEPOSED_LEADER_GRACE).await;
             }
         };
-        drop(timeout(self.node().config.execute_timeout, replaced).await);
+        drop(timeout(self.node().forward_timeout(batch), replaced).await);
     }
 
     /// Waits until a leader is known.

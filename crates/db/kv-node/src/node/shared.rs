@@ -1,9 +1,12 @@
 //! The state that all groups, threads and connections of a node share.
 
 use core::sync::atomic::{AtomicBool, AtomicU64};
+use core::time::Duration;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
+use group_core::transfer_time;
+use kv_core::Batch;
 use listen::ClientQuotas;
 use stdx::Instant;
 use tokio::sync::watch;
@@ -87,6 +90,13 @@ pub(crate) struct Shared {
     pub(crate) stopped: watch::Sender<bool>,
     /// Closes once everything else, files included, is dropped. Last, because fields drop in order.
     pub(crate) alive: watch::Sender<()>,
+}
+
+impl Shared {
+    /// How long to wait for the outcome of a forwarded batch, which crosses the network twice.
+    pub(crate) fn forward_timeout(&self, batch: &Batch) -> Duration {
+        self.config.execute_timeout + transfer_time(batch.bytes().len()) * 2
+    }
 }
 
 impl core::fmt::Debug for Shared {

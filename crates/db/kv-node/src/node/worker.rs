@@ -29,7 +29,6 @@ use core::future::poll_fn;
 use core::mem;
 use core::task::Poll;
 use core::time::Duration;
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,11 +36,12 @@ use std::sync::atomic::Ordering;
 use group_core::{ApplyTask, Contact};
 use raft::{NodeHeartbeats, RoleKind, SnapshotAction};
 use shard_core::CONTROLLER;
-use stdx::{GroupId, Instant, NodeId};
+use stdx::{GroupId, Instant};
 use tokio::task::yield_now;
 use wal::Spares;
 
 use self::keepalive::Keepalive;
+use self::send::Frames;
 use self::timer::Timer;
 use crate::error::ExecuteError;
 use crate::ids::HOME_GROUP;
@@ -57,8 +57,8 @@ use crate::node::offload::Offload;
 use crate::node::publish::Snapshot;
 use crate::node::shared::Shared;
 use crate::node::status::Role;
+use crate::transport::Transport;
 use crate::transport::submission::Submission;
-use crate::transport::{FrameBuilder, Transport};
 use crate::{clock, snapshot};
 
 /// The maximum age of the published status while the worker is busy.
@@ -85,7 +85,7 @@ pub(crate) struct Worker {
     was_full: bool,
     /// Contact with the home group's leader.
     contact: Contact,
-    frames: BTreeMap<NodeId, FrameBuilder>,
+    frames: Frames,
     pub(super) keepalive: Arc<Keepalive>,
     status_due: Instant,
     /// Something may have changed since the status was published.
@@ -127,7 +127,7 @@ impl Worker {
             resting: Vec::new(),
             offload: Offload::default(),
             writes: Vec::new(),
-            frames: BTreeMap::new(),
+            frames: Frames::default(),
             keepalive: Arc::default(),
             status_due: Instant::EPOCH,
             outdated: false,
@@ -467,7 +467,7 @@ impl Worker {
                 self.publish(group);
                 group.host.replies.flush();
             }
-            self.send(&mut groups);
+            self.send(now, &mut groups);
             // A checkpoint that waits for a long read also delays this thread's own views.
             if now == began {
                 now = self.after_apply(now);

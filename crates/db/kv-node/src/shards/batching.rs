@@ -74,14 +74,14 @@ impl Router {
         }
         let replaced = async {
             match self.groups().of_group(group) {
-                Some(replica) => replica.give_up_on(leader).await,
+                Some(replica) => replica.give_up_on(leader, batch).await,
                 None => core::future::pending().await,
             }
             // A former leader that works still replies, and a paused one's locks last this long.
             sleep(HELD_MAX).await;
         };
         let given_up = async {
-            let _replaced_or_timed_out = timeout(node.config.execute_timeout, replaced).await;
+            let _replaced_or_timed_out = timeout(node.forward_timeout(batch), replaced).await;
         };
         Some(self.groups().transport.forward(leader, SHARED_TRANSACTION, batch, given_up).await)
     }

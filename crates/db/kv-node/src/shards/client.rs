@@ -143,7 +143,7 @@ impl GroupClient {
                     return Err(ExecuteError::NoLeader { leader: None });
                 };
                 next += 1;
-                let given_up = sleep_until(Instant::now() + self.node.config.execute_timeout);
+                let given_up = sleep_until(Instant::now() + self.node.forward_timeout(&batch));
                 let asked = self.transport.forward(node, group, &batch, given_up);
                 match asked.await {
                     Err(ExecuteError::NoLeader { leader }) => {

@@ -18,6 +18,10 @@ const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(10);
 /// The idle time before a keepalive probe, and between probes.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
+/// The bytes that a link's socket takes before it can send them.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 256 << 10;
+
 /// The connection mode to try next.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Attempt {
@@ -89,4 +93,11 @@ pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
 pub(super) fn keep_alive(socket: &TcpStream) -> io::Result<()> {
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
     SockRef::from(socket).set_tcp_keepalive(&keepalive)
+}
+
+/// Makes messages that wait for the network stay in the outbox, where its load is measured. Other
+/// systems have smaller socket buffers.
+#[cfg(target_os = "linux")]
+pub(super) fn limit_unsent(socket: &TcpStream) -> io::Result<()> {
+    SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
 }

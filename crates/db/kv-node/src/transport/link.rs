@@ -15,13 +15,13 @@ use listen::{ReadHalf, WriteHalf};
 use parking_lot::Mutex;
 use stdx::{Backoff, GroupId, NodeId, Prng};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 use crate::clock;
 use crate::error::ExecuteError;
-use crate::transport::dial::{Attempt, CONNECT_TIMEOUT, prepare};
+use crate::transport::dial::{Attempt, CONNECT_TIMEOUT, keep_alive, prepare};
 use crate::transport::fragments::{OUTCOME_BYTES_MAX, reassemble};
 use crate::transport::frame::{
     FrameError, ItemBuilder, ItemReader, Kind, PREFACE, decode_outcome, take_u64,
@@ -56,6 +56,9 @@ const TRANSFER_PERIODS_MAX: usize = 120;
 /// Slices passed to one system call.
 const SLICES_MAX: usize = 64;
 
+/// The queue of the second connection, which holds only short messages.
+const URGENT_BYTES_MAX: usize = 1 << 20;
+
 /// Forwarded writes whose outcome is awaited.
 #[derive(Debug, Default)]
 struct Forwards {
@@ -68,6 +71,9 @@ struct Forwards {
 pub(crate) struct Link {
     peer: NodeId,
     pub(crate) outbox: Outbox,
+    /// The queue of the second connection, and the request to dial it.
+    urgent: Outbox,
+    needs_urgent: Notify,
     forwards: Mutex<Forwards>,
     /// When the latest fragment of a long outcome arrived.
     last_fragment: Mutex<Option<Instant>>,
@@ -87,6 +93,8 @@ impl Link {
         let link = Arc::new(Self {
             peer,
             outbox: Outbox::new(transport.queue_bytes_max()),
+            urgent: Outbox::new(URGENT_BYTES_MAX),
+            needs_urgent: Notify::new(),
             forwards: Mutex::default(),
             last_fragment: Mutex::default(),
         });
@@ -101,6 +109,17 @@ impl Link {
             }
         });
         WantedLink { link, _stop: stop }
+    }
+
+    /// Sends an item that may be dropped, ahead of the others if they load the connection.
+    pub(crate) fn push_urgent(&self, item: Bytes) {
+        if self.outbox.transit_time().is_some() {
+            if self.urgent.is_open() {
+                return self.urgent.push_raft(item);
+            }
+            self.needs_urgent.notify_one();
+        }
+        self.outbox.push_raft(item);
     }
 
     /// Forwards commands to the peer. Waits for the outcome until `given_up` is ready.
@@ -184,7 +203,7 @@ impl Link {
     /// Handles a lost connection: unsent writes were not executed, and the others may have been.
     fn disconnected(&self) {
         let mut replies = ReplyBatch::new();
-        for id in self.outbox.close() {
+        for id in self.outbox.close().into_iter().chain(self.urgent.close()) {
             let leader = Some(self.peer);
             self.settle_forward(id, Err(ExecuteError::NoLeader { leader }), &mut replies);
         }
@@ -267,8 +286,9 @@ impl Dialler {
         let Some(address) = self.next_address() else {
             return self.failed(&absent("its address is not known yet"), "?");
         };
-        let connected = timeout(CONNECT_TIMEOUT, self.dial(&address, relay)).await;
-        let (reader, writer, socket) = match connected {
+        let attempt = self.attempt;
+        let connected = timeout(CONNECT_TIMEOUT, self.dial(&address, relay, attempt)).await;
+        let halves = match connected {
             Ok(Ok(halves)) => halves,
             Ok(Err(error)) => {
                 self.attempt = self.attempt.next();
@@ -281,22 +301,61 @@ impl Dialler {
         tracing::info!("connected to {} at {address}", link.peer);
         (self.away, self.logged) = (None, None);
         self.backoff.reset();
-        link.outbox.open(socket);
         let error = tokio::select! {
-            error = read_outcomes(reader, &link, &self.transport) => error,
-            result = write_items(writer, &link.outbox) => match result {
-                Ok(()) => FrameError::Closed,
-                Err(error) => FrameError::Io(error),
-            },
+            error = self.exchange(halves, &link.outbox) => error,
+            never = self.keep_urgent(&address, relay, attempt) => match never {},
         };
         link.disconnected();
         self.failed(&error, &address);
     }
 
-    async fn dial(&self, address: &str, relay: Option<NodeId>) -> Result<Halves, FrameError> {
+    /// Dials the second connection whenever it is needed, on the route of the first. Its failures
+    /// say nothing that those of the first do not.
+    async fn keep_urgent(
+        &self,
+        address: &str,
+        relay: Option<NodeId>,
+        attempt: Attempt,
+    ) -> Infallible {
+        loop {
+            self.link.needs_urgent.notified().await;
+            let error = match timeout(CONNECT_TIMEOUT, self.dial(address, relay, attempt)).await {
+                Ok(Ok(halves)) => self.exchange(halves, &self.link.urgent).await,
+                Ok(Err(error)) => error,
+                Err(_) => absent("it does not answer"),
+            };
+            // Nothing is forwarded on it.
+            drop(self.link.urgent.close());
+            tracing::debug!("the second connection to {} has ended: {error}", self.link.peer);
+            sleep(BACKOFF_MIN).await;
+        }
+    }
+
+    /// Sends a queue and reads the responses, until the connection fails.
+    async fn exchange(&self, (reader, writer, socket): Halves, outbox: &Outbox) -> FrameError {
+        outbox.open(socket);
+        tokio::select! {
+            error = read_outcomes(reader, &self.link, &self.transport) => error,
+            result = write_items(writer, outbox) => match result {
+                Ok(()) => FrameError::Closed,
+                Err(error) => FrameError::Io(error),
+            },
+        }
+    }
+
+    async fn dial(
+        &self,
+        address: &str,
+        relay: Option<NodeId>,
+        attempt: Attempt,
+    ) -> Result<Halves, FrameError> {
         let peer = (self.link.peer, address);
-        let stream = relay::connect(&self.transport, peer, relay, self.attempt).await?;
+        let stream = relay::connect(&self.transport, peer, relay, attempt).await?;
         prepare(stream.socket())?;
+        // The second connection is idle most of the time.
+        keep_alive(stream.socket())?;
+        #[cfg(target_os = "linux")]
+        crate::transport::dial::limit_unsent(stream.socket())?;
         // The same open file, so it doesn't block either (see dup(2)).
         let socket = (!stream.is_encrypted()).then(|| stream.socket().as_fd().try_clone_to_owned());
         let socket = socket.transpose()?.map(Into::into);

@@ -5,9 +5,11 @@
 //! short queue to the socket themselves, without blocking.
 
 use core::mem;
+use core::time::Duration;
 use std::collections::VecDeque;
 use std::io::{IoSlice, Write as _};
 use std::net::TcpStream;
+use std::time::Instant;
 
 use bytes::{Buf as _, Bytes};
 use group_core::Outcome;
@@ -16,6 +18,7 @@ use tokio::sync::Notify;
 
 use crate::transport::fragments::{Fragments, OUTCOME_BYTES_MAX};
 use crate::transport::frame::encode_outcome;
+use crate::transport::load::Load;
 
 /// A longer queue is left to the task: copying it would stall the Raft thread.
 const SHORT_BYTES_MAX: usize = 128 << 10;
@@ -51,6 +54,7 @@ struct Queue {
     is_idle: bool,
     /// Items dropped since the last measurement, for the metrics.
     dropped: u64,
+    load: Load,
 }
 
 impl Queue {
@@ -204,9 +208,12 @@ impl Outbox {
                 if !queue.open {
                     return false;
                 }
+                let now = Instant::now();
+                queue.load.end_turn(now);
                 queue.is_idle = queue.items.is_empty() && queue.long.is_empty();
                 if !queue.is_idle {
-                    queue.bytes = 0;
+                    let bytes = mem::take(&mut queue.bytes);
+                    queue.load.begin_turn(now, bytes);
                     into.extend(queue.items.drain(..).map(|item| item.bytes));
                     match queue.long.front_mut().and_then(Iterator::next) {
                         Some(fragment) => into.push_back(fragment),
@@ -219,6 +226,16 @@ impl Outbox {
         }
     }
 
+    pub(super) fn is_open(&self) -> bool {
+        self.queue.lock().open
+    }
+
+    /// See [`Load::transit_time`].
+    pub(super) fn transit_time(&self) -> Option<Duration> {
+        let queue = self.queue.lock();
+        queue.load.transit_time(Instant::now(), queue.bytes)
+    }
+
     /// The queued bytes, and the items dropped since the last call.
     pub(crate) fn measure(&self) -> (usize, u64) {
         let mut queue = self.queue.lock();
@@ -228,8 +245,6 @@ impl Outbox {
 
 #[cfg(test)]
 mod tests {
-    use core::time::Duration;
-
     use tokio::io::AsyncReadExt as _;
     use tokio::time::timeout;
 

@@ -260,13 +260,27 @@ impl Transport {
         }
     }
 
+    /// The same for messages that [may overtake](raft::Message::may_overtake) others.
+    pub(crate) fn send_urgent(&self, to: NodeId, item: Bytes) {
+        if let Some(link) = self.link(to) {
+            link.push_urgent(item);
+        }
+    }
+
+    /// The peers whose connections are loaded, and how long a message may be on its way to each.
+    pub(crate) fn loaded(&self) -> BTreeMap<NodeId, Duration> {
+        let links = self.inner.links.read();
+        let times = links.iter().map(|(node, it)| Some((*node, it.link.outbox.transit_time()?)));
+        times.flatten().collect()
+    }
+
     /// Sends this node's heartbeat to all others, or drops it.
     pub(crate) fn send_heartbeat(&self, heartbeat: &NodeHeartbeat) {
         let mut item = ItemBuilder::new(Kind::NodeHeartbeat);
         item.body().put_slice(heartbeat.bytes());
         let item = item.finish();
         for wanted in self.inner.links.read().values() {
-            wanted.link.outbox.push_raft(item.clone());
+            wanted.link.push_urgent(item.clone());
         }
     }
 
@@ -499,7 +513,7 @@ impl Transport {
             .then(|| self.book_item(&book, clocks, |body| put_proofs(body, &news)));
         for (node, wanted) in self.inner.links.read().iter() {
             let news = with_news.as_ref().filter(|_| self.is_private(*node));
-            wanted.link.outbox.push_raft(news.unwrap_or(&item).clone());
+            wanted.link.push_urgent(news.unwrap_or(&item).clone());
         }
     }
 

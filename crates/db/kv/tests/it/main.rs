@@ -25,6 +25,7 @@ mod locks;
 mod long_pipelines;
 mod lossy;
 mod members;
+mod narrow_links;
 mod once;
 mod operations;
 mod order;

@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::cluster::{TestCluster, free_address, n, put, read, within, write};
+use crate::cluster::{TestCluster, n, put, read, within, write};
 use crate::frontends::open_line;
 use crate::shards::{change, group, run};
 use crate::switch::Switch;
@@ -214,15 +214,9 @@ async fn only_reads_that_an_entry_in_flight_affects_wait() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_partitioned_holder_serves_nothing_stale_and_returns() {
-    let (mut cluster, mut switch) = (TestCluster::new(3), Switch::default());
+    let mut cluster = TestCluster::new(3);
     cluster.tune = stable;
-    for id in [1, 2, 3].map(n) {
-        let (address, listen) = (cluster.address(id).to_owned(), free_address());
-        switch.plug(&address, id, &listen).await;
-        let config = Config { listen, advertise: Some(address), ..cluster.config(id) };
-        let node = cluster.try_start_with(config).await.unwrap();
-        cluster.nodes.insert(id, node);
-    }
+    let switch = Switch::start(&mut cluster).await;
     until_zoned(&cluster).await;
     choose(&cluster, lease(1), &[]).await.unwrap();
     let (leader, holder) = (cluster.handle(n(1)), cluster.handle(n(3)));

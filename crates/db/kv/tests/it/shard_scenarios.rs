@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use kv::config::Config;
 use kv::node::Handle;
 use kv_core::{Batch, Command, Reply, hash_slot};
 use stdx::NodeId;
@@ -14,7 +13,7 @@ use testkit::DEADLINE;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{TestCluster, free_address, n, within};
+use crate::cluster::{TestCluster, n, within};
 use crate::shards::{change, get, group, place, run, set, settled};
 use crate::switch::Switch;
 
@@ -354,14 +353,8 @@ async fn a_group_changes_its_nodes_while_it_serves() {
 /// controller's leader cannot reach.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_partitioned_from_the_controllers_leader_disturbs_no_other() {
-    let (mut cluster, mut switch) = (TestCluster::new(3), Switch::default());
-    for id in [1, 2, 3].map(n) {
-        let (address, listen) = (cluster.address(id).to_owned(), free_address());
-        switch.plug(&address, id, &listen).await;
-        let config = Config { listen, advertise: Some(address), ..cluster.config(id) };
-        let node = cluster.try_start_with(config).await.unwrap();
-        cluster.nodes.insert(id, node);
-    }
+    let mut cluster = TestCluster::new(3);
+    let switch = Switch::start(&mut cluster).await;
     let leader = cluster.leader().await;
     let handle = cluster.handle(leader);
     for id in [2, 3, 4] {

@@ -1,13 +1,21 @@
-//! A proxy between nodes that can partition them or break links, dropping their traffic silently.
+//! A proxy between nodes that can partition them or break links, dropping their traffic silently,
+//! or make their links narrow.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
+use kv::config::Config;
 use stdx::NodeId;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy};
+use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use crate::cluster::{TestCluster, free_address, n};
 
 /// The size of the preface and of the first item's header, whose last byte is its kind.
 const HEAD: usize = 8 + 9;
@@ -20,6 +28,9 @@ const RELAY: u8 = 21;
 
 /// The start of a question for a peer's standing.
 const STANDING: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 2];
+
+/// The time for which a narrow link makes up after a late timer.
+const BURST: Duration = Duration::from_millis(20);
 
 /// The node that dials, and the one that accepts.
 type Link = [NodeId; 2];
@@ -39,6 +50,41 @@ struct Shared {
     tunnels: Mutex<Vec<Link>>,
     /// The same for a tunnel to the leader, which names neither end.
     has_leader_tunnel: AtomicBool,
+    /// The rate at which each node sends on all connections that it has dialled, if it is limited.
+    bytes_per_second: OnceLock<u32>,
+    /// When each node's link has sent all that it has taken.
+    free_at: Mutex<BTreeMap<NodeId, Instant>>,
+    sent_bytes: AtomicUsize,
+}
+
+impl Shared {
+    /// Passes on what a node sends, at the rate of its link.
+    async fn send(
+        &self,
+        node: NodeId,
+        mut from: ReadHalf<'_>,
+        mut to: WriteHalf<'_>,
+    ) -> std::io::Result<()> {
+        let mut buffer = vec![0; 16 << 10];
+        loop {
+            let length = from.read(&mut buffer).await?;
+            if length == 0 {
+                return to.shutdown().await;
+            }
+            if let Some(rate) = self.bytes_per_second.get() {
+                let takes = Duration::from_secs(length as u64) / *rate;
+                let sent_at = {
+                    let (mut links, now) = (self.free_at.lock().unwrap(), Instant::now());
+                    let free_at = links.entry(node).or_insert(now);
+                    *free_at = (*free_at).max(now - BURST) + takes;
+                    *free_at
+                };
+                sleep_until(sent_at).await;
+                self.sent_bytes.fetch_add(length, Ordering::Relaxed);
+            }
+            to.write_all(&buffer[..length]).await?;
+        }
+    }
 }
 
 #[derive(Default)]
@@ -48,6 +94,29 @@ struct Faults {
 }
 
 impl Switch {
+    /// Starts the three nodes of a cluster behind a switch.
+    pub(crate) async fn start(cluster: &mut TestCluster) -> Self {
+        let mut switch = Self::default();
+        for id in [1, 2, 3].map(n) {
+            let (address, listen) = (cluster.address(id).to_owned(), free_address());
+            switch.plug(&address, id, &listen).await;
+            let config = Config { listen, advertise: Some(address), ..cluster.config(id) };
+            let node = cluster.try_start_with(config).await.unwrap();
+            cluster.nodes.insert(id, node);
+        }
+        switch
+    }
+
+    /// Limits the rate at which each node sends.
+    pub(crate) fn narrow(&self, bytes_per_second: u32) {
+        self.shared.bytes_per_second.set(bytes_per_second).unwrap();
+    }
+
+    /// The bytes that the nodes have sent since then.
+    pub(crate) fn sent_bytes(&self) -> usize {
+        self.shared.sent_bytes.load(Ordering::Relaxed)
+    }
+
     /// Forwards `address` to a node that listens at `listen`.
     pub(crate) async fn plug(&mut self, address: &str, node: NodeId, listen: &str) {
         let listener = TcpListener::bind(address).await.unwrap();
@@ -115,7 +184,13 @@ async fn pass(
     server.set_nodelay(true)?;
     let passing = async {
         server.write_all(&head).await?;
-        copy_bidirectional(&mut client, &mut server).await
+        let ((requests, mut to_client), (mut replies, to_server)) =
+            (client.split(), server.split());
+        let back = async {
+            copy(&mut replies, &mut to_client).await?;
+            to_client.shutdown().await
+        };
+        tokio::try_join!(shared.send(link[0], requests, to_server), back)
     };
     tokio::select! {
         biased;

@@ -137,7 +137,7 @@ impl Leader {
                 continue;
             };
             let is_live = node.now.since(peer.last_contact) <= timeout;
-            let waited = node.now.since(sending.since) >= timeout;
+            let waited = node.now.since(sending.since.max(peer.overtaken_at)) >= timeout;
             if sending.reading || !waited || !is_live {
                 continue;
             }

@@ -1,6 +1,8 @@
-//! Copies of messages that a busy driver sends instead of heartbeats.
+//! A busy driver or a loaded link does not cost a leader its office.
 
-use raft::{HardState, Message, Raft, RoleKind};
+use core::iter::from_fn;
+
+use raft::{Event, HardState, Message, Raft, RoleKind};
 
 use crate::cluster::{Cluster, config, id};
 use crate::traps::{after_promises, append, entry, i, node};
@@ -51,4 +53,47 @@ fn a_pause_of_the_leader_postpones_its_quorum_check_by_its_length() {
     assert_eq!(leader.role(), RoleKind::Leader);
     leader.on_timeout(now.after(timeout));
     assert_eq!(leader.role(), RoleKind::Follower);
+}
+
+#[test]
+fn a_pause_of_the_leader_is_no_stall_of_its_disk() {
+    let mut cluster = Cluster::new(3, config(), 1);
+    cluster.elect(id(1));
+    cluster.nodes.get_mut(&id(1)).unwrap().disk_held = true;
+    cluster.propose(id(1), "unwritten").unwrap();
+    cluster.settle();
+    let (mut leader, stall) = (cluster.raft(id(1)).clone(), config().disk_stall_timeout);
+    let mut stalls_at = |now, is_pause| {
+        if is_pause {
+            leader.on_pause(now);
+        }
+        leader.on_timeout(now);
+        from_fn(|| leader.poll_event()).any(|it| matches!(it, Event::DiskStalled { .. }))
+    };
+    let now = cluster.clock(id(1)).after(stall * 3);
+    assert!(!stalls_at(now, true));
+    assert!(stalls_at(now.after(stall), false));
+}
+
+#[test]
+fn entries_that_heartbeats_overtake_are_sent_again_only_after_their_transit_time() {
+    let mut cluster = Cluster::new(3, config(), 1);
+    cluster.elect(id(1));
+    let (term, transit) = (cluster.raft(id(1)).term(), config().election_timeout_max * 3);
+    let proposed = cluster.propose(id(1), "long").unwrap();
+    let sent_at = cluster.clock(id(1));
+    // The entry stays on the links.
+    cluster.wire.clear();
+    while cluster.raft(id(1)).committed() < proposed.index {
+        assert!(cluster.clock(id(1)).since(sent_at) < transit * 2, "it is never sent again");
+        cluster.skip(config().heartbeat_interval);
+        cluster.input(id(1), Raft::on_timeout);
+        assert!(cluster.wire.iter().all(|it| it.message.may_overtake()));
+        for peer in [id(2), id(3)] {
+            cluster.input(id(1), |raft, _| raft.on_overtake(peer, transit));
+        }
+        cluster.settle();
+    }
+    assert!(cluster.clock(id(1)).since(sent_at) > transit);
+    assert_eq!((cluster.leader(), cluster.raft(id(1)).term()), (Some(id(1)), term));
 }

@@ -42,12 +42,12 @@ impl Keepalive {
         let mut frames = BTreeMap::<NodeId, FrameBuilder>::new();
         for (group, to, message) in sent.messages() {
             if let Some(item) = frames.entry(to).or_default().push(group, message) {
-                transport.send(to, item);
+                transport.send_urgent(to, item);
             }
         }
         for (to, mut frame) in frames {
             if let Some(item) = frame.finish() {
-                transport.send(to, item);
+                transport.send_urgent(to, item);
             }
         }
         if let Some(heartbeat) = sent.heartbeat {

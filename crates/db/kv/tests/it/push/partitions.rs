@@ -14,15 +14,9 @@ use crate::switch::Switch;
 
 /// Three nodes behind a switch, and these groups besides the first.
 async fn switched(groups: &[(u64, &[u64])]) -> (Site, Switch) {
-    let (mut cluster, mut switch) = (TestCluster::new(3), Switch::default());
+    let mut cluster = TestCluster::new(3);
     cluster.tune = |config| config.leader_wait = Duration::from_secs(4);
-    for id in [1, 2, 3].map(n) {
-        let (address, listen) = (cluster.address(id).to_owned(), free_address());
-        switch.plug(&address, id, &listen).await;
-        let config = Config { listen, advertise: Some(address), ..cluster.config(id) };
-        let node = cluster.try_start_with(config).await.unwrap();
-        cluster.nodes.insert(id, node);
-    }
+    let switch = Switch::start(&mut cluster).await;
     let handle = cluster.handle(cluster.leader().await);
     for (id, nodes) in groups {
         change(&handle, |it| it.join(group(*id), nodes.iter().copied().map(n).collect())).await;
