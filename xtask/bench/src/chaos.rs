@@ -18,10 +18,12 @@ const TEST: &str = "chaos::every_answer_can_be_explained_whatever_breaks";
 /// however it ends.
 const NAMESPACES: [&str; 6] =
     ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
-const EPISODES: [&str; 8] = [
+const EPISODES: [&str; 10] = [
     "power-loss",
     "broken-link",
+    "narrow-link",
     "isolation",
+    "eviction",
     "bit-flip",
     "truncation",
     "slow-disk",

@@ -68,7 +68,7 @@ enum End {
 pub(crate) struct Breaker {
     pub(super) cluster: Cluster,
     admin: Client,
-    groups: u64,
+    pub(super) groups: u64,
     ends: Vec<(Instant, End)>,
     paused: BTreeSet<usize>,
     /// Removed, but not yet members again.

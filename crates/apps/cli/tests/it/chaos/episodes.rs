@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use kv::client::StatusResponse;
 use kv_core::{SLOT_COUNT, hash_slot};
 use kv_proto::admin::v1::Role;
-use redis::Cmd;
+use redis::{AsyncConnectionConfig, Cmd, InfoDict};
 use stdx::Prng;
 use testkit::clock::{eventually, within};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -23,7 +23,7 @@ use crate::cluster::{Cluster, DEADLINE, client_of, log_of, run};
 use crate::verify::{command, verify_all};
 
 pub(super) const ALL: &str =
-    "power-loss,broken-link,isolation,bit-flip,truncation,slow-disk,full-disk";
+    "power-loss,broken-link,narrow-link,isolation,eviction,bit-flip,truncation,slow-disk,full-disk";
 
 /// Nodes write a checkpoint after this much data, so that hundreds take a minute.
 pub(super) const CHECKPOINT_BYTES: usize = 64 << 10;
@@ -35,6 +35,12 @@ const LEFT_MEGABYTES: u32 = 40;
 const SLOW_SYNC: Duration = Duration::from_millis(20);
 /// A link stays broken for longer than the nodes need to notice, and leases to expire.
 const BROKEN_MIN: Duration = Duration::from_secs(6);
+/// A value that occupies a narrow link for longer than an election timeout.
+const NARROW_MEGABITS: u32 = 80;
+const LARGE_VALUE_BYTES: usize = 14_000_000;
+/// The room that `maxmemory` leaves for cached values of 1 MiB, and how many are written.
+const CACHE_MEGABYTES: usize = 16;
+const CACHED_VALUES: usize = 96;
 
 /// The nodes from this position on may get damaged files. Damage can stay latent, so they are the
 /// same minority throughout a run.
@@ -45,7 +51,7 @@ pub(super) fn first_damaged(cluster: &Cluster) -> usize {
 /// Runs an episode, which ends with a healthy cluster.
 pub(super) async fn play(name: &str, breaker: &mut Breaker, prng: &mut Prng) {
     breaker.await_replicas().await;
-    let cluster = &mut breaker.cluster;
+    let (cluster, is_sharded) = (&mut breaker.cluster, breaker.groups > 1);
     every_node_serves(cluster).await;
     let intact = prng.index(first_damaged(cluster));
     match name {
@@ -54,6 +60,8 @@ pub(super) async fn play(name: &str, breaker: &mut Breaker, prng: &mut Prng) {
             breaker.mend().await;
         }
         "broken-link" => break_each_link(cluster, prng).await,
+        "narrow-link" => write_over_narrow_links(cluster, is_sharded, prng).await,
+        "eviction" => overfill_cache(cluster, prng).await,
         "isolation" => isolate(cluster, prng.index(cluster.len())).await,
         "bit-flip" | "truncation" => damage(cluster, name == "truncation", prng).await,
         "slow-disk" => {
@@ -118,6 +126,70 @@ async fn break_each_link(cluster: &Cluster, prng: &mut Prng) {
         machines(cluster).heal();
         every_node_serves(cluster).await;
     }
+}
+
+/// Each node stores a large value at the first attempt, and no election is held. With several groups
+/// the controller moves leaders at any time, so terms prove nothing.
+async fn write_over_narrow_links(cluster: &Cluster, is_sharded: bool, prng: &mut Prng) {
+    let term = async || cluster.statuses().await.iter().flatten().map(|it| it.term).max();
+    let (before, key) = (term().await, format!("{UNWATCHED}large"));
+    let mut value = vec![0; LARGE_VALUE_BYTES];
+    machines(cluster).limit_rate(Some(NARROW_MEGABITS));
+    for at in 0..cluster.len() {
+        prng.fill(&mut value);
+        let config = AsyncConnectionConfig::new().set_response_timeout(Some(DEADLINE));
+        let client = redis::Client::open(cluster.resp_url(at)).unwrap();
+        let connection = client.get_multiplexed_async_connection_with_config(&config).await;
+        let (mut connection, began) = (connection.unwrap(), Instant::now());
+        Cmd::set(&key, &value).exec_async(&mut connection).await.unwrap();
+        println!("node {} stored the large value in {:.1?}", at + 1, began.elapsed());
+        let stored: Vec<u8> = Cmd::get(&key).query_async(&mut connection).await.unwrap();
+        assert!(stored == value, "node {} returns another value", at + 1);
+    }
+    assert!(is_sharded || term().await == before, "a large value has caused an election");
+    machines(cluster).limit_rate(None);
+    write(&mut Redis::of(cluster, "large", 0), &Cmd::del(key)).await;
+}
+
+/// Eviction keeps the limit while a node restarts. The other clients' keys have no time to live, so
+/// their histories show if it takes one of those.
+async fn overfill_cache(cluster: &mut Cluster, prng: &mut Prng) {
+    let mut redis = Redis::of(cluster, "cache", 0);
+    let configure = |bytes: usize, policy: &str| {
+        let mut command = redis::cmd("CONFIG");
+        command.arg(&["SET", "maxmemory", &bytes.to_string(), "maxmemory-policy", policy]);
+        command
+    };
+    let policy = ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"][prng.index(4)];
+    // Only with a limit does `used_memory` mean the size of the data.
+    write(&mut redis, &configure(1 << 40, policy)).await;
+    let limit = used_memory(&mut redis).await + (CACHE_MEGABYTES << 20);
+    write(&mut redis, &configure(limit, policy)).await;
+    let keys = Vec::from_iter((0..CACHED_VALUES).map(|it| format!("{UNWATCHED}cached/{it}")));
+    for (nth, key) in keys.iter().enumerate() {
+        if nth == CACHED_VALUES / 2 {
+            let at = prng.index(cluster.len());
+            cluster.kill_node(at);
+            cluster.start_node(at);
+        }
+        write(&mut redis, &Cmd::set_ex(key, vec![b'x'; 1 << 20], 3_600)).await;
+    }
+    let what = format!("{policy} keeps the limit");
+    eventually(DEADLINE, &what, async || used_memory(&mut redis).await <= limit).await;
+    write(&mut redis, &Cmd::del(&keys)).await;
+    write(&mut redis, &configure(0, "noeviction")).await;
+}
+
+async fn used_memory(redis: &mut Redis) -> usize {
+    let mut used = None;
+    eventually(DEADLINE, "the size of the data", async || {
+        if let Answer::Done(info) = redis.run::<InfoDict>(redis::cmd("INFO").arg("memory")).await {
+            used = info.get("used_memory");
+        }
+        used.is_some()
+    })
+    .await;
+    used.unwrap()
 }
 
 /// An isolated node disconnects the clients that wait for it to send something.

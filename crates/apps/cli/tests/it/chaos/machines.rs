@@ -140,6 +140,18 @@ impl Machines {
         }
     }
 
+    /// Limits the rate at which each machine sends, or ends the limit.
+    pub(crate) fn limit_rate(&self, megabits: Option<u32>) {
+        let change = megabits.map_or_else(
+            || "del dev eth0 root".to_owned(),
+            |it| format!("add dev eth0 root tbf rate {it}mbit burst 128kb latency 50ms"),
+        );
+        for at in 0..self.hosts.len() {
+            let arguments = format!("-n {} qdisc {change}", name(at));
+            run("tc", &Vec::from_iter(arguments.split(' ')));
+        }
+    }
+
     /// The mount point of a machine's disk.
     pub(crate) fn disk(&self, at: usize) -> PathBuf {
         self.directory.join(format!("disk-{}", at + 1))
