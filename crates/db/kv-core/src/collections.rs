@@ -16,6 +16,7 @@ mod head;
 mod insertable;
 mod insertion;
 mod keyspace;
+mod long;
 mod lookahead;
 mod node;
 mod op;

@@ -50,7 +50,8 @@ pub const LOGGED_REPLY_BYTES_MAX: usize = 1 << 30;
 /// The bytes of values after which the remaining reads of a batch are refused.
 pub const BATCH_REPLY_BYTES_MAX: usize = 256 << 20;
 
-/// The longest element of a collection, in bytes: its key and value together.
+/// The longest member of a set or sorted set, and the longest name of a hash field. Below feature
+/// level 12 it limits every element of a collection: its key and value together.
 pub const ELEMENT_BYTES_MAX: usize = VALUE_BYTES_MAX - 64;
 
 /// The largest collection that a transaction or script copies, or renames to another hash slot. The

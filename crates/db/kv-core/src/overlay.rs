@@ -96,6 +96,7 @@ pub struct Overlay {
     /// That date by the clock of each slot's group.
     clocks: HashTable<(u16, ClusterTime)>,
     sends_clocks: bool,
+    rules: Rules,
     prng: Prng,
     /// The number of units so far. The last one is running.
     units: usize,
@@ -185,6 +186,7 @@ impl Overlay {
             date_ms,
             clocks: HashTable::new(),
             sends_clocks: false,
+            rules: Rules::OUTSIDE_LOG,
             prng: Prng::from_seed(seed),
             units: 0,
             links: Vec::new(),
@@ -215,6 +217,14 @@ impl Overlay {
     #[doc(hidden)]
     pub const fn allow_staging(&mut self) {
         (self.size_max, self.held_bytes_max) = (STAGED_SIZE_MAX, STAGED_HELD_BYTES_MAX);
+        self.rules = Rules::RecentRemovals;
+    }
+
+    /// After [`Self::allow_staging`], lets an element exceed a record. Needs feature level 12.
+    /// Internal.
+    #[doc(hidden)]
+    pub const fn allow_long_elements(&mut self) {
+        self.rules = Rules::Level12;
     }
 
     const fn is_newest(&self) -> bool {
@@ -405,8 +415,7 @@ impl Overlay {
         if command.is_keyspace_wide() || has_lock {
             return Err(Interrupt::Unsupported);
         }
-        let rules = if self.is_newest() { Rules::RecentRemovals } else { Rules::OUTSIDE_LOG };
-        let mut machine = self.machine.take().unwrap_or_default();
+        let (rules, mut machine) = (self.rules, self.machine.take().unwrap_or_default());
         let mut table = OverlayTable::new(self, source);
         let time = table.begin(command.first_key(), has_duration(command))?;
         if scans_string(command) {

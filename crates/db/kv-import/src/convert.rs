@@ -256,6 +256,10 @@ impl Display for Key {
 fn check_size(element: &Element<'_>) -> Result<usize, String> {
     let (noun, limit) = match element {
         Element::String(_) => ("a string", STRING_BYTES_MAX),
+        // It must fit the payload of a `RESTORE`.
+        Element::Item(_) | Element::Field(..) | Element::Entry(..) => {
+            ("an element", STRING_BYTES_MAX - CHUNK_BYTES_AIM)
+        }
         _ => ("an element", ELEMENT_BYTES_MAX),
     };
     match element.bytes() {
@@ -275,12 +279,12 @@ pub(crate) fn database_of(number: u64) -> Option<u8> {
 mod tests {
     use super::*;
 
-    fn list(expires_ms: Option<u64>, items: &[Vec<u8>]) -> Plan {
+    fn set(expires_ms: Option<u64>, items: &[Vec<u8>]) -> Plan {
         let (mut converter, mut plan) = (Converter::new(Expiry::At(10)), Plan::default());
         let (database, name) = (1, &b"k"[..]);
         converter.convert(Event::Key { database, name, expires_ms }, &mut plan);
         for item in items {
-            converter.convert(Event::Element(Element::Item(item)), &mut plan);
+            converter.convert(Event::Element(Element::Member(item)), &mut plan);
         }
         converter.convert(Event::End(Ok(())), &mut plan);
         plan
@@ -300,12 +304,12 @@ mod tests {
 
     #[test]
     fn a_large_collection_goes_in_chunks_and_gets_its_deadline_last() {
-        let plan = list(Some(99), &vec![vec![0; 30_000]; 5]);
+        let plan = set(Some(99), &vec![vec![0; 30_000]; 5]);
         let chunks = plan.writes.iter().map(|(_, it)| (&it.0[2][..], &it.0[5][..]));
         let expected: [(&[u8], &[u8]); 3] =
             [(b"0", b"REPLACE"), (b"0", b"APPEND"), (b"99", b"APPEND")];
         assert_eq!(chunks.collect::<Vec<_>>(), expected);
-        assert_eq!((plan.keys, list(Some(10), &[vec![]]).expired), (1, 1));
+        assert_eq!((plan.keys, set(Some(10), &[vec![]]).expired), (1, 1));
     }
 
     #[test]
@@ -316,7 +320,7 @@ mod tests {
                 let (database, expires_ms) = (0, None);
                 visit(Event::Key { database, name, expires_ms });
                 for item in &items[..count] {
-                    visit(Event::Element(Element::Item(item)));
+                    visit(Event::Element(Element::Member(item)));
                 }
                 visit(Event::End(Ok(())));
             }
@@ -335,7 +339,7 @@ mod tests {
     #[test]
     fn an_oversized_element_names_its_key_and_removes_the_earlier_chunks() {
         let items = [60_000, 60_000, ELEMENT_BYTES_MAX + 1, 1].map(|it| vec![0; it]);
-        let plan = list(None, &items);
+        let plan = set(None, &items);
         assert_eq!(plan.writes[1..], [(1, Request::of("DEL k"))]);
         assert!(plan.losses[0].starts_with("key \"k\" in database 1: an element of"));
         assert_eq!((plan.keys, plan.losses.len()), (0, 1));

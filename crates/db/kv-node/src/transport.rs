@@ -23,7 +23,7 @@ mod authorize;
 mod book;
 mod dial;
 pub(crate) mod enrolment;
-mod fragments;
+pub(crate) mod fragments;
 pub(crate) mod frame;
 mod fuzz;
 mod inbound;

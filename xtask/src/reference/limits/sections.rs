@@ -19,11 +19,11 @@ pub(super) const SECTIONS: &[(&str, &[Source])] = &[
         Named("kv-core/limits.rs", "KEY_BYTES_MAX",
             "A key. Redis allows 512 MiB. The error is `key is longer than 65472 bytes`."),
         Named("kv-core/limits.rs", "STRING_BYTES_MAX",
-            "A string of a Redis client, as in Redis. The error for a string that would grow \
-             beyond it is `string exceeds maximum allowed size`."),
+            "A string, a value of a hash, an element of a list, an entry of a stream or a \
+             published message, as in Redis. The error for a string that would grow beyond it is `string exceeds maximum allowed size`."),
         Named("kv-core/limits.rs", "ELEMENT_BYTES_MAX",
-            "One element of a hash, list, set, sorted set or stream, including a hash field's \
-             name. Redis allows 512 MiB. The error is `an argument of N bytes exceeds the limit` \
+            "A member of a set or sorted set, or the name of a hash field. \
+             Redis allows 512 MiB. The error is `an argument of N bytes exceeds the limit` \
              or `string exceeds maximum allowed size`. A whole collection may have any size."),
         Named("kv-core/limits.rs", "VALUE_BYTES_MAX",
             "Any other argument of a Redis command, and a value over gRPC or the line protocol. \

@@ -7,9 +7,9 @@ use crate::spec::Spec;
 
 #[rustfmt::skip]
 pub(crate) const SPECS: &[Spec] = &[
-    call!("hset").flags(Flags::FAST).docs("hash", "2.0.0", "Sets fields of a hash."),
-    call!("hsetnx").flags(Flags::FAST).docs("hash", "2.0.0", "Sets a field unless it exists."),
-    call!("hmset").flags(Flags::FAST).docs("hash", "2.0.0", "The old form of HSET."),
+    call!("hset").values(|at| at >= 3).flags(Flags::FAST).docs("hash", "2.0.0", "Sets fields of a hash."),
+    call!("hsetnx").values(|at| at == 3).flags(Flags::FAST).docs("hash", "2.0.0", "Sets a field unless it exists."),
+    call!("hmset").values(|at| at >= 3).flags(Flags::FAST).docs("hash", "2.0.0", "The old form of HSET."),
     call!("hget").flags(Flags::FAST).docs("hash", "2.0.0", "The value of a field."),
     call!("hmget").flags(Flags::FAST).docs("hash", "2.0.0", "The values of several fields."),
     call!("hdel").flags(Flags::FAST).docs("hash", "2.0.0", "Deletes fields of a hash."),
@@ -45,5 +45,5 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs("hash", "8.0.0", "Reads fields and deletes them."),
     call!("hgetex").flags(Flags::FAST).fetching()
         .docs("hash", "8.0.0", "Reads fields and changes their deadlines."),
-    call!("hsetex").flags(Flags::FAST).docs("hash", "8.0.0", "Sets fields and their deadlines."),
+    call!("hsetex").values(|at| at >= 5).flags(Flags::FAST).docs("hash", "8.0.0", "Sets fields and their deadlines."),
 ];

@@ -6,12 +6,12 @@ use crate::spec::Spec;
 
 #[rustfmt::skip]
 pub(crate) const SPECS: &[Spec] = &[
-    call!("lpush").flags(Flags::FAST)
+    call!("lpush").values(|at| at >= 2).flags(Flags::FAST)
         .docs("list", "1.0.0", "Adds elements at the left end of a list."),
-    call!("rpush").flags(Flags::FAST)
+    call!("rpush").values(|at| at >= 2).flags(Flags::FAST)
         .docs("list", "1.0.0", "Adds elements at the right end of a list."),
-    call!("lpushx").flags(Flags::FAST).docs("list", "2.2.0", "As LPUSH, if the list exists."),
-    call!("rpushx").flags(Flags::FAST).docs("list", "2.2.0", "As RPUSH, if the list exists."),
+    call!("lpushx").values(|at| at >= 2).flags(Flags::FAST).docs("list", "2.2.0", "As LPUSH, if the list exists."),
+    call!("rpushx").values(|at| at >= 2).flags(Flags::FAST).docs("list", "2.2.0", "As RPUSH, if the list exists."),
     call!("lpop").flags(Flags::FAST).fetching()
         .docs("list", "1.0.0", "Takes elements from the left end of a list."),
     call!("rpop").flags(Flags::FAST).fetching()
@@ -23,9 +23,9 @@ pub(crate) const SPECS: &[Spec] = &[
     call!("llen").flags(Flags::FAST).docs("list", "1.0.0", "The length of a list."),
     call!("lindex").docs("list", "1.0.0", "The element at an index."),
     call!("lrange").docs("list", "1.0.0", "The elements between two indexes."),
-    call!("lpos").docs("list", "6.0.6", "The indexes at which a list has an element."),
-    call!("lset").docs("list", "1.0.0", "Replaces the element at an index."),
-    call!("linsert").docs("list", "2.2.0", "Inserts an element next to another."),
-    call!("lrem").docs("list", "1.0.0", "Removes occurrences of an element."),
+    call!("lpos").values(|at| at == 2).docs("list", "6.0.6", "The indexes at which a list has an element."),
+    call!("lset").values(|at| at == 3).docs("list", "1.0.0", "Replaces the element at an index."),
+    call!("linsert").values(|at| at >= 3).docs("list", "2.2.0", "Inserts an element next to another."),
+    call!("lrem").values(|at| at == 3).docs("list", "1.0.0", "Removes occurrences of an element."),
     call!("ltrim").docs("list", "1.0.0", "Keeps only the elements between two indexes."),
 ];

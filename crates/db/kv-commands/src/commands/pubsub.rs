@@ -21,7 +21,7 @@ const fn unsubscribe(name: &'static str) -> Spec {
 }
 
 const fn publish(name: &'static str, is_sharded: bool) -> Spec {
-    pubsub(name, 3).flags(Flags::FAST).role(Role::Publish { is_sharded })
+    pubsub(name, 3).values(|at| at == 2).flags(Flags::FAST).role(Role::Publish { is_sharded })
 }
 
 const fn query(name: &'static str, arity: i32, since: &'static str, summary: &'static str) -> Spec {

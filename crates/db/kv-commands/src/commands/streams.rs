@@ -37,7 +37,11 @@ const XINFO: &[Spec] = &[
 ];
 
 pub(crate) const SPECS: &[Spec] = &[
-    call!("xadd").flags(Flags::FAST).docs("stream", "5.0.0", "Appends an entry to a stream."),
+    call!("xadd").values(|at| at >= 4).flags(Flags::FAST).docs(
+        "stream",
+        "5.0.0",
+        "Appends an entry to a stream.",
+    ),
     call!("xlen").flags(Flags::FAST).docs("stream", "5.0.0", "The number of entries."),
     call!("xrange").docs("stream", "5.0.0", "The entries in a range of IDs."),
     call!("xrevrange").docs("stream", "5.0.0", "The entries in a range, newest first."),

@@ -275,8 +275,8 @@ fn put_pairs(
     Ok(Shape::Plain)
 }
 
-/// Returns true if no argument exceeds [`VALUE_BYTES_MAX`], except a value that may become a large
-/// string.
+/// Returns true if no argument exceeds [`VALUE_BYTES_MAX`], except a value that may be as long as
+/// a string.
 #[doc(hidden)]
 #[must_use]
 pub fn has_valid_lengths(spec: &Spec, request: &Request<'_>) -> bool {

@@ -20,7 +20,7 @@ use crate::value::Kind;
 pub(super) const OPS: &[Op] =
     &[Op::read(502, "dump", 2, dump), Op::write(503, "restore", -4, restore)];
 
-/// The longest string or packed node of a payload, after decompression.
+/// The longest string or packed node of a payload, after decompression, below feature level 12.
 const NODE_BYTES_MAX: usize = 32 << 20;
 
 /// The first byte of the payload of a string.
@@ -240,11 +240,18 @@ fn load(keyspace: &mut Keyspace<'_>, key: &[u8], payload: &[u8], appends: bool) 
     let mut outcome = Err(BAD_FORMAT);
     let is_string =
         payload.starts_with(&[STRING_TYPE]) && keyspace.rules() >= Rules::RecentRemovals;
-    let bytes_max = if is_string { STRING_BYTES_MAX } else { NODE_BYTES_MAX };
+    let has_long_elements = keyspace.rules() >= Rules::Level12;
+    let bytes_max = if is_string || has_long_elements { STRING_BYTES_MAX } else { NODE_BYTES_MAX };
+    // The allowance alone limits a large string, and what a long element has beyond a record.
+    let counted_max = match (is_string, has_long_elements) {
+        (true, _) => 0,
+        (false, true) => VALUE_BYTES_MAX,
+        (false, false) => usize::MAX,
+    };
     let read = rdb::read_payload(payload, bytes_max, &mut |event| {
         outcome = match event {
             Event::Element(element) => {
-                let fits = budget.spend(cost(element), if is_string { 0 } else { element.bytes() });
+                let fits = budget.spend(cost(element), element.bytes().min(counted_max));
                 let added = fits.and_then(|()| add(keyspace, key, element, &mut owner));
                 added.and_then(|is_new| (is_new || appends).then_some(()).ok_or(BAD_FORMAT))
             }

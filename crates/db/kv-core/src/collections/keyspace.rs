@@ -21,7 +21,7 @@ use super::pages::{Pages, is_reserved};
 use super::tree::Tree;
 use crate::batch::Rules;
 use crate::database::qualify;
-use crate::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::opcode::Records;
 use crate::reply::ReplyError;
 use crate::time::ClusterTime;
@@ -31,6 +31,10 @@ pub(crate) use self::commit::Writes;
 
 /// The most maps of one collection.
 pub const MAPS_MAX: u8 = 8;
+
+/// The longest element in a [long leaf](super::long): the longest string, and room for the names
+/// of its fields.
+const LONG_ELEMENT_BYTES_MAX: usize = STRING_BYTES_MAX + (1 << 20);
 
 /// An open collection. Opening a key twice gives the same handle. After the key is deleted, using
 /// its handle is an error until the key is created again.
@@ -417,14 +421,14 @@ impl<'k> Keyspace<'k> {
 
     /// Inserts or replaces the element with this key. Returns true if it is new.
     pub fn put(&mut self, map: Map, key: &[u8], value: &[u8]) -> Result<bool, Failure> {
-        check_size(key, value)?;
+        self.check_size(key, value)?;
         self.entries.list[map.0.0].is_dirty = true;
         self.tree(map)?.put(key, value, true)
     }
 
     /// Inserts a key without a value, unless it is present. Returns true if it is new.
     pub(super) fn add(&mut self, map: Map, key: &[u8]) -> Result<bool, Failure> {
-        check_size(key, &[])?;
+        self.check_size(key, &[])?;
         let is_new = self.tree(map)?.put(key, &[], false)?;
         self.entries.list[map.0.0].is_dirty |= is_new;
         Ok(is_new)
@@ -481,9 +485,19 @@ impl<'k> Keyspace<'k> {
     }
 
     fn splice(&mut self, map: Map, ranks: Range<u64>, element: Option<(&[u8], &[u8])>) -> Done {
-        element.map_or(Ok(()), |(key, value)| check_size(key, value))?;
+        element.map_or(Ok(()), |(key, value)| self.check_size(key, value))?;
         self.entries.list[map.0.0].is_dirty = true;
         self.tree(map)?.splice(ranks, element)
+    }
+
+    #[inline]
+    fn check_size(&self, key: &[u8], value: &[u8]) -> Done {
+        let bytes = key.len() + value.len();
+        let fits = bytes <= ELEMENT_BYTES_MAX
+            || self.rules() >= Rules::Level12
+                && key.len() <= ELEMENT_BYTES_MAX
+                && bytes <= LONG_ELEMENT_BYTES_MAX;
+        fits.then_some(()).ok_or(Failure::Reply(ReplyError::TooLarge))
     }
 
     pub(super) fn tree(&mut self, Map(collection, map): Map) -> Result<Tree<'_, 'k>, Failure> {
@@ -587,12 +601,5 @@ impl Entries {
         let lengths = strings.chain(patch.map(|it| (it.stored_length, it.length)));
         let (old, new) = lengths.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
         usize::saturating_sub(new, old)
-    }
-}
-
-const fn check_size(key: &[u8], value: &[u8]) -> Done {
-    match key.len() + value.len() > ELEMENT_BYTES_MAX {
-        true => Err(Failure::Reply(ReplyError::TooLarge)),
-        false => Ok(()),
     }
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::head::Head;
+use super::long;
 use super::node::NodeRef;
 use super::pages::{Id, alarm_key, hidden, id_of, page_key};
 use crate::reply::{Reply, ReplyError, Seen};
@@ -94,5 +95,6 @@ impl PageCopy {
 }
 
 fn below(node: NodeRef<'_>) -> impl Iterator<Item = (u64, u8)> {
-    node.children().map(move |(_, child)| (child.page, node.level() - 1))
+    let records = node.children().flat_map(|(_, child)| long::records_of(child.page));
+    records.map(move |page| (page, node.level() - 1))
 }

@@ -15,6 +15,7 @@ use super::buffer::Buffer;
 pub(super) use super::buffer::Id;
 use super::failure::{Done, Failure};
 use super::head::Head;
+use super::long;
 use super::node::{Child, NODE_BYTES_MAX, Node, NodeRef, VARINT_ROOM, write_varint};
 use crate::database::MAGIC;
 use crate::limits::COPY_BYTES_MAX;
@@ -273,12 +274,27 @@ impl<'k> Pages<'k> {
         page: u64,
         level: u8,
     ) -> Result<Cow<'_, [u8]>, Failure> {
+        if long::is_long(page) {
+            let leaf = self.join_pieces(id, page)?;
+            let is_leaf = level == 0 && NodeRef(&leaf).level() == 0;
+            return is_leaf.then_some(Cow::Owned(leaf)).ok_or(Failure::CORRUPT);
+        }
         match self.records.page(&page_key(id, page))? {
             Some((meta, bytes)) if meta.kind == Kind::Page && NodeRef(&bytes).level() == level => {
                 Ok(bytes)
             }
             _ => Err(Failure::CORRUPT),
         }
+    }
+
+    #[cold]
+    fn join_pieces(&mut self, id: &Id, page: u64) -> Result<Vec<u8>, Failure> {
+        let mut leaf = Vec::new();
+        for number in long::records_of(page) {
+            let (_, piece) = self.records.page(&page_key(id, number))?.ok_or(Failure::CORRUPT)?;
+            leaf.extend_from_slice(long::content(&piece).ok_or(Failure::CORRUPT)?);
+        }
+        Ok(leaf)
     }
 
     /// Frees a subtree. A leaf is removed. An inner node gets a deadline, and its own children are

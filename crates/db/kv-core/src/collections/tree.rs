@@ -18,8 +18,11 @@ pub(super) use self::path::{APPENDED_TO_MIN, Path};
 use super::failure::{Done, Failure};
 use super::head::Head;
 use super::keyspace::Direction;
+use super::long::{self, is_long};
 use super::lookahead::Lookahead;
-use super::node::{Child, Cut, NODE_ENTRIES_MAX, Node, NodeRef, SEPARATOR_BYTES_MAX, compare};
+use super::node::{
+    Child, Cut, EntryPosition, NODE_ENTRIES_MAX, Node, NodeRef, SEPARATOR_BYTES_MAX, compare,
+};
 use super::pages::{Id, Pages};
 use crate::batch::Rules;
 
@@ -168,7 +171,8 @@ impl<'t, 'k> Tree<'t, 'k> {
         if len > 0 && count <= 1 {
             let mut path = Path::default();
             self.seek_rank(start, count == 0, &mut path)?;
-            if element.is_some() || (path.exists() && path.leaves_siblings()) {
+            let is_simple = element.is_some() || (path.exists() && path.leaves_siblings());
+            if is_simple && !path.ends_in_long_leaf() {
                 return self.edit(&path, element);
             }
         }
@@ -211,7 +215,8 @@ impl<'t, 'k> Tree<'t, 'k> {
                 break;
             };
             let (id, level) = (self.id()?, root.view().level() - 1);
-            if NodeRef(&self.pages.read(&id, only.page, level)?).is_overfull() {
+            if is_long(only.page) || NodeRef(&self.pages.read(&id, only.page, level)?).is_overfull()
+            {
                 break;
             }
             root = self.pages.take(&id, only.page, level)?;
@@ -248,6 +253,10 @@ impl<'t, 'k> Tree<'t, 'k> {
                 node.remove(at..at + 1);
                 continue;
             }
+            if is_long(child.page) {
+                self.splice_beside(node, (at, child.page), ranks, element)?;
+                continue;
+            }
             let mut below = self.pages.take(&id, child.page, level)?;
             self.splice_node(&mut below, ranks, element, cut)?;
             is_underfull |= element.is_none() && below.view().is_underfull();
@@ -255,6 +264,33 @@ impl<'t, 'k> Tree<'t, 'k> {
         }
         if is_underfull {
             self.rebalance(node, first, level)?;
+        }
+        Ok(())
+    }
+
+    /// Puts an element before, after or in place of the long leaf at a position, without reading
+    /// that.
+    #[cold]
+    fn splice_beside(
+        &mut self,
+        parent: &mut Node,
+        (at, long_page): (usize, u64),
+        ranks: Range<u64>,
+        element: Element<'_>,
+    ) -> Done {
+        if element.is_none() {
+            return Ok(());
+        }
+        if !ranks.is_empty() {
+            self.pages.remove(&self.id()?, long_page);
+        }
+        let (mut leaf, page) = (Node::empty(0), self.allocate());
+        leaf.replace(EntryPosition::FIRST, element);
+        let start = at + position(ranks.start);
+        self.place(parent, start..at + position(ranks.end), (page, leaf), Cut::Middle)?;
+        // Ascending insertions before a long leaf would otherwise get a page each.
+        if start > 0 {
+            self.merge(parent, start - 1, 0)?;
         }
         Ok(())
     }
@@ -283,12 +319,16 @@ impl<'t, 'k> Tree<'t, 'k> {
         let joins_left = matches!(&pieces[..], [first, _] if level == 0 && at > 0 && first.view().count() == 1)
             && self.pages.records.rules() >= Rules::BoundedCleanup;
         for piece in pieces {
-            let page = page.take().unwrap_or_else(|| self.allocate());
+            let long_page = self.allocate_long(piece.view());
+            let page = long_page.or_else(|| page.take()).unwrap_or_else(|| self.allocate());
             let len = piece.view().len();
             let gap = parent.remove(positions.clone());
             parent.set_child(gap, Child { page, len }, piece.view());
             positions = positions.start + 1..positions.start + 1;
             self.pages.write(&id, page, piece);
+        }
+        if let Some(unused) = page {
+            self.pages.remove(&id, unused);
         }
         if joins_left {
             self.merge(parent, at - 1, level)?;
@@ -303,7 +343,8 @@ impl<'t, 'k> Tree<'t, 'k> {
             return Ok(false);
         };
         drop(children);
-        if level == 0 && left.len.saturating_add(right.len) > NODE_ENTRIES_MAX as u64 {
+        let has_many = level == 0 && left.len.saturating_add(right.len) > NODE_ENTRIES_MAX as u64;
+        if has_many || is_long(left.page) || is_long(right.page) {
             return Ok(false);
         }
         let (id, left, right) = (self.id()?, left.page, right.page);
@@ -326,6 +367,13 @@ impl<'t, 'k> Tree<'t, 'k> {
     const fn allocate(&mut self) -> u64 {
         self.head.next_page += 1;
         self.head.next_page - 1
+    }
+
+    /// The page of a node that needs several records.
+    fn allocate_long(&mut self, node: NodeRef<'_>) -> Option<u64> {
+        let page = long::number(self.head.next_page, node.0.len())?;
+        self.head.next_page = long::records_of(page).end;
+        Some(page)
     }
 }
 

@@ -6,6 +6,7 @@
 //! ```text
 //! push     hello's body          the first item, confirmed by an empty piece
 //! push     request               any number, each answered by a piece with its response
+//! fragment of a long request     answered likewise; the last one has the response
 //! missed   age in ms u64         the sender had to drop a message then; answered likewise
 //! ```
 
@@ -15,7 +16,8 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::{BufMut as _, Bytes};
+use bytes::{BufMut as _, Bytes, BytesMut};
+use kv_core::limits::STRING_BYTES_MAX;
 use listen::{ReadHalf, WriteHalf};
 use push_core::wire::{Request, Response};
 use stdx::NodeId;
@@ -32,11 +34,17 @@ use crate::push::feed;
 use crate::push::hub::Hub;
 use crate::push::link::{Link, encode};
 use crate::transport::Transport;
-use crate::transport::frame::{FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind, take_u64};
+use crate::transport::fragments::reassemble;
+use crate::transport::frame::{
+    FrameError, HEADER_BYTES, ITEM_BYTES_MAX, ItemBuilder, ItemReader, Kind, take_u64,
+};
 use crate::transport::stream::open;
 
 /// How often a peer that has waiters is pinged, and the pause before a failed one is dialled again.
 const PROBE_PERIOD: Duration = Duration::from_millis(500);
+
+/// The longest message, and those that are published together with it.
+const REQUEST_BYTES_MAX: usize = STRING_BYTES_MAX + ITEM_BYTES_MAX;
 
 const MALFORMED: FrameError = FrameError::Malformed { what: "an item of the push protocol" };
 
@@ -218,7 +226,7 @@ pub(crate) async fn serve(
     let connection = hub.accept(peer);
     let mut replaced = connection.clone();
     let requests = async {
-        let mut response = Response::default();
+        let (mut response, mut fragments) = (Response::default(), BytesMut::new());
         loop {
             let mut item = ItemBuilder::new(Kind::Chunk);
             response.encode(item.body());
@@ -230,8 +238,13 @@ pub(crate) async fn serve(
                 let dropped = clock::now().as_nanos().saturating_sub(age);
                 hub.broker.close_subscribers_since(stdx::Instant::from_nanos(dropped));
                 Response::default()
-            } else {
+            } else if let Some(body) = match kind {
+                Kind::Fragment => reassemble(&mut fragments, body, REQUEST_BYTES_MAX)?,
+                _ => Some(body),
+            } {
                 respond(home, Request::decode(&body).ok_or(MALFORMED)?, &connection).await
+            } else {
+                Response::default()
             };
         }
     };

@@ -12,7 +12,8 @@ use stdx::Instant;
 use tokio::sync::{Notify, oneshot};
 
 use crate::clock;
-use crate::transport::frame::{ItemBuilder, Kind};
+use crate::transport::fragments::Fragments;
+use crate::transport::frame::{HEADER_BYTES, ItemBuilder, Kind};
 
 /// The requests to one peer that have no response yet.
 #[derive(Debug, Default)]
@@ -27,7 +28,7 @@ pub(super) struct Link {
 #[derive(Debug, Default)]
 struct State {
     unsent: Vec<Bytes>,
-    /// One for each request, sent or not, in order, and whether it publishes messages.
+    /// One for each item, sent or not, in order, and whether it publishes messages.
     awaited: VecDeque<(oneshot::Sender<Response>, bool)>,
     /// When a message was last dropped, until the peer has been told.
     dropped: Option<Instant>,
@@ -35,25 +36,36 @@ struct State {
     is_stalled: bool,
 }
 
+/// A longer request is sent in fragments. None that is valid below feature level 12 is.
+const WHOLE_BYTES_MAX: usize = 18 << 20;
+
+/// The items of a request. The peer answers each, so a long one does not look like a stall.
+pub(super) type Items = Vec<Bytes>;
+
 /// Encodes a request once for all peers.
-pub(super) fn encode(request: &Request) -> Bytes {
+pub(super) fn encode(request: &Request) -> Items {
     let mut item = ItemBuilder::new(Kind::Push);
     request.encode(item.body());
-    item.finish()
+    let item = item.finish();
+    if item.len() <= WHOLE_BYTES_MAX {
+        return vec![item];
+    }
+    Fragments::of_body(item.slice(HEADER_BYTES..)).collect()
 }
 
 impl Link {
     /// Queues an encoded request. The channel closes if the peer fails or is stalled.
-    pub(super) fn send(&self, item: Bytes) -> oneshot::Receiver<Response> {
-        self.queue(item, false)
+    pub(super) fn send(&self, items: Items) -> oneshot::Receiver<Response> {
+        self.queue(items, false)
     }
 
     /// As [`Self::send`], for a request that may publish messages.
-    pub(super) fn queue(&self, item: Bytes, is_publish: bool) -> oneshot::Receiver<Response> {
+    pub(super) fn queue(&self, items: Items, is_publish: bool) -> oneshot::Receiver<Response> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
         if !state.is_stalled {
-            state.unsent.push(item);
+            state.awaited.extend(items.iter().skip(1).map(|_| (oneshot::channel().0, is_publish)));
+            state.unsent.extend(items);
             state.awaited.push_back((sender, is_publish));
             self.writer.notify_one();
             self.reader.notify_one();

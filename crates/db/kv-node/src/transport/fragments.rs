@@ -1,9 +1,10 @@
-//! Long outcomes, which are sent in fragments from feature level 11.
+//! Long outcomes, which are sent in fragments from feature level 11, and long published messages,
+//! from level 12.
 //!
 //! Other items pass between the fragments, but not those of another outcome.
 //!
 //! ```text
-//! fragment    bytes in later fragments u64 | the next bytes of an outcome's body
+//! fragment    bytes in later fragments u64 | the next bytes of the body
 //! ```
 
 use std::collections::VecDeque;
@@ -23,7 +24,7 @@ const FRAGMENT_BYTES: usize = 256 << 10;
 
 /// The items of an outcome, which are made as the connection takes them.
 #[derive(Debug)]
-pub(super) struct Fragments {
+pub(crate) struct Fragments {
     segments: VecDeque<Bytes>,
     /// The bytes of all segments.
     left: usize,
@@ -35,6 +36,10 @@ impl Fragments {
         begin_success(&mut header, id);
         let segments = encode_replies_shared(header, replies);
         Self { left: segments.iter().map(Bytes::len).sum(), segments: segments.into() }
+    }
+
+    pub(crate) fn of_body(body: Bytes) -> Self {
+        Self { left: body.len(), segments: [body].into() }
     }
 
     pub(super) const fn bytes_left(&self) -> usize {
@@ -64,7 +69,7 @@ impl Iterator for Fragments {
 }
 
 /// Adds a fragment to those `received`. After the last one, it returns the outcome's body.
-pub(super) fn reassemble(
+pub(crate) fn reassemble(
     received: &mut BytesMut,
     mut fragment: Bytes,
     bytes_max: usize,

@@ -38,7 +38,7 @@ use crate::{limits, random};
 const NOT_ALLOWED: CommandError =
     CommandError::fixed("ERR This Redis command is not allowed from script");
 
-/// The messages of one round.
+/// The messages of one round, except for the last, which may be as long as a string.
 const PUBLISHED_BYTES_MAX: usize = 32 << 20;
 
 /// A larger overlay counts against the node's memory budget, and waits until it is the only one.
@@ -430,11 +430,12 @@ impl Host {
         if let Err(error) = check_channel(&request[1]) {
             return Ok(Err(error));
         }
-        self.published_bytes += request.consumed() + size_of::<Message>();
         if self.published_bytes > PUBLISHED_BYTES_MAX {
-            let text = "ERR a script may publish 32 MiB; nothing was written";
+            let text =
+                "ERR a script may publish 32 MiB before its last message; nothing was written";
             return Err(CommandError::fixed(text).into());
         }
+        self.published_bytes += request.consumed() + size_of::<Message>();
         let message = Message::new(kind, &request[1], &request[2]);
         let broker = self.node().frontend.handle.database().broker();
         out.integer(broker.receivers(&message).cast_signed());

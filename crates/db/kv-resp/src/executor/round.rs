@@ -138,6 +138,9 @@ impl Rounds {
         if database.supports(Feature::Level11) {
             overlay.allow_staging();
         }
+        if database.supports(Feature::Level12) {
+            overlay.allow_long_elements();
+        }
         if (database.reads(Freshness::Any).are_cold() || database.complete_view().is_none())
             && locks.is_none()
             && !self.preload(frontend, &mut overlay, may_split)

@@ -108,6 +108,27 @@ fn writes(pair: &mut Pair) {
     pair.check(&format!("MSETNX A #16330 c 1|{look}"));
 }
 
+/// Elements that exceed a record, as job queues store them.
+fn long_elements(pair: &mut Pair) {
+    pair.check("RPUSH A first|LPUSH A #16400|RPUSH A last|LINSERT A AFTER first #17000|LLEN A");
+    pair.check("LPUSH A new|RPOP A|BRPOP A 0|LPOS A first|COPY A B|LINDEX B 1|DEL B");
+    pair.check("LSET A 2 #33000|RPOPLPUSH A T|RENAME T B|LRANGE B 0 -1|DEL A B");
+    pair.check("RPUSH A #16400 x|LREM A 1 #16400|EVAL return(#redis.call('lpop',KEYS[1])) 1 A");
+    pair.check("MULTI|HSET A status queued result #16400|XADD B 1-1 result #16400|EXEC");
+    pair.check("HSET A status done|HSTRLEN A result|HMGET A status result|XREVRANGE B + -");
+    pair.check("XGROUP CREATE B g 0|XREADGROUP GROUP g c STREAMS B >|XDEL B 1-1|DEL B");
+    let [ours, redis] = &mut pair.clients;
+    let Value::Bulk(payload) = ours.call(&["DUMP", &pair.keys[0]]) else { panic!("no payload") };
+    let mut restore = BytesMut::new();
+    encode_request(&mut restore, &[&b"RESTORE"[..], pair.keys[1].as_bytes(), b"0", &payload]);
+    for client in [ours, redis] {
+        client.send(&restore);
+        assert_eq!(show(&client.receive()), "+OK");
+    }
+    pair.check("HGET B result|HSET B result short|HGET B result|HDEL A result|HLEN A");
+    pair.check("DEL A|!RPUSH A #16400|LLEN A");
+}
+
 /// Large replies that no replica could foresee, of requests that delete what they return.
 fn logged_replies(pair: &mut Pair) {
     let fill = "SETRANGE A 34603008 x";
@@ -302,4 +323,34 @@ async fn a_streamed_reply_shows_one_instant_while_its_key_is_rewritten_or_else_f
     }
     drop(handle);
     frontends.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn long_elements_equal_those_of_redis_on_one_group() {
+    compare(false, long_elements).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn long_elements_equal_those_of_redis_on_three_groups() {
+    compare(true, long_elements).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_as_long_as_a_string_reaches_another_node() {
+    let cluster = TestCluster::started(3).await;
+    enabled(&cluster).await;
+    let servers = [1, 2].map(|id| listen(cluster.handle(n(id)), Options::default()));
+    let [mut publisher, mut subscriber] =
+        servers.each_ref().map(|it| Client::connect(it.local_addr()));
+    let message = "long".repeat(17 << 20);
+    let exchange = move || {
+        subscriber.call(&["SUBSCRIBE", "results"]);
+        let script = "return redis.call('PUBLISH', 'results', ARGV[1])";
+        for request in [&["PUBLISH", "results", &message][..], &["EVAL", script, "0", &message]] {
+            assert!(matches!(publisher.call(request), Value::Integer(_)));
+            let Value::Array(received) = subscriber.receive() else { panic!("no message") };
+            assert!(matches!(&received[2], Value::Bulk(it) if it == message.as_bytes()));
+        }
+    };
+    spawn_blocking(exchange).await.unwrap();
 }

@@ -183,7 +183,7 @@ async fn a_value_over_the_limit_is_answered_and_what_follows_too() {
         let value = "v".repeat(bytes);
         let mut requests = BytesMut::new();
         encode_request(&mut requests, &["SET", "a", "1"]);
-        encode_request(&mut requests, &["RPUSH", "k", &value]);
+        encode_request(&mut requests, &["SADD", "k", &value]);
         encode_request(&mut requests, &["STRLEN", "k"]);
         encode_request(&mut requests, &["GETSET", &value, "x"]);
         encode_request(&mut requests, &["GET", "a"]);

@@ -17,8 +17,8 @@ use crate::topology::{listen, three_groups};
 
 /// Waits until the cluster has enabled staging.
 pub(crate) async fn enabled(cluster: &TestCluster) {
-    let supports = |id: &_| cluster.handle(*id).database().supports(kv::api::Feature::Level11);
-    cluster.until("feature level 11", |_| cluster.nodes.keys().all(supports)).await;
+    let supports = |id: &_| cluster.handle(*id).database().supports(kv::api::Feature::Level12);
+    cluster.until("feature level 12", |_| cluster.nodes.keys().all(supports)).await;
 }
 
 /// Makes all nodes stage small changes too.

@@ -5,8 +5,9 @@ use smallvec::SmallVec;
 use super::{Event, Key, Keyspace, StringPatch, Value};
 use crate::batch::Rules;
 use crate::changes::Change;
-use crate::collections::buffer::Buffer;
+use crate::collections::buffer::{Buffer, Frame};
 use crate::collections::failure::{Done, Failure};
+use crate::collections::long;
 use crate::collections::pages::{alarm_key, hidden, page_key};
 use crate::effects::Effect;
 use crate::execution::Execution;
@@ -141,6 +142,10 @@ impl Writes {
         execution.allowance.spend(self.created_bytes);
         let table = &mut *execution.table;
         for frame in self.pages.dirty() {
+            if long::is_long(frame.page) {
+                write_pieces(table, frame)?;
+                continue;
+            }
             let key = page_key(&frame.id, frame.page);
             let key = table.key(&key);
             match (&frame.node, self.pages.splice_of(frame)) {
@@ -171,6 +176,20 @@ impl Writes {
         emit(execution.table, &self.events[emitted..]);
         Ok(())
     }
+}
+
+/// Stores or removes the records of a long leaf.
+#[cold]
+fn write_pieces<T: Table>(table: &mut T, frame: &Frame) -> Result<(), T::Error> {
+    let mut pieces = frame.node.iter().flat_map(|leaf| long::pieces(leaf.view().0));
+    for number in long::records_of(frame.page) {
+        let key = page_key(&frame.id, number);
+        match pieces.next() {
+            Some(piece) => table.put(table.key(&key), hidden(0), &piece)?,
+            None => drop(table.remove(table.key(&key))?),
+        }
+    }
+    Ok(())
 }
 
 fn emit<T: Table>(table: &mut T, events: &[Event]) {

@@ -2,7 +2,7 @@
 
 use core::ops::Range;
 
-use super::{Collection, Direction, Keyspace, Map, Value, check_size};
+use super::{Collection, Direction, Keyspace, Map, Value};
 use crate::collections::failure::{Done, Failure};
 use crate::collections::lookahead::Lookahead;
 use crate::collections::tree::Path;
@@ -97,7 +97,7 @@ impl Keyspace<'_> {
         key: &[u8],
         value: &[u8],
     ) -> Done {
-        check_size(key, value)?;
+        self.check_size(key, value)?;
         self.entries.list[map.0.0].is_dirty = true;
         self.tree(map)?.edit(path, Some((key, value)))
     }

@@ -14,6 +14,7 @@ use super::{Element, Tree};
 use crate::batch::Rules;
 use crate::collections::buffer::{Buffer, Id};
 use crate::collections::failure::{Done, Failure};
+use crate::collections::long::is_long;
 use crate::collections::lookahead::Route;
 use crate::collections::node::{Child, Cut, EntryPosition, Node, NodeRef, Size, Varints};
 use crate::collections::pages::Page;
@@ -92,6 +93,11 @@ impl Path {
         None
     }
 
+    /// Such a path cannot be edited.
+    pub(super) fn ends_in_long_leaf(&self) -> bool {
+        self.steps.last().is_some_and(|leaf| is_long(leaf.child.page))
+    }
+
     /// Returns true if removing the element leaves no page empty.
     pub(in crate::collections) fn leaves_siblings(&self) -> bool {
         self.steps.iter().all(|step| step.child.len > 1)
@@ -138,7 +144,8 @@ impl Tree<'_, '_> {
     }
 
     /// Loads the path to a key or to its gap. Returns false if only a search by rank can find it:
-    /// a truncated separator does not decide, or the gap belongs to a leaf with another parent.
+    /// a truncated separator does not decide, the leaf is long, or the gap belongs to a leaf with
+    /// another parent.
     pub(in crate::collections) fn seek(
         &mut self,
         key: &[u8],
@@ -167,6 +174,9 @@ impl Tree<'_, '_> {
             return Ok(false);
         };
         while let Some((spot, child, level)) = next.take() {
+            if is_long(child.page) {
+                return Ok(false);
+            }
             let node = self.pages.visit((id, child.page), level, false)?;
             path.steps.push(Step::new(spot, child, &node));
             if level == 0 {
@@ -195,7 +205,7 @@ impl Tree<'_, '_> {
     }
 
     /// Moves a path from the gap at the end of a leaf to the same gap in the next leaf. Returns
-    /// false if that has another parent.
+    /// false if that is long, or has another parent.
     fn enter_next_leaf(&mut self, path: &mut Path) -> Result<bool, Failure> {
         let id = self.id()?;
         let (parent, leaf) = match &mut path.steps[..] {
@@ -207,12 +217,16 @@ impl Tree<'_, '_> {
             return Ok(false);
         };
         let child = parent.view().child_in(spot).ok_or(Failure::CORRUPT)?;
+        if is_long(child.page) {
+            return Ok(false);
+        }
         let node = self.pages.visit((&id, child.page), 0, false)?;
         (*leaf, path.leaf) = (Step::new(spot, child, &node), node.view().spot(0).gap());
         Ok(true)
     }
 
-    /// Loads the path to the element at a rank, or to the gap before it.
+    /// Loads the path to the element at a rank, or to the gap before it. For a gap, it ends above
+    /// a long leaf.
     pub(in crate::collections) fn seek_rank(
         &mut self,
         rank: u64,
@@ -237,6 +251,10 @@ impl Tree<'_, '_> {
                 _ => node.view().child_at(rank),
             };
             let (spot, child, within) = found.ok_or(Failure::CORRUPT)?;
+            if is_gap && is_long(child.page) {
+                path.steps.push(Step { spot, child, size: Size::default(), frame: None });
+                return Ok(());
+            }
             is_last &= spot.position + 1 == node.view().count();
             let id = self.head.id.as_ref().ok_or(Failure::CORRUPT)?;
             // At an end, the next command is likely to take the same path.

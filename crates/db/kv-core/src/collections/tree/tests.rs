@@ -10,16 +10,25 @@ use crate::allowance::Allowance;
 use crate::batch::Rules;
 use crate::collections::{Done, Keyspace, Map, is_reserved, transact};
 use crate::execution::Execution;
+use crate::limits::VALUE_BYTES_MAX;
 use crate::opcode::{Found, Records};
 use crate::{ClusterTime, Kind, MapTable, Table};
 
-fn on_map(table: &mut MapTable, mut work: impl FnMut(&mut Keyspace<'_>, Map) -> Done) {
+fn on_map(table: &mut MapTable, work: impl FnMut(&mut Keyspace<'_>, Map) -> Done) {
+    on_map_under(Rules::BoundedCleanup, table, work);
+}
+
+fn on_map_under(
+    rules: Rules,
+    table: &mut MapTable,
+    mut work: impl FnMut(&mut Keyspace<'_>, Map) -> Done,
+) {
     let mut execution = Execution {
         table,
         time: ClusterTime::default(),
         versions: &mut None,
         locks: &mut Arc::default(),
-        allowance: &mut Allowance::new(Rules::BoundedCleanup),
+        allowance: &mut Allowance::new(rules),
         wanted: true,
     };
     let Ok(writes) = transact(&mut execution, &mut |keyspace| {
@@ -91,6 +100,44 @@ fn edits_by_key_leave_the_pages_of_the_general_splice() {
             });
             assert!(fast == general, "seed {seed}, round {round}");
         }
+    }
+}
+
+#[test]
+fn long_elements_among_short_ones_match_a_model_and_leave_no_pieces_behind() {
+    let long: Vec<u8> = (0..=250).cycle().take(VALUE_BYTES_MAX + 64).collect();
+    let (mut table, mut model) = (MapTable::default(), BTreeMap::<[u8; 1], &[u8]>::new());
+    let mut prng = Prng::from_seed(1);
+    on_map_under(Rules::RecentRemovals, &mut table, |keyspace, map| {
+        assert!(keyspace.put(map, b"k", &long).is_err());
+        Ok(())
+    });
+    for _ in 0..150 {
+        let key = [prng.below(12).to_le_bytes()[0]];
+        let value = match prng.below(8) {
+            0 => Some(&long[prng.index(64)..]),
+            1 | 2 => None,
+            _ => Some(&long[..prng.index(600)]),
+        };
+        let by_rank = prng.chance(1, 2);
+        on_map_under(Rules::Level12, &mut table, |keyspace, map| {
+            assert!(keyspace.get(map, &key)?.as_deref() == model.get(&key).copied());
+            let rank = model.range(..key).count() as u64;
+            match value {
+                Some(value) if !by_rank => keyspace.put(map, &key, value).map(drop),
+                Some(value) if model.contains_key(&key) => keyspace.set_at(map, rank, &key, value),
+                Some(value) => keyspace.insert_at(map, rank, &key, value),
+                None => keyspace.remove(map, &key).map(drop),
+            }
+        });
+        match value {
+            Some(value) => model.insert(key, value),
+            None => model.remove(&key),
+        };
+        let lengths = || table.0.values().map(|(_, value)| value.len());
+        assert!(lengths().all(|it| it <= VALUE_BYTES_MAX));
+        let surplus = lengths().sum::<usize>() - model.values().map(|it| it.len()).sum::<usize>();
+        assert!(surplus < 1_024, "{surplus} bytes belong to no element");
     }
 }
 
