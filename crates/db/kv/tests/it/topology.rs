@@ -8,6 +8,7 @@
 //!
 //! `KONTIKI_TOPOLOGY_SEEDS=100..200` runs these seeds instead of one, and every limit everywhere.
 
+mod background;
 mod checker;
 mod collections;
 mod commands;

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 
 use bytes::{Bytes, BytesMut};
-use kv::config::{Demand, Tls};
+use kv::config::{Config, Demand, Tls};
 use kv::grpc::GrpcMetrics;
 use kv::line_server::{self, LineServer};
 use kv::resp_server::{Options, RespServer};
@@ -59,6 +59,14 @@ pub(crate) struct Deployment {
 
 impl Deployment {
     pub(crate) async fn start(shape: Shape, transport: Transport) -> Self {
+        Self::start_with(shape, transport, |_| {}).await
+    }
+
+    pub(super) async fn start_with(
+        shape: Shape,
+        transport: Transport,
+        tune: fn(&mut Config),
+    ) -> Self {
         let size = if shape == Shape::OneNode { 1 } else { 3 };
         let (mut cluster, certificates) = (TestCluster::new(size), issue_certificates());
         let open = |name: &str| {
@@ -67,6 +75,7 @@ impl Deployment {
         };
         for id in (1..=size).map(n) {
             let mut config = cluster.config(id);
+            tune(&mut config);
             config.tls = open("node");
             // The runs with TLS also cover the apply pool, which needs no runs of its own then.
             config.threads.offloads_everything = transport == Transport::Tls;
