@@ -6,16 +6,16 @@ Arrays cross to and from NumPy as buffers, because PyArrow's own conversions imp
 
 import base64
 import contextlib
-import io
 import itertools
 import json
 import os
 import pickle
 import re
-import struct
+import shutil
 import subprocess
 import sys
 import tempfile
+import time
 import uuid
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -27,8 +27,10 @@ import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
 if TYPE_CHECKING or __package__:
+    from . import _pipes as pipes
     from . import _schemas as schemas
 else:
+    import kontiki_pipes as pipes
     import kontiki_schemas as schemas
 
 # A table's number among the job's tables, and some of its rows.
@@ -36,15 +38,17 @@ Part = tuple[int, pa.Table]
 Frames = Iterator[tuple[int, bytes]]
 Hashes = NDArray[np.uint64]
 
-HEADER = struct.Struct("<QQ")
-# The number of the frames before and after each task's input, and after its output.
-TASK_BOUNDARY = 2**64 - 1
 # Without a reducer, the mappers' schemas sort before their rows, as if they were another table.
 SCHEMAS, ROWS = 0, 1
+# The metadata of an empty table among the rows, which begins an output file with this name.
+FILE_NAME = b"kontiki:name"
 # The rows that are decoded to learn the size of a file's strings and lists.
 PROBED_ROWS = 64
-# Tables are shuffled in pieces of about this size. The engine takes at most 64 MiB.
-FRAME_BYTES = 4 << 20
+# A reduce task holds a frame of each map task while it merges them, so many tasks write smaller
+# frames, down to a size that is still worth its overhead.
+MERGED_BYTES, FRAME_BYTES_MIN = 64 << 20, 512 << 10
+# Parquet is read in pieces of this size, instead of a whole column at once.
+READ_BYTES = 64 << 10
 DECODED_ROWS_MAX = 128 << 10
 # The estimated size of a value that is not decoded yet.
 VALUE_BYTES = 8
@@ -57,23 +61,11 @@ SMALL_RESULT = 16
 
 _UNITS = {3: "ms", 6: "us", 9: "ns"}
 _VIEWS = {pa.string_view(): pa.large_string(), pa.binary_view(): pa.large_binary()}
+# An input's name, without the prefix that an earlier job gave it and without its extensions.
+_NAME = re.compile(r"^mr-out-\d*-?|(\.(parquet|csv|tsv|jsonl|ndjson|gz|zst|lz4|bz2))+$")
 # The types that DuckDB exports as text.
 _LOSSY = re.compile("UUID|JSON")
 _BYTES = (pa.string(), pa.large_string(), pa.binary(), pa.large_binary())
-
-
-def read_frames(source: IO[bytes]) -> Frames:
-    """The frames up to the end of the task or file."""
-    while header := source.read(HEADER.size):
-        number, length = HEADER.unpack(header)
-        if number == TASK_BOUNDARY and not length:
-            return
-        yield number, source.read(length)
-
-
-def write_frame(out: IO[bytes], number: int, data: Any) -> None:
-    out.write(HEADER.pack(number, len(data)))
-    out.write(data)
 
 
 def _to_ipc(table: pa.Table) -> pa.Buffer:
@@ -83,25 +75,23 @@ def _to_ipc(table: pa.Table) -> pa.Buffer:
     return sink.getvalue()
 
 
-def _write_table(out: IO[bytes], number: int, table: pa.Table) -> None:
+def _write_table(
+    out: IO[bytes], number: int, table: pa.Table, frame_bytes: int = pipes.FRAME_BYTES
+) -> None:
     half = table.slice(0, len(table) // 2)
     # Halving does not shrink a dictionary, which every frame has whole.
-    excess = table.nbytes - FRAME_BYTES
+    excess = table.nbytes - frame_bytes
     if len(half) and excess > 0 and excess > table.slice(0, 1).nbytes:
-        _write_table(out, number, half)
-        _write_table(out, number, table.slice(len(half)))
+        _write_table(out, number, half, frame_bytes)
+        _write_table(out, number, table.slice(len(half)), frame_bytes)
     else:
-        write_frame(out, number, _to_ipc(table))
+        pipes.write_frame(out, number, _to_ipc(table))
 
 
 def _read_tables(frames: Frames, stride: int = 1) -> Iterator[Part]:
     for number, data in frames:
-        _report(f"read {len(data)} bytes")
+        pipes.report(f"read {len(data)} bytes")
         yield number // stride, pa.ipc.open_stream(data).read_all()
-
-
-def _report(status: str) -> None:
-    os.write(2, f"reporter:status:{status}\n".encode())
 
 
 def _arrow_type(planned: dict[str, Any], kind: str = "text") -> pa.DataType:
@@ -183,6 +173,45 @@ def _from_json(values: list[Any], target: pa.DataType) -> pa.Array:
     return pa.ListArray.from_arrays(offsets, _from_json(inner, target.value_type), mask=mask)
 
 
+def _spilled(data: bytes) -> str | None:
+    """The path of a large row group, which the engine sends instead of its bytes."""
+    return os.fsdecode(data) if data.startswith(b"/") else None
+
+
+def _row_bytes(source: Any, metadata: Any) -> int:
+    """An estimate of a row's decoded size. Dictionaries and run lengths hide it."""
+    group = metadata.row_group(0)
+    stored: int = group.total_byte_size // group.num_rows
+    leaves = [metadata.schema.column(at) for at in range(metadata.num_columns)]
+    texts = [at for at, leaf in enumerate(leaves) if leaf.physical_type == "BYTE_ARRAY"]
+    if group.num_rows <= PROBED_ROWS or not (
+        texts or any(it.max_repetition_level for it in leaves)
+    ):
+        return stored
+    flat = [at for at in texts if not leaves[at].max_repetition_level]
+    coded = [at for at in flat if group.column(at).has_dictionary_page]
+    file = _open_parquet(source, metadata, read_dictionary=coded)
+    size = 0
+    for column in next(file.iter_batches(PROBED_ROWS, use_threads=False)).columns:
+        if pa.types.is_dictionary(column.type) and column.type.value_type in _BYTES:
+            # The first rows bring the whole dictionary, and any row may have its longest value.
+            offsets = _numbers(column.dictionary.cast(pa.large_binary()), np.int64, 1)
+            size += int(np.diff(offsets).max(initial=0)) + VALUE_BYTES
+        else:
+            size += column.nbytes // len(column)
+    return max(stored, size)
+
+
+def _is_in(leaf: str, column: str) -> bool:
+    return leaf == column or leaf.startswith(f"{column}.")
+
+
+def _open_parquet(source: Any, metadata: Any, **options: Any) -> pq.ParquetFile:
+    buffer_size = READ_BYTES if isinstance(source, pa.OSFile) else 0
+    options |= {"metadata": metadata, "buffer_size": buffer_size, "pre_buffer": False}
+    return pq.ParquetFile(source, **options)
+
+
 class RowGroup(NamedTuple):
     """Rows of a Parquet file for DuckDB to scan, with the attributes of a table."""
 
@@ -207,8 +236,6 @@ class Source:
         # Which of how many ranges of the row group this task takes, if it shares that.
         self.range: list[int] | None = description["range"]
         self.link: Path | None = None
-        # The decoded size of a row in the last batch.
-        self.row_bytes: int | None = None
         self.planned = {column["name"]: column for column in description["columns"]}
         self.stored = {column["name"]: column for column in description["parquet"] or ()}
         self.is_as_planned = all(self.stored.get(it["name"]) == it for it in self.planned.values())
@@ -219,7 +246,9 @@ class Source:
     def row_group(self, rows: int, data: bytes, spare: Path) -> RowGroup:
         """The next frame for DuckDB, which may take a file at the path `spare`."""
         first, size = next(self.in_place, (None, len(data)))
-        if first is None:
+        if first is None and (path := _spilled(data)):
+            size = os.path.getsize(shutil.move(path, spare))
+        elif first is None:
             spare.write_bytes(data)
         elif self.link is None:
             # DuckDB would find patterns and partitions in the file's own path.
@@ -244,8 +273,12 @@ class Source:
             yield self.assemble(self.read_csv(data), rows)
         elif not self.stored.keys() & self.planned.keys():
             yield self.assemble({}, rows)
+        elif path := _spilled(data):
+            with pa.OSFile(path) as file:
+                os.unlink(path)
+                yield from self.read_parquet(file, batch_bytes)
         else:
-            yield from self.read_parquet(rows, pa.py_buffer(data), batch_bytes)
+            yield from self.read_parquet(pa.BufferReader(data), batch_bytes)
 
     def read_csv(self, data: bytes) -> dict[str, Any]:
         from pyarrow import csv
@@ -264,32 +297,47 @@ class Source:
         )
         return dict(zip(names, table.columns, strict=True))
 
-    def read_parquet(self, rows: int, data: pa.Buffer, batch_bytes: int) -> Iterator[pa.Table]:
-        metadata = pq.read_metadata(pa.BufferReader(data))
+    def read_parquet(self, source: Any, batch_bytes: int) -> Iterator[pa.Table]:
+        metadata = pq.read_metadata(source)
         # Parquet lacks time zones, durations and categories. PyArrow restores them from the
         # writer's schema only if a file has all its columns.
         saved = (metadata.metadata or {}).get(b"ARROW:schema")
         fields = pa.ipc.read_schema(pa.py_buffer(base64.b64decode(saved))) if saved else ()
         types = {it.name: it.type for it in fields if it.name in self.planned}
         coded = [name for name in types if pa.types.is_dictionary(types[name])]
-        file = pq.ParquetFile(pa.BufferReader(data), metadata=metadata, read_dictionary=coded)
-        # A dictionary or run-length encoding hides how long strings and lists are.
-        leaves = (file.schema.column(at) for at in range(len(file.schema)))
-        varies = any(it.physical_type == "BYTE_ARRAY" or it.max_repetition_level for it in leaves)
-        if self.row_bytes is None and varies and rows > PROBED_ROWS:
-            probe = next(file.iter_batches(PROBED_ROWS, use_threads=False))
-            self.row_bytes = probe.nbytes // len(probe)
-        row_bytes = max(metadata.row_group(0).total_byte_size // rows, self.row_bytes or 1)
-        fitting = min(max(batch_bytes // row_bytes, 1), DECODED_ROWS_MAX)
+        fitting = min(max(batch_bytes // max(_row_bytes(source, metadata), 1), 1), DECODED_ROWS_MAX)
+        file = _open_parquet(source, metadata, read_dictionary=coded)
+        # PyArrow reads INT96 as nanoseconds, which wrap around after 2262 without an error.
+        leaves = [metadata.schema.column(at) for at in range(metadata.num_columns)]
+        wrapping = [leaf.path for leaf in leaves if leaf.physical_type == "INT96"]
+        wrapping = [name for name in self.planned if any(_is_in(it, name) for it in wrapping)]
+        if wrapping:
+            coarse = _open_parquet(source, metadata, coerce_int96_timestamp_unit="us")
+            micros = coarse.iter_batches(fitting, columns=wrapping, use_threads=False)
         for batch in file.iter_batches(fitting, use_threads=False):
-            self.row_bytes = batch.nbytes // len(batch)
             columns = dict(zip(batch.schema.names, batch.columns, strict=True))
+            exact = next(micros) if wrapping else {}
+            for name in wrapping:
+                columns[name] = self.timestamps(name, columns[name], exact[name], types.get(name))
             for name, saved_type in types.items():
                 target = _common(saved_type) if name in coded else saved_type
                 if columns[name].type != target and "_view" not in str(target):
                     values = columns[name].dictionary_encode() if name in coded else columns[name]
                     columns[name] = values.cast(target)
             yield self.assemble(columns, len(batch))
+
+    def timestamps(self, name: str, nanos: pa.Array, micros: pa.Array, saved: Any) -> pa.Array:
+        """The reading of an INT96 column that has its type's precision and its true values."""
+        if any("[ns" not in str(it) for it in (self.schema.field(name).type, saved or nanos.type)):
+            return micros
+        try:
+            micros.cast(nanos.type)
+        except pa.ArrowInvalid:
+            raise ValueError(
+                f"{self.location}: the column {name!r} has times beyond the years 1677 to 2262:"
+                f" declare it with schema={{{name!r}: 'timestamptz'}}"
+            ) from None
+        return nanos
 
     def assemble(self, columns: dict[str, Any], rows: int) -> pa.Table:
         arrays = []
@@ -489,14 +537,6 @@ def _divide(table: pa.Table, bytes_max: int) -> Iterator[pa.Table]:
         yield from _divide(piece, bytes_max) if is_skewed else [piece]
 
 
-def _built(function: Any) -> Any:
-    """An instance, if the function is a class of callable objects."""
-    is_class = isinstance(function, type) and any("__call__" in vars(it) for it in function.__mro__)
-    if is_class:
-        _report("building a function")
-    return function() if is_class else function
-
-
 def _restore(array: pa.Array, kind: Any) -> pa.Array:
     """Gives a whole array from DuckDB the UUID and JSON types of its column, at any depth.
 
@@ -523,19 +563,34 @@ def _restore(array: pa.Array, kind: Any) -> pa.Array:
     return type(array).from_arrays(array.offsets, *map(_restore, inner, kinds), mask=mask)
 
 
-class OutputFile(io.RawIOBase):
-    """The task's output, as frames."""
+class Pace:
+    """The limit on the rows of a call, which may adapt to how long calls take."""
 
-    def __init__(self, out: IO[bytes]) -> None:
-        self.out = out
+    FIRST_ROWS = 2_048
+    GROWTH_MAX = 8
+    SECONDS = 5
+    # A function may take long for any number of rows, for example to start a program. Its calls
+    # then last this many times as long as that.
+    FIXED_COSTS = 20
 
-    def write(self, data: Any) -> int:
-        for start in range(0, len(data), FRAME_BYTES):
-            write_frame(self.out, 0, data[start : start + FRAME_BYTES])
-        return len(data)
+    def __init__(self, rows: int | None, adapts: bool) -> None:
+        self.adapts = adapts and rows is None
+        self.rows = rows or (self.FIRST_ROWS if adapts else sys.maxsize)
+        self.last: tuple[int, float] | None = None
+        self.fixed_seconds = 0.0
 
-    def writable(self) -> bool:
-        return True
+    def observe(self, rows: int, seconds: float) -> None:
+        if not (self.adapts and rows and seconds > 0):
+            return
+        if self.last and max(rows, self.last[0]) >= 2 * min(rows, self.last[0]):
+            row_seconds = max((seconds - self.last[1]) / (rows - self.last[0]), 0)
+            self.fixed_seconds = min(seconds - row_seconds * rows, self.last[1])
+        wanted = rows * max(self.SECONDS, self.FIXED_COSTS * self.fixed_seconds) / seconds
+        if self.last is None and wanted < 2 * rows:
+            # Only a call of another size shows the fixed cost.
+            wanted = min(wanted, rows // 2)
+        self.rows = max(int(min(wanted, self.GROWTH_MAX * self.rows, sys.maxsize)), 1)
+        self.last = rows, seconds
 
 
 def configure_duckdb() -> None:
@@ -558,71 +613,64 @@ class Task:
         self.names: list[str] = job["tables"]
         self.keys: list[list[str]] = job["partition_by"]
         self.batch_bytes: int = job["batch_bytes"]
-        self.batch_rows: int = job["batch_rows"] or sys.maxsize
+        self.pace = Pace(job["batch_rows"], job["adapts"])
+        self.has_path: bool = job["with_path"]
+        self.keeps_names: bool = job["keep_names"]
         self.is_duckdb: bool = job["batches"] == "duckdb"
         self.out = out
         self.maps, self.reduces = (
             int(os.environ[f"mapreduce_job_{it}"]) for it in ("maps", "reduces")
         )
-        self.instances: dict[int, Any] = {}
+        self.frame_bytes = min(max(MERGED_BYTES // self.maps, FRAME_BYTES_MIN), pipes.FRAME_BYTES)
         if self.is_duckdb or "duckdb" in sys.modules:
             configure_duckdb()
 
     def map(self, source: IO[bytes]) -> None:
-        for task, frames in self.tasks(source):
+        for task, frames in pipes.tasks(source, self.out):
             if self.reducer is None:
                 self.map_to_output(frames, task["task"] * self.reduces // self.maps)
             else:
                 self.map_to_partitions(frames)
 
     def reduce(self, source: IO[bytes]) -> None:
-        for task, frames in self.tasks(source):
+        for task, frames in pipes.tasks(source, self.out):
             parts = _read_tables(frames, self.reduces)
             if "mapreduce_job_continues" in os.environ:
                 self.recast(Path(task["directory"]))
             elif self.reducer is None:
-                self.copy(parts)
+                self.copy(parts, Path(task["directory"]))
             else:
                 self.collect(map(self.reduced, self.groups(self.checked(parts))))
 
-    def tasks(self, source: IO[bytes]) -> Iterator[tuple[dict[str, Any], Frames]]:
-        """Each task's description and input. Its output ends when the caller asks for the next."""
-        for _, description in read_frames(source):
-            task, frames = json.loads(description), read_frames(source)
-            os.environ["mapreduce_task_partition"] = str(task["task"])  # noqa: SIM112
-            yield task, frames
-            for _ in frames:
-                pass
-            sys.stdout.flush()
-            sys.stderr.flush()
-            write_frame(self.out, TASK_BOUNDARY, b"")
-            self.out.flush()
-
-    def function(self, function: Any) -> Any:
-        """A class is built at its first call in this process."""
-        if id(function) not in self.instances:
-            self.instances[id(function)] = _built(function)
-        return self.instances[id(function)]
-
-    def mapped(self, frames: Frames) -> Iterator[tuple[int, int, pa.Table]]:
-        """The table's number, the rows of the batch, and the mapper's result."""
+    def mapped(self, frames: Frames) -> Iterator[tuple[Source, int, pa.Table | None]]:
+        """The batch's file and rows, and the mapper's result."""
         done = 0
-        for number, rows, batch in self.batches(frames):
-            mapper = self.function(self.mappers[number])
-            # The engine shows this count, since it sends rows long before they are mapped.
-            _report(f"mapped {done} rows")
+        for file, rows, batch in self.batches(frames):
+            mapper = pipes.built(self.mappers[file.table])
+            if mapper is None:
+                result = _to_table(batch)
+            else:
+                started = time.monotonic()
+                result = _call(mapper, *[file.location] * self.has_path, batch)
+                self.pace.observe(rows, time.monotonic() - started)
             done += rows
-            result = _to_table(batch) if mapper is None else _call(mapper, batch)
-            if result is not None:
-                yield number, rows, result
+            # The engine shows this count, since it sends rows long before they are mapped.
+            pipes.report(f"mapped {done} rows")
+            yield file, rows, result
 
     def map_to_output(self, frames: Frames, target: int) -> None:
-        agreement = schemas.Agreement()
-        for _, _, result in self.mapped(frames):
+        agreement, number, last = schemas.Agreement(), ROWS * self.reduces + target, None
+        for file, _, result in self.mapped(frames):
+            if self.keeps_names and file is not last:
+                marker = pa.schema([], {FILE_NAME: file.location})
+                _write_table(self.out, number, pa.Table.from_batches([], marker))
+                last = file
+            if result is None:
+                continue
             table = self.finished(result)
             agreement.add(table)
             if len(table):
-                _write_table(self.out, ROWS * self.reduces + target, partition(table, [], 1)[0])
+                _write_table(self.out, number, partition(table, [], 1)[0], self.frame_bytes)
         schema = agreement.schema.with_metadata({schemas.EVIDENCE: agreement.evidence()})
         for other in range(self.reduces):
             _write_table(
@@ -632,8 +680,10 @@ class Task:
     def map_to_partitions(self, frames: Frames) -> None:
         # Every reduce task learns the columns, even if it gets no rows.
         is_first = True
-        for number, rows, result in self.mapped(frames):
-            keys = self.keys[number]
+        for file, rows, result in self.mapped(frames):
+            if result is None:
+                continue
+            number, keys = file.table, self.keys[file.table]
             hashable = [field.name for field in result.schema if _family(field.type)]
             if len(result) and not set(keys) <= set(hashable):
                 raise ValueError(
@@ -644,50 +694,56 @@ class Task:
                 result = _take(result, np.argsort(_hash_rows(result, hashable), kind="stable"))
             for target, part in enumerate(partition(result, keys, self.reduces)):
                 if len(part) or is_first:
-                    _write_table(self.out, number * self.reduces + target, part)
+                    _write_table(self.out, number * self.reduces + target, part, self.frame_bytes)
             is_first = False
 
-    def batches(self, frames: Frames) -> Iterator[tuple[int, int, Any]]:
-        """The table's number, a row count and the mapper's argument: at least one, with columns."""
+    def batches(self, frames: Frames) -> Iterator[tuple[Source, int, Any]]:
+        """A file, a row count and the mapper's argument: at least one, with columns."""
+        with tempfile.TemporaryDirectory(dir=".") as directory:
+            for file, pieces in self.grouped(frames, Path(os.path.relpath(directory))):
+                if len(file.schema):
+                    with self.opened(pieces or [file.schema.empty_table()]) as batch:
+                        yield file, sum(piece.num_rows for piece in pieces), batch
+
+    def grouped(self, frames: Frames, spares: Path) -> Iterator[tuple[Source, list[Any]]]:
+        """The pieces of each batch. They are of several files, unless their names matter."""
+        file = Source(json.loads(next(frames)[1]))
+        if self.is_duckdb and "decimal256(" in str(file.schema.types):
+            raise TypeError("DuckDB rounds decimals over 38 digits: use batches=True")
         held: list[Any] = []
         size = count = 0
-        with tempfile.TemporaryDirectory(dir=".") as directory:
-            spares = Path(os.path.relpath(directory))
-            for serial, (rows, data) in enumerate(frames):
-                if rows == 0:
-                    file = Source(json.loads(data))
-                    if self.is_duckdb and "decimal256(" in str(file.schema.types):
-                        raise TypeError("DuckDB rounds decimals over 38 digits: use batches=True")
-                    continue
-                for piece in self.pieces(file, rows, data, spares / f"{serial}.parquet"):
+        for serial, (rows, data) in enumerate(frames):
+            if rows == 0:
+                if self.has_path or self.keeps_names:
+                    yield file, held
+                    held, size, count = [], 0, 0
+                file = Source(json.loads(data))
+                continue
+            for rest in self.pieces(file, rows, data, spares / f"{serial}.parquet"):
+                while rest is not None:
                     if held and (
-                        size + piece.nbytes > self.batch_bytes
-                        or count + piece.num_rows > self.batch_rows
-                        or piece.schema != held[0].schema
+                        count >= self.pace.rows
+                        or size + rest.nbytes > self.batch_bytes
+                        or rest.schema != held[0].schema
                     ):
-                        with self.opened(held) as batch:
-                            yield file.table, count, batch
+                        yield file, held
                         held, size, count = [], 0, 0
+                    room = self.pace.rows - count
+                    piece, rest = (
+                        (rest[:room], rest[room:]) if rest.num_rows > room else (rest, None)
+                    )
                     held.append(piece)
                     size, count = size + piece.nbytes, count + piece.num_rows
-            if len(file.schema):
-                with self.opened(held or [file.schema.empty_table()]) as batch:
-                    yield file.table, count, batch
+        yield file, held
 
     def pieces(self, file: Source, rows: int, data: bytes, spare: Path) -> Iterator[Any]:
-        """The rows of a frame, in pieces that are no larger than a batch."""
-        if (
-            self.is_duckdb
-            and file.is_as_planned
-            and self.batch_rows == sys.maxsize
-            and not file.range
-        ):
+        """The rows of a frame, in pieces of no more bytes than a batch."""
+        is_undivided = self.pace.rows == sys.maxsize and not file.range
+        if self.is_duckdb and file.is_as_planned and is_undivided:
             yield file.row_group(rows, data, spare)
             return
         for table in file.decode(rows, data, self.batch_bytes):
-            for piece in _divide(table, self.batch_bytes):
-                for start in range(0, len(piece), self.batch_rows):
-                    yield piece.slice(start, min(self.batch_rows, len(piece)))
+            yield from filter(len, _divide(table, self.batch_bytes))
 
     @contextlib.contextmanager
     def opened(self, pieces: list[Any]) -> Iterator[Any]:
@@ -758,7 +814,7 @@ class Task:
                         hashes.update((int(found.min()), int(found.max())))
             for file, hashes in zip(files, seen, strict=True):
                 file.seek(0)
-                own = itertools.chain(empty.items(), _read_tables(read_frames(file)))
+                own = itertools.chain(empty.items(), _read_tables(pipes.read_frames(file)))
                 if len(hashes) > 1:
                     yield from self.groups(own, depth + 1)
                 elif hashes:
@@ -774,8 +830,8 @@ class Task:
         if self.is_duckdb and not all(table.num_columns for table in tables):
             raise ValueError("a relation needs columns: have mappers return no rows, not None")
         tables = list(map(self.argument, tables))
-        reducer = self.function(self.reducer)
-        _report("calling the reducer")
+        reducer = pipes.built(self.reducer)
+        pipes.report("calling the reducer")
         if self.names:
             return _call(reducer, **dict(zip(self.names, tables, strict=True)))
         return _call(reducer, *tables)
@@ -784,15 +840,31 @@ class Task:
         """A function's result as it is to be stored."""
         return schemas.declare(_storable(result), self.declared or ())
 
-    def copy(self, parts: Iterator[Part]) -> None:
+    def copy(self, parts: Iterator[Part], directory: Path) -> None:
         """Writes the mappers' results, in the schema of all map tasks."""
         agreement = schemas.Agreement()
+        tables: Iterable[pa.Table] = ()
         for number, table in parts:
             if number == ROWS:
-                self.write(itertools.chain([table], (it for _, it in parts)), agreement)
-                return
+                tables = itertools.chain([table], (it for _, it in parts))
+                break
             agreement.merge(table.schema, table.schema.metadata[schemas.EVIDENCE.encode()])
-        self.write([], agreement)
+        if not self.keeps_names:
+            self.write(tables, agreement)
+            return
+        location = b""
+
+        def input_of(table: pa.Table) -> bytes:
+            nonlocal location
+            location = location if len(table) else table.schema.metadata[FILE_NAME]
+            return location
+
+        files = [
+            (_NAME.sub("", os.path.basename(path.decode())), *self.write(own, agreement))
+            for path, own in itertools.groupby(tables, input_of)
+        ]
+        # The worker divides the task's output by this list.
+        (directory / "files.json").write_text(json.dumps(files))
 
     def collect(self, results: Iterable[pa.Table | None]) -> None:
         """Writes the reducer's results. They wait on disk if large, as the last may widen them."""
@@ -808,7 +880,7 @@ class Task:
                 else:
                     _write_table(spill, 0, table)
             spill.seek(0)
-            spilled = (table for _, table in _read_tables(read_frames(spill)))
+            spilled = (table for _, table in _read_tables(pipes.read_frames(spill)))
             first = (held.pop(0) for _ in range(len(held)))
             self.write(itertools.chain(first, spilled), agreement)
 
@@ -822,15 +894,17 @@ class Task:
             groups = range(file.num_row_groups)
             self.write((file.read_row_group(at, use_threads=False) for at in groups), agreement)
 
-    def write(self, tables: Iterable[pa.Table], agreement: schemas.Agreement) -> None:
-        """Writes one Parquet file."""
+    def write(self, tables: Iterable[pa.Table], agreement: schemas.Agreement) -> tuple[int, int]:
+        """Writes one Parquet file, and returns its bytes and rows."""
         agreement.add(self.finished(pa.table({})))
-        schema = agreement.schema
-        with pq.ParquetWriter(OutputFile(self.out), schema) as writer:
+        schema, file, rows = agreement.schema, pipes.OutputFile(self.out), 0
+        with pq.ParquetWriter(file, schema) as writer:
             for table in self.coalesced(schemas.conform(it, schema) for it in tables if len(it)):
                 writer.write_table(table, DECODED_ROWS_MAX)
-                write_frame(self.out, len(table), b"")
+                pipes.write_frame(self.out, len(table), b"")
+                rows += len(table)
             writer.add_key_value_metadata({schemas.EVIDENCE: agreement.evidence()})
+        return file.size, rows
 
     def coalesced(self, tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
         """Joins small tables, which would each become a row group."""

@@ -17,6 +17,7 @@ from typing import Any, Literal, Protocol
 
 from ._forkserver import SERVER
 from ._functions import dumps, fingerprint
+from ._pipes import is_class
 from ._program import KontikiError, program
 from ._task import BATCH_BYTES, hashable, row_decoder
 
@@ -30,13 +31,14 @@ _TASK = "kontiki_task.py"
 _JOB = "kontiki_job.pickle"
 _CLEANUP_SECONDS = 3
 _DETAILS = "hint: for details, see "
-_RESUMED = "note: resumed "
-# Notes on how a table was read, which may not be as the user meant.
-_GUESSED = "(see --decimal)"
+# The notes that are always shown: on earlier work, and on input that may have been misread.
+_NOTABLE = re.compile(r"note: (resum|starting afresh|.*\(see --(decimal|encoding)\))")
 # The least input of a map task. A job without a reducer has many tasks, so that an interruption
 # costs little. One with a class or `batch_rows` is expected to be slow even on little input.
 _TASK_BYTES_MIN = 1 << 20
 _SLOW_TASK_BYTES_MIN = 4 << 10
+# Each task of a batch job with a reducer adds to the shuffle, so those are larger.
+_SHUFFLED_TASK_BYTES_MIN = 64 << 20
 # A map task reads whole row groups, so small ones let all workers share a frame.
 _ROW_GROUP_ROWS = 50_000
 
@@ -159,8 +161,10 @@ def mapreduce(
     null: str | None = None,
     typed: bool | None = None,
     with_path: bool = False,
+    keep_names: bool = False,
     files: Location | Sequence[Location] = (),
     workers: int | None = None,
+    devices: Sequence[int | str] = (),
     reduces: int | None = None,
     overwrite: bool = False,
     resume: bool | None = None,
@@ -170,6 +174,9 @@ def mapreduce(
     verbose: bool = False,
 ) -> Result:
     """Runs a job and waits for it. With a reducer, the functions must be deterministic.
+
+    A function may be a class of callable objects. Each worker builds one instance, so the class can
+    load a model, and its results may vary.
 
     Args:
         mapper: `mapper(record)` yields `(key, value)` pairs. A key is None, a number, a string,
@@ -189,26 +196,29 @@ def mapreduce(
             or pandas, a dict of arrays, or None. The output is Parquet. Implied by `columns`,
             `partition_by`, or a dict of named tables as `input`. The reducer gets those by name,
             and `mapper`, `columns` and `partition_by` may then be dicts too. With `"duckdb"`, the
-            functions take DuckDB relations, which scan Parquet faster. A function may be a class
-            of callable objects, which is built once in each worker.
+            functions take DuckDB relations, which scan Parquet faster.
         columns: The input columns to read; by default all.
         partition_by: Columns of the mapper's result. Rows that are equal in them reach the same
             call of the reducer, along with other keys. By default, one call gets all rows.
         batch_bytes: The approximate limit on the tables of one call.
-        batch_rows: The most rows in one call of the mapper. Set it for a slow function.
+        batch_rows: The most rows in one call of the mapper. Without a reducer, or with a class,
+            the default adapts so that a call takes about five seconds.
         schema: The types of some input columns, such as `{"code": "text", "day": "date"}`.
         output_schema: The same for the output. Its readers get values of these types. In a batch
             job, a `pyarrow.Schema` with some or all columns.
         null: The text that means a missing value in CSV, such as "NA".
         typed: Whether dates, times, bytes and NaN in rows are Python's instead of strings. By
             default as for `rows`.
-        with_path: Call `mapper(path, record)`. This starts one process for each file.
-        files: Modules and data files for the functions' working directory. Beyond 32 MiB in total,
-            the largest are linked instead of copied, so workers must reach their paths.
-        workers: Worker processes; by default one for each CPU.
+        with_path: Call `mapper(path, record)` or `mapper(path, batch)`. For records, this starts
+            one process for each file, unless the mapper is a class.
+        keep_names: In a batch job without a reducer, write a file for each input file, and name it
+            after that: `mr-out-07-NAME.parquet`.
+        files: Modules and data files of any size, for the functions' working directory.
+        workers: Worker processes; by default one for each CPU, or for each of `devices`.
+        devices: GPUs, which the workers get in turn, as `CUDA_VISIBLE_DEVICES`.
         reduces: Reduce tasks; by default one for each worker.
         overwrite: Replace an earlier output once this job has succeeded.
-        resume: Whether to reuse the finished map tasks of an unfinished job with this output, if
+        resume: Whether to reuse the finished tasks of an unfinished job with this output, if
             its input, arguments and functions are the same. By default it does, unless changes
             could go unnoticed: with a command as a function, another `python`, or on Kubernetes.
         on: Run the workers on a scheduler.
@@ -231,8 +241,10 @@ def mapreduce(
     batches = batches or batch_rows is not None
     if batch_rows is not None and batch_rows < 1:
         raise ValueError("batch_rows must be at least 1")
-    if batches and (combiner or sort_by or rows or with_path):
-        raise ValueError("combiner, sort_by, rows and with_path are not for batches")
+    if batches and (combiner or sort_by or rows):
+        raise ValueError("combiner, sort_by and rows are not for batches")
+    if keep_names and (reducer or not batches):
+        raise ValueError("keep_names is for a batch job without a reducer")
     if output_schema and bool(batches) == isinstance(output_schema, Mapping):
         raise TypeError("output_schema is a pyarrow.Schema in a batch job, and otherwise a dict")
     if not batches and not callable(mapper):
@@ -264,6 +276,12 @@ def mapreduce(
         result = Result(output)
 
     mappers = _by_table(mapper, tables)
+    if with_path and any(isinstance(it, list) for it in mappers):
+        raise ValueError("with_path is for functions, not for commands")
+    has_class = any(map(is_class, [*mappers, reducer, combiner]))
+    # A task's first result is final, so only an audit needs it to be deterministic.
+    if (reducer is None or has_class) and not any(it.startswith("--audit") for it in options):
+        options = ["--audit=0", *options]
     functions = (
         (mappers, reducer, output_schema) if batches else (mapper, reducer, combiner, sort_by)
     )
@@ -299,23 +317,34 @@ def mapreduce(
             "partition_by": keys,
             "batch_bytes": batch_bytes,
             "batch_rows": batch_rows,
+            # Calls that depend on timing would give every attempt another result.
+            "adapts": batches != "duckdb"
+            and any(mappers)
+            and "--audit=0" in options
+            and "--no-checkpoints" not in options,
+            "keep_names": keep_names,
         }
         for names in _names_by_table(columns, tables):
             arguments.append(f"--batches={','.join(map(_quoted, names)) or '*'}")
         if batches == "duckdb" and batch_rows is None:
             arguments.append("--env=mapreduce_input_row_number=file_row_number")
-        arguments.append("--env=mapreduce_job_resident=true")
         arguments.append(f"--env=mapreduce_job_{'one_schema' if reducer else 'no_reducer'}=true")
-    is_slow = batches and (batch_rows or any(isinstance(it, type) for it in mappers))
+    is_slow = batch_rows or any(map(is_class, mappers))
     if is_slow or reducer is None:
         least = _SLOW_TASK_BYTES_MIN if is_slow else _TASK_BYTES_MIN
         arguments.append(f"--env=mapreduce_job_task_bytes_min={least}")
         if batches:
             pace = "slow" if is_slow else "fast"
             arguments.append(f"--env=mapreduce_job_divides_row_groups={pace}")
-    if reducer is None and not any(word.startswith("--audit") for word in options):
-        # A task's first result is final, so its mapper need not be deterministic.
-        arguments.append("--audit=0")
+    elif batches and output is not None:
+        arguments.append(f"--env=mapreduce_job_task_bytes_min={_SHUFFLED_TASK_BYTES_MIN}")
+    switches = {
+        # Globals that outlast a task could make a rerun differ, or carry over to the next file.
+        "resident": batches or has_class or not (reducer or with_path),
+        "reports_rows": batches or not with_path,
+        "keeps_names": keep_names,
+    }
+    arguments += [f"--env=mapreduce_job_{name}=true" for name in switches if switches[name]]
     settings = fingerprint((job, python))
     job |= {"functions": dumps(functions), "path": path}
     digest = fingerprint(functions) if output is not None else None
@@ -335,6 +364,7 @@ def mapreduce(
         ("--arg", None if null is None else f"null={null}"),
         ("--secondary-sort", "text" if sort_by else None),
         ("--workers", workers),
+        ("--devices", ",".join(map(str, devices)) or None),
         ("--reduces", reduces),
         ("--on", on),
         *(("--file", os.path.expanduser(file)) for file in shipped),
@@ -348,7 +378,8 @@ def mapreduce(
         for number, one in enumerate(inputs):
             location = _location(one, Path(directory, f"frame-{number}.parquet"))
             arguments.append(f"--input={location}")
-        modules = [_TASK, "kontiki_batches.py", "kontiki_schemas.py"] if batches else [_TASK]
+        modules = [_TASK, "kontiki_pipes.py"]
+        modules += ["kontiki_batches.py", "kontiki_schemas.py"] if batches else []
         for name in modules:
             source = Path(__file__).with_name(name.removeprefix("kontiki"))
             shutil.copyfile(source, Path(directory, name))
@@ -418,11 +449,7 @@ def _run(arguments: list[str], verbose: bool, keeps_output: bool) -> None:
         try:
             for line in process.stdout:
                 lines.append(line)
-                if (
-                    verbose
-                    or line.startswith(_RESUMED)
-                    or (line.startswith("note: ") and _GUESSED in line)
-                ):
+                if verbose or _NOTABLE.match(line):
                     sys.stderr.write(line)
         except BaseException:
             # Ctrl-C in a terminal has reached it too, and a second signal would skip its cleanup.
@@ -443,5 +470,5 @@ def _run(arguments: list[str], verbose: bool, keeps_output: bool) -> None:
             lines.insert(0, f"kontiki {how}\n")
         is_batch_job = any(word.startswith("--batches") for word in arguments)
         if is_batch_job and any("made no progress" in line for line in lines[start:]):
-            lines.append("hint: if the mapper is slow, limit its calls with batch_rows=")
+            lines.append("hint: if the mapper waits for long, limit its calls with batch_rows=")
         raise KontikiError("".join(lines[start:]).strip().removeprefix("error: "))

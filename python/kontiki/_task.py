@@ -10,6 +10,7 @@ While all pairs are a string and the integer 1, it only lists their keys, and th
 import datetime
 import gc
 import importlib
+import io
 import itertools
 import json
 import numbers
@@ -29,7 +30,12 @@ from functools import partial
 from json.encoder import encode_basestring
 from operator import itemgetter, length_hint
 from types import GeneratorType
-from typing import Any, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO
+
+if TYPE_CHECKING or __package__:
+    from . import _pipes as pipes
+else:
+    import kontiki_pipes as pipes
 
 # The input that is decoded at once, and the batches between two runs of the combiner.
 BATCH_BYTES = 256 << 10
@@ -45,8 +51,6 @@ CHECKED_PAIRS = 100
 # A longer list of keys or values is written as several lines.
 LIST_BYTES_MAX = 1 << 20
 VALUES_BYTES_MAX = 32 << 20
-# The engine sees progress only when input is read, so a slower task reports it every second.
-SLOW_RECORDS_PER_SECOND = 10_000
 
 _CONTROL = re.compile(rb"[\x00-\x0b]")
 _CONTROL_BYTES = bytes(range(0x0C))
@@ -254,6 +258,17 @@ def _exact_number(text: str) -> float | Decimal:
     return number if is_exact or Decimal(repr(number)) == Decimal(text) else Decimal(text)
 
 
+def _lines(batch: bytes) -> list[str]:
+    try:
+        return batch.decode().split("\n")[:-1]
+    except UnicodeDecodeError:
+        lines = batch.decode(errors="replace").split("\n")[:-1]
+    count = sum("\ufffd" in line for line in lines)
+    note = b"lines whose invalid bytes became U+FFFD (see --encoding)"
+    os.write(2, b"reporter:counter:table,%b,%d\n" % (note, count))
+    return lines
+
+
 def row_decoder(
     columns: list[dict[str, Any]], typed: bool, exact: bool = False
 ) -> Callable[[bytes], list[Any]]:
@@ -283,8 +298,7 @@ class Task:
 
     def __init__(self, job: dict[str, Any], out: BinaryIO) -> None:
         self.mapper, self.reducer, self.combiner, self.sort_by = pickle.loads(job["functions"])
-        if job["with_path"]:
-            self.mapper = partial(self.mapper, os.environ.get("mapreduce_map_input_file"))  # noqa: SIM112
+        self.has_path: bool = job["with_path"]
         self.has_rows: bool = job["rows"]
         self.is_chained: bool = job.get("chained", False)
         self.is_typed: bool = job.get("typed", False)
@@ -296,6 +310,11 @@ class Task:
         self.checked = 0
 
     def map(self, source: BinaryIO) -> None:
+        self.is_counting = self.sort_by is None
+        self.mapper, self.combiner = pipes.built(self.mapper), pipes.built(self.combiner)
+        mapper = self.mapper
+        if self.has_path:
+            mapper = partial(mapper, os.environ.get("mapreduce_map_input_file"))  # noqa: SIM112
         batches = iter(lambda: source.read(BATCH_BYTES) + source.readline(), b"")
         columns = []
         if path := os.environ.get("mapreduce_map_input_schema"):  # noqa: SIM112
@@ -309,18 +328,19 @@ class Task:
                     if "key" in row and "value" in row:
                         row["key"] = hashable(row["key"])
             else:
-                records = batch.decode(errors="replace").split("\n")[:-1]
+                records = _lines(batch)
             if self.reducer is None:
                 for record in self.track(records):
-                    _write_rows(_yielded(self.mapper(record), "mapper"), self.out)
+                    _write_rows(_yielded(mapper(record), "mapper"), self.out)
                 continue
             # A mapper that filters may yield nothing for a long time.
             start = 0
             while start < len(records) and self.checked < CHECKED_PAIRS:
-                self.add(self.checked_pairs, records[start : start + CHECKED_PAIRS])
+                checked = partial(self.checked_pairs, mapper)
+                self.add(checked, records[start : start + CHECKED_PAIRS])
                 start += CHECKED_PAIRS
             del records[:start]
-            self.add(self.mapper, records)
+            self.add(mapper, records)
             if number % BATCHES_PER_COMBINE == 0:
                 self.shrink()
         self.combine(2)
@@ -331,20 +351,20 @@ class Task:
         self.read = (self.read[0] + len(records), iter(records))
         return self.read[1]
 
-    def report(self) -> None:
+    def report(self, status: str) -> None:
         """Reports progress from a thread. A hung function makes none, so its task times out."""
         before = 0
         while True:
             time.sleep(1)
             read, rest = self.read
             started = read - length_hint(rest)
-            if 0 < started - before < SLOW_RECORDS_PER_SECOND:
-                os.write(2, b"reporter:status:call %d\n" % started)
+            if started not in (0, before):
+                pipes.report(status.format(started))
             before = started
 
-    def checked_pairs(self, record: Any) -> Iterator[Any]:
+    def checked_pairs(self, mapper: Callable[[Any], Any], record: Any) -> Iterator[Any]:
         """Catches a dict or a string of length 2, which would otherwise be unpacked as a pair."""
-        for pair in _yielded(self.mapper(record), "mapper"):
+        for pair in _yielded(mapper(record), "mapper"):
             if isinstance(pair, dict | set | str | bytes):
                 raise TypeError(f"with a reducer, the mapper must yield pairs, not {pair!r}")
             self.checked += 1
@@ -463,6 +483,7 @@ class Task:
             raise RuntimeError("the combiner raised StopIteration") from error
 
     def reduce(self, source: BinaryIO) -> None:
+        self.reducer, self.combiner = pipes.built(self.reducer), pipes.built(self.combiner)
         fields = (line.split(b"\t") for line in source)
         none = self.read[1]
         for number, (_, lines) in enumerate(itertools.groupby(fields, itemgetter(0)), 1):
@@ -472,6 +493,24 @@ class Task:
             rest = itertools.chain.from_iterable(map(itemgetter(1), batches))
             results = self.reducer(key, itertools.chain(first, rest))
             _write_rows(_yielded(results, "reducer"), self.out)
+
+
+def _run(job: dict[str, Any], stage: str, source: BinaryIO, out: BinaryIO) -> None:
+    if "partition_by" in job:
+        getattr(importlib.import_module("kontiki_batches").Task(job, out), stage)(source)
+        return
+    is_resident = "mapreduce_job_resident" in os.environ
+    task = Task(job, io.BufferedWriter(pipes.OutputFile(out), BATCH_BYTES) if is_resident else out)
+    status = "mapped {} rows" if stage == "map" else "reduced {} keys"
+    threading.Thread(target=task.report, args=[status], daemon=True).start()
+    run = task.map if stage == "map" else task.reduce
+    if not is_resident:
+        run(source)
+        return
+    for _, frames in pipes.tasks(source, out):
+        run(io.BufferedReader(pipes.InputFile(frames), BATCH_BYTES))
+        task.read = (0, iter(()))
+        task.out.flush()
 
 
 def main() -> None:
@@ -490,13 +529,8 @@ def main() -> None:
         os.dup2(2, 1)
         # At the default of 700 new objects, the collector keeps traversing the buffered values.
         gc.set_threshold(50_000)
-        if "partition_by" in job:
-            task = importlib.import_module("kontiki_batches").Task(job, out)
-        else:
-            task = Task(job, out)
-            threading.Thread(target=task.report, daemon=True).start()
         try:
-            (task.map if stage == "map" else task.reduce)(source)
+            _run(job, stage, source, out)
         except SystemExit as error:
             raise RuntimeError("a function called exit() before the end of its input") from error
 

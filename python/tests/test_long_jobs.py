@@ -1,9 +1,11 @@
 """Jobs with slow functions: one output schema, bounded calls, loading a model, and resuming."""
 
 import datetime
+import fcntl
 import json
 import os
 import random
+import re
 import runpy
 import subprocess
 import sys
@@ -19,6 +21,7 @@ import pyarrow.parquet as pq
 from test_batches import AUDIT, ROOT, Case, setUpModule
 
 import kontiki
+from kontiki._batches import Pace
 from kontiki._schemas import concat
 
 __all__ = ["setUpModule"]
@@ -168,6 +171,15 @@ class Types(Job):
         found = self.job(lambda _: {"v": np.arange(6.0).reshape(3, 2).T})
         self.assertEqual(found["v"].to_pylist(), [[0, 2, 4], [1, 3, 5]])
 
+    def test_int96_times_after_2262_are_not_wrapped_around(self) -> None:
+        path, last = self.dir / "spark.parquet", datetime.datetime(9999, 12, 31)
+        table = pa.table({"until": [last]})
+        pq.write_table(table, path, use_deprecated_int96_timestamps=True, store_schema=False)
+        with self.assertRaisesRegex(kontiki.KontikiError, "'until' has times beyond"):
+            self.job(None, input=path)
+        found = self.job(None, input=path, schema={"until": "timestamp"})
+        self.assertEqual(found["until"].to_pylist(), [last])
+
     def test_a_decimal_result_is_a_number_with_all_its_digits(self) -> None:
         self.parquet("a", n=[1])
         long = Decimal("1234567890123456.789")
@@ -193,6 +205,127 @@ class Calls(Job):
         self.parquet("a", prompt=["p"] * 2_000)
         self.assertEqual(self.sizes(batch_rows=900)["rows"], [900, 900, 200])
 
+    def test_calls_adapt_to_a_function_unless_it_takes_long_for_any_number_of_rows(self) -> None:
+        def last_seconds(fixed: float, per_row: float) -> float:
+            pace = Pace(None, adapts=True)
+            for _ in range(30):
+                pace.observe(pace.rows, seconds := fixed + per_row * pace.rows)
+            return seconds
+
+        for per_row in 1e-7, 2.5e-3, 0.5:
+            self.assertAlmostEqual(last_seconds(0, per_row), Pace.SECONDS, delta=0.5)
+        for fixed in 3, 5, 60:
+            self.assertGreater(last_seconds(fixed, 1e-4), 10 * fixed)
+        self.parquet("a", n=range(3_000))
+        self.assertEqual(self.sizes()["rows"][0], Pace.FIRST_ROWS)
+
+    def test_a_large_row_group_is_never_in_memory(self) -> None:
+        blobs = np.random.default_rng(1).bytes(96 << 20)
+        column = pa.Array.from_buffers(pa.binary(1_024), 96 << 10, [None, pa.py_buffer(blobs)])
+        # The long text is in the dictionary, but not in the first rows.
+        codes = pa.array(np.arange(len(column)) > 100).cast(pa.int8())
+        texts = pa.DictionaryArray.from_arrays(codes, ["p", "p" * 2_000])
+        path = self.dir / "large.parquet"
+        table = pa.table({"blob": column, "text": texts})
+        pq.write_table(table, path, compression="none", store_schema=False)
+
+        def peak(process: Any) -> int:
+            status = Path(f"/proc/{process}/status").read_text()
+            return int(status.split("RssAnon:")[1].split()[0]) << 10
+
+        def memory(rows: pa.Table) -> Any:
+            stat = Path(f"/proc/{os.getpgrp()}/stat").read_text()
+            worker = peak(stat.rsplit(")", 1)[1].split()[1])
+            return {"rows": [len(rows)], "worker": [worker], "arrow": [pa.total_allocated_bytes()]}
+
+        found = self.job(memory, input=path, batch_bytes=4 << 20, workers=1, options=[]).to_pydict()
+        self.assertEqual(sum(found["rows"]), len(table))
+        self.assertLess(max(found["worker"] + found["arrow"]), 64 << 20, found)
+
+    def test_a_call_that_computes_outlasts_the_task_timeout(self) -> None:
+        def compute(rows: pa.Table) -> Any:
+            # A child does the work, so the function's own thread is as idle as one that hangs.
+            loop = "import time\nend = time.time() + 7\nwhile time.time() < end: time.sleep(1e-4)"
+            subprocess.run([sys.executable, "-c", loop], check=True)
+            return rows
+
+        self.parquet("a", n=[1])
+        options = ["--task-timeout=5s", "--max-worker-failures=1"]
+        self.assertEqual(self.job(compute, workers=1, options=options), pa.table({"n": [1]}))
+
+    def test_progress_has_rows_a_rate_and_the_time_left_within_the_first_task(self) -> None:
+        self.parquet("a", n=range(300))
+        script = """if True:
+            import fcntl, kontiki, os
+            LOCK = os.path.abspath("lock")
+
+            def wait(rows):
+                if rows["n"][0].as_py() == 100:
+                    fcntl.flock(open(LOCK), fcntl.LOCK_EX)
+
+            kontiki.mapreduce(wait, input="in", batch_rows=50, workers=1, verbose=True)"""
+        command = [sys.executable, "-c", script]
+        lock = (self.dir / "lock").open("w")
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        with (
+            subprocess.Popen(command, cwd=self.dir, stderr=subprocess.PIPE, text=True) as job,
+            lock,
+        ):
+            assert job.stderr is not None
+            line = next(line for line in job.stderr if re.search(r" [1-9]00 rows", line))
+            lock.close()
+            job.stderr.read()
+        self.assertRegex(line, r"map 0/1, .* read, 100 rows, [\d.,]+ rows/s, \d+[sm] left;")
+
+
+class Workers(Job):
+    def test_output_files_and_calls_can_have_the_names_of_the_inputs(self) -> None:
+        for n in range(12):
+            self.parquet(f"shard-{n:02}", n=pa.array([n] * (n % 3), pa.int64()))
+        output = self.dir / "out"
+
+        def named(path: str, rows: pa.Table) -> Any:
+            return {"n": rows["n"], "file": [os.path.basename(path)] * len(rows)}
+
+        found = self.job(named, with_path=True, keep_names=True, output=output, options=[])
+        numbers = [n for n in range(12) for _ in range(n % 3)]
+        files = [f"shard-{n:02}.parquet" for n in numbers]
+        self.assertEqual(found, pa.table({"n": numbers, "file": files}))
+        again = self.dir / "again"
+        self.job(None, input=output, keep_names=True, output=again, workers=1, options=[])
+        for folder in output, again:
+            sizes = {it.name: pq.read_metadata(it).num_rows for it in folder.glob("mr-out-*")}
+            self.assertEqual(
+                sizes, {f"mr-out-{n:02}-shard-{n:02}.parquet": n % 3 for n in range(12)}
+            )
+        (again / "mr-out-01-shard-01.parquet").write_bytes(b"")
+        with self.assertRaises(subprocess.CalledProcessError):
+            self.command("verify", "again")
+
+    def test_each_worker_builds_a_class_for_records_once_and_has_its_device(self) -> None:
+        path, built = self.dir / "lines", self.dir / "built"
+        path.write_text("".join(f"{n:099}\n" for n in range(600)))
+        built.mkdir()
+
+        class Model:
+            def __init__(self) -> None:
+                # A second instance with this device would fail.
+                (built / os.environ["CUDA_VISIBLE_DEVICES"]).touch(exist_ok=False)
+                # The other worker must get a task too.
+                while len(os.listdir(built)) < 2:
+                    time.sleep(0.01)
+
+            def __call__(self, line: str) -> Any:
+                yield int(line) % 2, int(line)
+
+        options = ["--max-failures=1"]
+        result = kontiki.mapreduce(
+            Model, lambda key, ns: [(key, sum(ns))], input=path, devices=[3, 5], options=options
+        )
+        self.assertEqual(dict(result.items()), {0: 89_700, 1: 90_000})
+        self.assertEqual(sorted(os.listdir(built)), ["3", "5"])
+        self.assertGreater(result._metadata("receipt.json")["plan"]["maps"], 10)
+
     def test_tasks_share_the_rows_of_one_row_group(self) -> None:
         texts = [f"sentence {n}" for n in range(4_001)]
         self.parquet("a", text=texts)
@@ -213,7 +346,7 @@ class Calls(Job):
     def test_a_model_is_loaded_once_for_all_tasks_of_a_worker(self) -> None:
         for n in range(6):
             self.parquet(str(n), n=[n])
-        # It is too large to be shipped with the job.
+        # It is too large to travel with the job.
         (self.dir / "weights").write_text("10".ljust(33 << 20))
         script = """if True:
             import functools, kontiki, pathlib
@@ -326,26 +459,39 @@ class Resuming(Job):
         self.assertEqual(self.script("1", "afresh")[0], "012345")
         self.assertEqual(self.output(), list(range(0, 60, 10)))
 
-    def test_slow_map_tasks_are_kept_when_the_reducer_fails(self) -> None:
-        self.parquet("a", n=[1, 2])
-        calls, ready = self.dir / "calls", self.dir / "ready"
+    def test_a_killed_driver_repeats_only_the_running_task_of_a_job_with_a_reducer(self) -> None:
+        self.parquet("a", n=range(40))
+        (self.dir / "job.py").write_text(KILLED)
+        (self.dir / "stop").touch()
+        first, _ = self.script()
+        # The command ends soon after its parent, and until then holds the output.
+        directory = os.open(self.dir / "out/_kontiki", os.O_RDONLY)
+        fcntl.flock(directory, fcntl.LOCK_EX)
+        os.close(directory)
+        second, messages = self.script()
+        self.assertEqual((first, second), ("mrrr", "rr"), messages)
+        self.assertIn("reused 1 of 1 map tasks and 2 of 4 reduce tasks", messages)
+        self.assertEqual(sorted(self.output()), list(range(40)))
 
-        def slow(rows: pa.Table) -> Any:
-            with calls.open("a") as file:
-                file.write(".")
-            # This is the function's work, which must be worth storing.
-            time.sleep(1)
-            return rows
 
-        def total(rows: pa.Table) -> Any:
-            return {"n": [sum(rows["n"].to_pylist()) + int(ready.read_text())]}
+# Its third call of the reducer kills it. A captured value of 33 MiB makes the job a large file.
+KILLED = """
+import os, pathlib, signal, kontiki
+HERE, LARGE = pathlib.Path.cwd(), bytes(33 << 20)
+(HERE / "driver").write_text(str(os.getpid()))
 
-        with self.assertRaisesRegex(kontiki.KontikiError, "FileNotFoundError"):
-            self.job(slow, total, output=self.dir / "out", options=ONCE)
-        ready.write_text("0")
-        found = self.job(slow, total, output=self.dir / "out", options=ONCE)
-        self.assertEqual(found, pa.table({"n": [3]}))
-        self.assertEqual(calls.read_text(), ".")
+def call(rows, stage):
+    with (HERE / "calls").open("a") as file:
+        file.write(stage + "?" * (len(LARGE) != 33 << 20))
+    if (HERE / "calls").read_text() == "mrrr" and (HERE / "stop").exists():
+        (HERE / "stop").unlink()
+        os.kill(int((HERE / "driver").read_text()), signal.SIGKILL)
+        signal.pause()
+    return rows
+
+kontiki.mapreduce(lambda it: call(it, "m"), lambda it: call(it, "r"), input="in", output="out",
+    partition_by="n", workers=1, reduces=4, options=["--audit=0"])
+"""
 
 
 class Guides(Job):

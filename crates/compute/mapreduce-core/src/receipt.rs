@@ -8,7 +8,7 @@ use crate::config::Plan;
 use crate::id::{AttemptId, TaskId, WorkerId};
 use crate::job::Job;
 use crate::message::Report;
-use crate::record::{MapDone, ReduceDone, Tally};
+use crate::record::{Digest, MapDone, ReduceDone, Tally};
 
 /// An audit: a task's re-execution, and whether its result matched.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -149,6 +149,17 @@ impl Report {
 }
 
 impl Job {
+    /// The digest of each finished map's input, in order. Internal.
+    #[doc(hidden)]
+    pub fn map_inputs(&self) -> impl Iterator<Item = Digest> {
+        self.tasks.maps.iter().filter_map(|task| {
+            match &task.winner.as_ref().or(task.lost.as_ref())?.report {
+                Report::Map(done) => Some(done.input.digest),
+                Report::Reduce(_) => None,
+            }
+        })
+    }
+
     /// The receipt so far; complete once every task is committed.
     #[must_use]
     pub fn receipt(&self) -> Receipt {

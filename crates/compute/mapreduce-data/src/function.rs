@@ -73,6 +73,13 @@ pub trait Mapper {
         None
     }
 
+    /// Whether [`Mapper::map_row_group`] may get the absolute path of a large file instead of its
+    /// bytes. The mapper then removes that file.
+    #[doc(hidden)]
+    fn takes_row_group_paths(&self) -> bool {
+        false
+    }
+
     /// Maps a Parquet file of one row group, which is not empty.
     ///
     /// # Errors

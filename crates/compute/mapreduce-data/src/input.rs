@@ -3,6 +3,7 @@
 mod blocks;
 mod hive;
 mod lakes;
+mod mark;
 mod numbers;
 #[cfg(feature = "objects")]
 mod objects;
@@ -19,6 +20,7 @@ use io_formats::{compression as packing, encoding};
 pub use blocks::{Block, Reader};
 pub use encoding::{CodePage, Encoding, UnknownEncoding, decode};
 pub(crate) use hive::partitions;
+pub use mark::input_mark;
 pub use numbers::{NextList, NumberGroup, NumberTable, Table, TableColumn, VisitTexts};
 pub(crate) use packing::unpack;
 pub(crate) use plan::cut_text;

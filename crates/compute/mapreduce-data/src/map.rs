@@ -24,6 +24,9 @@ use crate::map::collector::Collector;
 
 /// The records that a mapper gets at once. They stay in the CPU's first-level cache.
 const BATCH_RECORDS: usize = 256;
+/// A larger row group reaches a program in a file. In the pipe, it would be in memory three times.
+#[cfg(feature = "parquet")]
+const PIPED_BYTES_MAX: u64 = 8 << 20;
 
 /// Runs a map task on this thread.
 ///
@@ -62,7 +65,12 @@ pub fn run_map_of(
         cancel: cancel.clone(),
     };
     let splits: Vec<&Split> = core::iter::once(&task.split).chain(more).collect();
-    let bytes = splits.iter().map(|split| split.len).sum();
+    // The length of a Parquet split counts row groups. Only whole files share a task.
+    let bytes = if more.is_empty() {
+        task.split.len
+    } else {
+        splits.iter().map(|split| split.file_len).sum()
+    };
     Progress::add(&progress.total_bytes, bytes);
     let mut collector = Collector::new(task, &context, progress);
     let mut state = State::default();
@@ -256,9 +264,20 @@ impl Reading<'_> {
         let hashed = self.task.job.columns_read();
         let mut groups = input::Batches::undecoded(self.split, hashed.as_deref())?;
         let before = (state.records, state.bytes);
-        while let Some((rows, file)) = groups.next_row_group(names)? {
+        self.progress.total_bytes.fetch_max(groups.stored_bytes(), Ordering::Relaxed);
+        while let Some((rows, bytes)) = groups.next_row_group(names)? {
             self.context.cancel.check()?;
-            guard::call(|| mapper.map_row_group(rows, &file, collector))
+            let mut content = Vec::new();
+            if bytes > PIPED_BYTES_MAX && mapper.takes_row_group_paths() {
+                let path = self.task.dir.join(format!("rows-{}", state.records));
+                let failed = |error| TaskError::disk(&path, "create", error);
+                groups.extract(names, &mut fs::File::create(&path).map_err(failed)?)?;
+                let absolute = std::path::absolute(&path).map_err(failed)?;
+                content = absolute.into_os_string().into_encoded_bytes();
+            } else {
+                groups.extract(names, &mut content)?;
+            }
+            guard::call(|| mapper.map_row_group(rows, &content, collector))
                 .map_err(TaskError::user)?;
             state.catch_up(before, &groups, self.progress);
         }

@@ -7,7 +7,7 @@ use crate::function::{InputPlan, Job};
 use crate::progress::Cancel;
 use crate::settings;
 use crate::sniff::Decimal;
-use crate::spec::{FunctionSpec, Registry};
+use crate::spec::{Args, FunctionSpec, Registry};
 use crate::split::{InputOptions, Split};
 use crate::table::{self, Header, ScanOptions, parse_declarations};
 
@@ -18,8 +18,13 @@ impl FunctionSpec {
     ///
     /// If the job is unknown, or its arguments are invalid.
     pub fn resolve(&self, registry: &Registry) -> Result<Arc<dyn Job>, SpecError> {
+        let own = |args: &Args| {
+            let mut args = args.clone();
+            args.retain(|name, _| !name.starts_with(settings::CHECKPOINT_PREFIX));
+            args
+        };
         match self {
-            Self::Builtin { name, args } => crate::builtin::resolve(name, args),
+            Self::Builtin { name, args } => crate::builtin::resolve(name, &own(args)),
             Self::Streaming(spec) => crate::streaming::resolve(spec),
             Self::Native { name, args } => {
                 let factory = registry.factories.get(name).ok_or_else(|| {
@@ -29,7 +34,7 @@ impl FunctionSpec {
                         known: format!("the native jobs [{}]", known.join(", ")),
                     }
                 })?;
-                factory(args)
+                factory(&own(args))
             }
         }
     }

@@ -29,11 +29,13 @@ pub const MAPS: &str = "mapreduce_job_maps";
 /// The CSV text that means null, in a streaming job that reads a table.
 #[doc(hidden)]
 pub const NULL: &str = "mapreduce_input_null";
-/// If set, a batch job's program runs one task after another, and so keeps what it has loaded.
+/// If set, a streaming job's program runs one task after another, and so keeps what it has loaded.
 pub(crate) const RESIDENT: &str = "mapreduce_job_resident";
-/// The side files that workers read in place, as JSON: each name, path and digest.
+/// The side files that are too large to travel with the job, as JSON: each name and digest.
 #[doc(hidden)]
-pub const LINKED_FILES: &str = "mapreduce_job_linked_files";
+pub const LARGE_FILES: &str = "mapreduce_job_large_files";
+/// The prefix of the settings for checkpoints, which are not arguments of a job's own code.
+pub(crate) const CHECKPOINT_PREFIX: &str = "mapreduce_job_checkpoint";
 /// The map tasks of a batch job that share a row group, as JSON: each first task and their number.
 #[doc(hidden)]
 pub const ROW_RANGES: &str = "mapreduce_job_row_ranges";

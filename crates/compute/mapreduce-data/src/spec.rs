@@ -153,11 +153,15 @@ impl FunctionSpec {
         names.iter().any(|name| self.setting(name).is_some())
     }
 
-    /// Whether the job has a resident program, linked side files or a null marker. Internal.
+    /// Whether the job has a resident program, large side files or a null marker, or has checkpoints
+    /// although it is not a streaming job. Internal.
     #[doc(hidden)]
     #[must_use]
     pub fn has_program_settings(&self) -> bool {
-        let names = [settings::RESIDENT, settings::LINKED_FILES, settings::NULL];
+        if let Self::Builtin { args, .. } | Self::Native { args, .. } = self {
+            return args.keys().any(|name| name.starts_with(settings::CHECKPOINT_PREFIX));
+        }
+        let names = [settings::RESIDENT, settings::LARGE_FILES, settings::NULL];
         names.iter().any(|name| self.setting(name).is_some())
     }
 

@@ -25,6 +25,7 @@ use crate::settings;
 use crate::spec::{Args, StreamingSpec};
 use crate::split::Split;
 
+mod activity;
 mod batches;
 mod command_line;
 mod counting;
@@ -44,6 +45,7 @@ pub(crate) use report::Errors;
 use crate::streaming::counting::Counting;
 use crate::streaming::input::{Feed, Input};
 use crate::streaming::program::Program;
+use crate::streaming::resident::{LineTask, Pool};
 
 /// The bytes of input that are buffered before they are written to the program.
 const BATCH_BYTES: usize = 64 << 10;
@@ -83,6 +85,7 @@ pub(crate) fn resolve(spec: &StreamingSpec) -> Result<Arc<dyn Job>, SpecError> {
         map: command_line::split(&spec.map)?,
         reduce: words(&spec.reduce)?,
         combine: words(&spec.combine)?,
+        pool: env.contains_key(settings::RESIDENT).then(Arc::default),
         env,
     }))
 }
@@ -110,6 +113,8 @@ struct Streaming {
     map: Vec<String>,
     reduce: Option<Vec<String>>,
     combine: Option<Vec<String>>,
+    /// The idle programs, if they are resident.
+    pool: Option<Arc<Pool>>,
     env: BTreeMap<String, String>,
 }
 
@@ -132,6 +137,7 @@ impl Streaming {
             command: command.to_vec(),
             env,
             context: context.clone(),
+            pool: self.pool.clone(),
             program: None,
             feed: Feed::default(),
             reused: self.env.contains_key(settings::REUSE_MAPPER).then(|| Arc::clone(&self.input)),
@@ -224,11 +230,43 @@ struct Pipe {
     command: Vec<String>,
     env: BTreeMap<String, String>,
     context: TaskContext,
-    program: Option<Program>,
+    pool: Option<Arc<Pool>>,
+    program: Option<Process>,
     feed: Feed,
     /// The job's input settings, if one process reads several files.
     reused: Option<Arc<Input>>,
     keying: Keying,
+}
+
+/// The program behind a pipe.
+enum Process {
+    /// It ends with its input.
+    Own(Program),
+    Resident(LineTask),
+}
+
+impl Process {
+    /// The input that has not been sent yet.
+    const fn input(&mut self) -> &mut Vec<u8> {
+        match self {
+            Self::Own(program) => &mut program.input,
+            Self::Resident(task) => &mut task.input,
+        }
+    }
+
+    fn pump(&mut self, sink: &mut dyn Sink) -> Result<(), UserError> {
+        match self {
+            Self::Own(program) => program.pump(sink),
+            Self::Resident(task) => task.pump(sink),
+        }
+    }
+
+    fn finish(self, sink: &mut dyn Sink) -> Result<(), UserError> {
+        match self {
+            Self::Own(program) => program.finish(sink),
+            Self::Resident(task) => task.finish(sink),
+        }
+    }
 }
 
 /// How a mapper's line gets its shuffle key.
@@ -243,11 +281,15 @@ enum Keying {
 }
 
 impl Pipe {
-    fn program(&mut self) -> Result<&mut Program, UserError> {
+    fn program(&mut self) -> Result<&mut Process, UserError> {
         if self.program.is_none() {
-            let mut program = Program::start(&self.command, &self.env, &self.context)?;
+            let Self { command, env, context, .. } = &*self;
+            let mut program = match &self.pool {
+                Some(pool) => Process::Resident(LineTask::begin(pool, command, env, context)?),
+                None => Process::Own(Program::start(command, env, context)?),
+            };
             if let Some(line) = self.feed.columns.as_ref().filter(|_| self.feed.is_repeated) {
-                program.input.extend(line.iter().chain(b"\n"));
+                program.input().extend(line.iter().chain(b"\n"));
             }
             self.program = Some(program);
         }
@@ -257,10 +299,11 @@ impl Pipe {
     /// Appends a line to the program's input, and sends the buffer once it is full.
     fn send(&mut self, parts: &[&[u8]], sink: &mut dyn Sink) -> Result<(), UserError> {
         let program = self.program()?;
+        let input = program.input();
         for part in parts {
-            program.input.extend_from_slice(part);
+            input.extend_from_slice(part);
         }
-        if program.input.len() >= BATCH_BYTES {
+        if input.len() >= BATCH_BYTES {
             program.pump(sink)?;
         }
         Ok(())

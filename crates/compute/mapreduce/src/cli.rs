@@ -22,6 +22,7 @@ mod scratch;
 mod serve;
 mod show;
 mod step;
+mod submission;
 
 use std::io::Write as _;
 use std::path::PathBuf;

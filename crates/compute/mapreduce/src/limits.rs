@@ -16,7 +16,8 @@ pub const FORMAT_TOGETHER: u32 = 2;
 pub const FORMAT_SETTINGS: u32 = 3;
 /// The format of a job with a table's schema, whose types older programs would ignore.
 pub(crate) const FORMAT_TYPES: u32 = 4;
-/// The format of a job with a resident program, linked side files or a null marker.
+/// The format of a job with a resident program, large side files or a null marker, or of a
+/// built-in or Rust job with checkpoints.
 pub(crate) const FORMAT_PROGRAMS: u32 = 5;
 /// The format of a list of inputs whose Parquet digests cover only some columns.
 pub const FORMAT_COLUMNS: u32 = 3;
@@ -30,7 +31,7 @@ pub const RESULTS_MAX: usize = 1_024;
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// The most side files of a job.
 pub const SIDE_FILES_MAX: usize = 256;
-/// The total size of the side files that a job ships. Workers read the others in place.
+/// The total size of the side files that travel with a job. The client uploads the others.
 pub const SIDE_FILES_BYTES_MAX: usize = 32 << 20;
 /// The interval between a worker's heartbeats.
 pub const HEARTBEAT: Duration = Duration::from_millis(200);

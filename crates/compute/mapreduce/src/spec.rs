@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mapreduce_core::{Config, Outcome, Plan, View};
-use mapreduce_data::{FunctionSpec, InputOptions, OutputOptions, ShuffleCompression, Split};
+use mapreduce_data::{
+    Digest, FunctionSpec, InputOptions, OutputOptions, ShuffleCompression, Split,
+};
 use serde::{Deserialize, Serialize};
 
 mod reads;
@@ -80,6 +82,12 @@ pub(crate) struct Details {
     /// know this field refuses the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) together: Option<MapInput>,
+    /// The marks of `split`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) marks: Vec<Option<u32>>,
+    /// For a reduce with a checkpoint: a digest of what all maps have read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) map_inputs: Option<Digest>,
     /// Whether the attempt checks the task's determinism, and so must really run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_audit: bool,
@@ -132,7 +140,8 @@ pub struct Status {
 impl Details {
     /// What a map reads.
     pub(crate) fn reads(&self) -> Option<MapInput> {
-        self.split.clone().map(MapInput::from).or_else(|| self.together.clone())
+        let single = self.split.clone().map(MapInput::from);
+        single.map(|it| it.with_marks(self.marks.clone())).or_else(|| self.together.clone())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
 
-use mapreduce_core::{Digest as CoreDigest, Receipt, Tally, Verdict, check_receipt};
+use mapreduce_core::{Digest as CoreDigest, Receipt, ReduceDone, Tally, Verdict, check_receipt};
 use mapreduce_data::storage::{self, Storage};
 use mapreduce_data::{
     Contents, Digest, InputError, Split, StreamDigest, input_digest, len_now, read_columns_like,
@@ -12,7 +12,7 @@ use stdx::error::describe;
 
 use crate::coordinator::publish::{self, Input, Inputs, Manifest, OutputFile};
 use crate::error::{Context as _, Error};
-use crate::limits;
+use crate::{limits, named_files};
 
 /// The result of verifying an output.
 #[derive(Clone, Debug)]
@@ -195,18 +195,17 @@ pub fn verify(output: &str) -> Result<Verified, Error> {
             "{output}/{other} does not belong to this job: the manifest does not list it"
         )));
     }
-    if manifest.files.len() != receipt.reduces.len() {
-        return Err(Error::new("the manifest and the receipt name different files"));
+    let differ = || Error::new("the manifest and the receipt name different files");
+    let mut rest = manifest.files.as_slice();
+    for done in receipt.reduces.iter().map(|reduce| &reduce.done) {
+        let listed = rest.iter().take_while(|file| named_files::is_in(file, done)).count();
+        let count = if named_files::is_list(done) { listed } else { 1 };
+        let (own, others) = rest.split_at_checked(count).ok_or_else(differ)?;
+        check_files(storage, own, done)?;
+        rest = others;
     }
-    for (file, reduce) in manifest.files.iter().zip(&receipt.reduces) {
-        let named = &reduce.done.output;
-        if file.attempt_file != reduce.done.file || file.digest != named.digest.to_string() {
-            return Err(Error::new(format!(
-                "the manifest and the receipt disagree about {}",
-                file.name
-            )));
-        }
-        check_file(storage, file)?;
+    if !rest.is_empty() {
+        return Err(differ());
     }
     let inputs: Inputs = read_json(storage, publish::INPUTS)?;
     if !(limits::FORMAT..=limits::FORMAT_COLUMNS).contains(&inputs.format) {
@@ -229,7 +228,38 @@ pub fn verify(output: &str) -> Result<Verified, Error> {
     })
 }
 
-fn check_file(storage: &dyn Storage, file: &OutputFile) -> Result<(), Error> {
+/// Checks the files of one reduce task: a single one, unless they are named after the inputs.
+fn check_files(
+    storage: &dyn Storage,
+    files: &[OutputFile],
+    done: &ReduceDone,
+) -> Result<(), Error> {
+    let disagree = || {
+        let name = files.first().map_or(&done.file, |file| &file.name);
+        Error::new(format!("the manifest and the receipt disagree about {name}"))
+    };
+    if let ([file], false) = (files, named_files::is_list(done)) {
+        if file.attempt_file != done.file || file.digest != done.output.digest.to_string() {
+            return Err(disagree());
+        }
+        return check_file(storage, file, &mut |_| {});
+    }
+    let mut whole = StreamDigest::new();
+    for file in files {
+        check_file(storage, file, &mut |bytes| whole.update(bytes))?;
+    }
+    if whole.finish().to_u128() != done.output.digest.0 {
+        return Err(disagree());
+    }
+    Ok(())
+}
+
+/// Also passes the bytes of a Parquet file to `visit`.
+fn check_file(
+    storage: &dyn Storage,
+    file: &OutputFile,
+    visit: &mut dyn FnMut(&[u8]),
+) -> Result<(), Error> {
     let path = format!("{}/{}", storage.location(), file.name);
     let cannot = || format!("cannot read {path}");
     let found = storage.open(&file.name)?;
@@ -241,6 +271,7 @@ fn check_file(storage: &dyn Storage, file: &OutputFile) -> Result<(), Error> {
         while let block @ [_, ..] = reader.fill_buf().context(cannot())? {
             let read = block.len();
             stream.update(block);
+            visit(block);
             reader.consume(read);
             bytes += read as u64;
         }

@@ -33,6 +33,17 @@ fn so_many_of_a_thousand_tasks_are_audited_rounded_to_the_nearest() {
 }
 
 #[test]
+fn each_map_has_one_input_digest_however_often_it_ran() {
+    let mut bench = audited(1_000);
+    assert_eq!(bench.job.map_inputs().count(), 0);
+    bench.register(1, 2);
+    assert_eq!(run_honestly(&mut bench, &[1]), Outcome::Succeeded);
+    let maps = bench.receipt.as_ref().unwrap().maps.iter();
+    let expected: Vec<Digest> = maps.map(|map| map.done.input.digest).collect();
+    assert_eq!((bench.job.map_inputs().collect::<Vec<_>>(), 3), (expected.clone(), expected.len()));
+}
+
+#[test]
 fn an_audit_is_another_workers_if_there_is_one() {
     let mut bench = audited(1_000);
     bench.register(1, 2);

@@ -137,6 +137,13 @@ pub(super) fn len(location: &str) -> Result<Option<u64>, InputError> {
     Ok(found.map(|found| found.size))
 }
 
+/// Text that changes whenever an object is replaced; `None` if there is no such object.
+pub(super) fn version(location: &str) -> Result<Option<String>, InputError> {
+    let (base, key) = split_url(location)?;
+    let found = head(&connect(base)?, location, key)?;
+    Ok(found.map(|it| it.e_tag.unwrap_or_else(|| format!("{} {}", it.size, it.last_modified))))
+}
+
 fn head(
     store: &Arc<dyn ObjectStore>,
     location: &str,

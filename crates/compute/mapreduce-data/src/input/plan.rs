@@ -120,7 +120,10 @@ pub(crate) fn plan_in_waves(
 fn order_parts(found: &mut [Found]) {
     let is_same = |a: &Found, b: &Found| output_of(a).is_some_and(|a| Some(a) == output_of(b));
     for parts in found.chunk_by_mut(is_same) {
-        parts.sort_by_key(|part| part.location.len());
+        parts.sort_by_key(|part| {
+            let name = part.location.rsplit("mr-out-").next().unwrap_or_default();
+            name.bytes().take_while(u8::is_ascii_digit).count()
+        });
     }
 }
 

@@ -276,6 +276,10 @@ impl Mapper for BatchMapper {
         Some(self.names.clone())
     }
 
+    fn takes_row_group_paths(&self) -> bool {
+        self.program.pool.is_some()
+    }
+
     fn map_row_group(
         &mut self,
         rows: u64,

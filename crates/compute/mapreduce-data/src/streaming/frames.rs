@@ -1,5 +1,5 @@
-//! The pipes of a batch job. A *frame* is a number and a length, each in 8 little-endian bytes, and
-//! that many bytes, which the engine does not interpret.
+//! The pipes of a batch job or a resident program. A *frame* is a number and a length, each in 8
+//! little-endian bytes, and that many bytes, which the engine does not interpret.
 
 use crate::error::{Stopped, UserError};
 use crate::function::{Emit, Output};
@@ -23,6 +23,8 @@ pub(super) enum Target<'a> {
     Shuffle(&'a mut dyn Emit),
     /// Each is a part of the output file, and its number counts rows.
     File(&'a mut dyn Output),
+    /// Together they are lines. The buffer holds an incomplete one.
+    Lines(&'a mut dyn Sink, &'a mut Vec<u8>),
 }
 
 impl Framed {
@@ -38,19 +40,19 @@ impl Framed {
     }
 
     pub(super) fn send(&mut self, target: Target<'_>) -> Result<(), UserError> {
-        self.program.pump(&mut Frames { partial: &mut self.partial, target, is_complete: false })
+        self.program.pump(&mut Frames::new(&mut self.partial, target))
     }
 
     /// Ends the task of a resident program, and returns the program for the next one.
     pub(super) fn finish_task(mut self, target: Target<'_>) -> Result<Program, UserError> {
         self.push(TASK_BOUNDARY, &[]);
-        let mut frames = Frames { partial: &mut self.partial, target, is_complete: false };
+        let mut frames = Frames::new(&mut self.partial, target);
         self.program.pump(&mut frames)?;
         self.program.finish_task(&mut frames)
     }
 
     pub(super) fn finish(mut self, target: Target<'_>) -> Result<(), UserError> {
-        let mut frames = Frames { partial: &mut self.partial, target, is_complete: false };
+        let mut frames = Frames::new(&mut self.partial, target);
         self.program.pump(&mut frames)?;
         self.program.finish(&mut frames)?;
         match self.partial.is_empty() {
@@ -88,12 +90,20 @@ struct Frames<'a, 'b> {
     partial: &'a mut Vec<u8>,
     target: Target<'b>,
     is_complete: bool,
+    /// Why the lines were stopped.
+    failure: Option<UserError>,
+}
+
+impl<'a, 'b> Frames<'a, 'b> {
+    const fn new(partial: &'a mut Vec<u8>, target: Target<'b>) -> Self {
+        Self { partial, target, is_complete: false, failure: None }
+    }
 }
 
 impl Sink for Frames<'_, '_> {
     fn output(&mut self, _: &mut Vec<u8>, bytes: &[u8]) -> Result<(), UserError> {
         let mut partial = core::mem::take(self.partial);
-        cut(&mut partial, bytes, self)?;
+        cut(&mut partial, bytes, self).map_err(|error| self.failure.take().unwrap_or(error))?;
         *self.partial = partial;
         Ok(())
     }
@@ -108,6 +118,10 @@ impl Sink for Frames<'_, '_> {
         match &mut self.target {
             Target::Shuffle(out) => out.emit(&number.to_be_bytes(), bytes),
             Target::File(out) => out.write_binary(bytes, number),
+            Target::Lines(sink, partial) => sink.output(partial, bytes).map_err(|error| {
+                self.failure = Some(error);
+                Stopped
+            }),
         }
     }
 
@@ -119,6 +133,7 @@ impl Sink for Frames<'_, '_> {
         match &mut self.target {
             Target::Shuffle(out) => out.count(group, name, amount),
             Target::File(out) => out.count(group, name, amount),
+            Target::Lines(sink, _) => sink.count(group, name, amount),
         }
     }
 
@@ -126,6 +141,7 @@ impl Sink for Frames<'_, '_> {
         match &mut self.target {
             Target::Shuffle(out) => out.status(text),
             Target::File(out) => out.status(text),
+            Target::Lines(sink, _) => sink.status(text),
         }
     }
 }

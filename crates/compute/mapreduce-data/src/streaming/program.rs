@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::process::{Pid, Signal, kill_process_group};
-use stdx::Backoff;
 
 use crate::error::{Stopped, UserError};
 use crate::function::TaskContext;
 use crate::limits;
 use crate::progress::Cancel;
 use crate::settings;
+use crate::streaming::activity::Activity;
 use crate::streaming::command_line;
 use crate::streaming::report::{Errors, Report};
 
@@ -29,7 +29,7 @@ const READ_BYTES: usize = 64 << 10;
 /// The limit on consecutive reads of one pipe, for fairness to the others.
 const READS: usize = 32;
 /// The interval of cancellation checks while the program is silent.
-const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
+const CANCEL_PERIOD: Duration = Duration::from_millis(50);
 
 /// While a program writes output or reports, its status changes at least this often. Nothing else
 /// shows that it works, since the pipe takes much input at once.
@@ -71,10 +71,12 @@ pub(crate) struct Program {
     buffer: Vec<u8>,
     cancel: Cancel,
     output_bytes: usize,
-    /// Its counter and status lines so far.
+    /// Its counter and status lines so far, and the times that it was seen to compute.
     reports: usize,
     /// The program's own status, and when the task's was last set.
     status: (String, Instant),
+    /// Set if using the CPU counts as progress, because one call may take any number of rows.
+    activity: Option<Activity>,
 }
 
 impl fmt::Debug for Program {
@@ -130,7 +132,10 @@ impl Program {
         };
         let (child, stdin, stdout, stderr) =
             start().map_err(|source| UserError::Start { command: command.clone(), source })?;
+        let calls_functions =
+            env.contains_key(settings::BATCHES) && env.contains_key(settings::RESIDENT);
         Ok(Self {
+            activity: calls_functions.then(|| Activity::of_group(child.id())),
             command,
             child,
             is_reaped: false,
@@ -179,6 +184,7 @@ impl Program {
         self.log = context.dir.join(settings::STDERR_FILE);
         self.cancel = context.cancel.clone();
         self.errors = Errors::default();
+        self.status = (String::new(), Instant::now());
     }
 
     /// Drains the output of a resident program's task. Fails if the program exits instead.
@@ -201,9 +207,26 @@ impl Program {
     /// Waits for the program to exit, and kills it at the deadline.
     pub(super) fn stop_by(mut self, deadline: Instant) {
         while !self.is_reaped && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(1));
+            self.await_exit(deadline.saturating_duration_since(Instant::now()));
             self.is_reaped = matches!(self.child.try_wait(), Ok(Some(_)));
         }
+    }
+
+    /// Blocks until the program has exited, or the timeout has passed. It may return earlier.
+    fn await_exit(&self, timeout: Duration) {
+        #[cfg(target_os = "linux")]
+        {
+            use rustix::process::{PidfdFlags, pidfd_open};
+
+            let timeout = Timespec::try_from(timeout).ok();
+            let waited = pidfd_open(Pid::from_child(&self.child), PidfdFlags::empty())
+                .and_then(|exit| poll(&mut [PollFd::new(&exit, PollFlags::IN)], timeout.as_ref()));
+            if waited.is_ok() {
+                return;
+            }
+        }
+        // Other systems, Linux before 5.3 and some sandboxes have no such event.
+        std::thread::sleep(timeout.min(Duration::from_millis(1)));
     }
 
     fn finish_errors(&mut self, sink: &mut dyn Sink) -> Result<(), UserError> {
@@ -225,10 +248,8 @@ impl Program {
         log.write_all(&text[..text.len().min(room)])
     }
 
-    /// Waits for the program to exit after it has closed its outputs. It polls, so that the task
-    /// can still be cancelled.
+    /// Waits for the program to exit after it has closed its outputs, unless the task is cancelled.
     fn wait(&mut self) -> Result<ExitStatus, UserError> {
-        let mut backoff = Backoff::new(Duration::from_micros(50), Duration::from_millis(20));
         loop {
             match self.child.try_wait() {
                 Ok(Some(status)) => {
@@ -241,7 +262,7 @@ impl Program {
             if self.cancel.is_cancelled() {
                 return Err(Stopped.into());
             }
-            std::thread::sleep(backoff.advance());
+            self.await_exit(CANCEL_PERIOD);
         }
     }
 
@@ -265,6 +286,11 @@ impl Program {
             self.write_input(&mut sent)?;
             self.read_output(sink)?;
             self.read_errors(sink)?;
+            let is_silent = self.status.1.elapsed() >= STATUS_PERIOD;
+            if is_silent && self.activity.as_mut().is_some_and(Activity::has_worked) {
+                self.reports += 1;
+                self.show_progress(sink);
+            }
         }
     }
 
@@ -280,7 +306,7 @@ impl Program {
         if let Some(stderr) = &self.stderr {
             pipes.push(PollFd::new(stderr, PollFlags::IN));
         }
-        match poll(&mut pipes, Some(&LOOK)) {
+        match poll(&mut pipes, Timespec::try_from(CANCEL_PERIOD).ok().as_ref()) {
             Ok(_) | Err(rustix::io::Errno::INTR) => Ok(()),
             Err(error) => Err(self.broken(&error.into())),
         }

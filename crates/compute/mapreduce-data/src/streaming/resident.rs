@@ -7,7 +7,7 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
@@ -15,11 +15,13 @@ use crate::error::UserError;
 use crate::function::TaskContext;
 use crate::settings;
 use crate::spec::Args;
-use crate::streaming::frames::{Framed, TASK_BOUNDARY};
-use crate::streaming::program::Program;
+use crate::streaming::frames::{Framed, TASK_BOUNDARY, Target};
+use crate::streaming::program::{Program, Sink};
 
 /// How long an idle program may take to exit before it is killed.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(250);
+/// The prefixes of the environment variables that differ from task to task.
+const TASK_VARIABLES: [&str; 2] = ["mapreduce_task_", "mapreduce_map_"];
 
 /// The idle programs of one job on one worker. There are never more of them than slots.
 #[derive(Debug, Default)]
@@ -58,8 +60,10 @@ impl Pool {
         };
         program.assign(context);
         let directory = std::path::absolute(&context.dir).map_err(failed)?;
-        let task =
-            serde_json::json!({ "task": context.task, "directory": directory.to_string_lossy() });
+        let mut env = env.clone();
+        env.retain(|name, _| TASK_VARIABLES.iter().any(|prefix| name.starts_with(prefix)));
+        let directory = directory.to_string_lossy();
+        let task = serde_json::json!({ "task": context.task, "directory": directory, "env": env });
         let mut framed = Framed::new(program);
         framed.push(TASK_BOUNDARY, task.to_string().as_bytes());
         Ok(framed)
@@ -80,6 +84,54 @@ impl Drop for Pool {
     fn drop(&mut self) {
         let idle = core::mem::take(&mut *self.lock());
         stop(idle);
+    }
+}
+
+/// One task of a resident program that reads and writes lines. They travel in frames, because the
+/// pipes stay open.
+pub(super) struct LineTask {
+    framed: Framed,
+    pool: Arc<Pool>,
+    command: Vec<String>,
+    /// Input that has not been sent yet.
+    pub(super) input: Vec<u8>,
+    /// An incomplete line of output.
+    partial: Vec<u8>,
+}
+
+impl LineTask {
+    pub(super) fn begin(
+        pool: &Arc<Pool>,
+        command: &[String],
+        env: &Args,
+        context: &TaskContext,
+    ) -> Result<Self, UserError> {
+        Ok(Self {
+            framed: pool.begin(command, env, context)?,
+            pool: Arc::clone(pool),
+            command: command.to_vec(),
+            input: Vec::new(),
+            partial: Vec::new(),
+        })
+    }
+
+    /// Sends the buffered input, and reads output meanwhile.
+    pub(super) fn pump(&mut self, sink: &mut dyn Sink) -> Result<(), UserError> {
+        if !self.input.is_empty() {
+            self.framed.push(0, &self.input);
+            self.input.clear();
+        }
+        self.framed.send(Target::Lines(sink, &mut self.partial))
+    }
+
+    /// Drains the task's output, and leaves the program to the next task.
+    pub(super) fn finish(mut self, sink: &mut dyn Sink) -> Result<(), UserError> {
+        let program = self.framed.finish_task(Target::Lines(sink, &mut self.partial))?;
+        self.pool.keep(self.command, program);
+        if !self.partial.is_empty() {
+            sink.line(&self.partial)?;
+        }
+        Ok(())
     }
 }
 

@@ -3,6 +3,7 @@
 //! others.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -225,7 +226,7 @@ fn answer(request: &Request, shared: &Shared) -> Answer {
     match (request.method.as_str(), found) {
         ("GET", _) if request.query.contains("list") => list(request, &objects, dialect),
         ("HEAD", Some(bytes)) => {
-            let head = format!("Content-Length: {}\r\n{status}{STAMPS}", bytes.len());
+            let head = format!("Content-Length: {}\r\n{status}{}", bytes.len(), version(bytes));
             ("200 OK", head, Vec::new())
         }
         ("GET", Some(bytes)) => read(request, bytes),
@@ -240,6 +241,12 @@ fn answer(request: &Request, shared: &Shared) -> Answer {
 
 /// The metadata headers that clients expect for every object.
 const STAMPS: &str = "ETag: \"1\"\r\nLast-Modified: Sat, 21 Nov 2026 00:00:00 GMT\r\n";
+
+/// As [`STAMPS`], with a tag that depends on the content.
+fn version(bytes: &[u8]) -> String {
+    let tag = BuildHasherDefault::<DefaultHasher>::new().hash_one(bytes);
+    STAMPS.replace("\"1\"", &format!("\"{tag}\""))
+}
 
 fn error(status: &'static str, code: &str) -> Answer {
     let body = format!("<?xml version=\"1.0\"?><Error><Code>{code}</Code></Error>");

@@ -115,6 +115,7 @@ pub(crate) fn worker(
     slots: u32,
     coordinator: &str,
     dir: &Path,
+    device: Option<String>,
 ) -> Result<Supervised, Error> {
     let words: Vec<String> = vec![
         "worker".to_owned(),
@@ -133,6 +134,7 @@ pub(crate) fn worker(
         // Otherwise the `kontiki` binary's allocator returns each task's memory to the OS, which
         // zeroes it for the next task: a tenth of a sort's time.
         command.env("MIMALLOC_PURGE_DELAY", "-1");
+        command.envs(device.iter().map(|device| ("CUDA_VISIBLE_DEVICES", device)));
         command.spawn().context("cannot start a worker")
     };
     let child = start()?;

@@ -26,6 +26,7 @@ const LARGE_SPLIT_BYTES: u64 = 512 << 20;
 
 /// What to run, on what, with which limits.
 #[derive(Args, Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 pub(crate) struct JobArgs {
     #[command(flatten)]
     first: StepArgs,
@@ -43,10 +44,15 @@ pub(crate) struct JobArgs {
     /// Replace an earlier job's output once this job has succeeded
     #[arg(long)]
     overwrite: bool,
-    /// Reuse the finished map tasks of an interrupted --map job with this output, if its input,
-    /// options and --file files are unchanged. Changes to other files are not noticed
+    /// Reuse the finished tasks of an interrupted job with this output, if its input, options and
+    /// --file files are unchanged. Changes to other files are not noticed. A built-in or Rust job
+    /// keeps its tasks only if it was started with --resume too
     #[arg(long)]
     resume: bool,
+    /// Do not keep finished tasks in the output. The job is faster if it shuffles much data, but
+    /// cannot be resumed
+    #[arg(long)]
+    no_checkpoints: bool,
     /// Input format [default: by extension: .csv, .tsv, .jsonl, .parquet, otherwise text]
     #[arg(long, value_name = "FORMAT")]
     format: Option<FormatName>,
@@ -78,6 +84,7 @@ pub(crate) struct JobArgs {
 pub(crate) struct Step {
     pub(crate) request: JobRequest,
     pub(crate) files: Vec<SideFile>,
+    pub(crate) large: Vec<side_files::LargeFile>,
 }
 
 /// How failures are handled.
@@ -157,18 +164,30 @@ impl JobArgs {
                 request.overwrite = true;
                 request.options.output.separator = b'\t';
             }
-            let (function, files) = side_files::read(request.function, &step.files)?;
-            request.function = checkpoint::enable(function, &files, step.reduces);
-            if self.resume && request.function.setting(checkpoint::PROGRAMS).is_some() {
-                request.function = request.function.with_setting(checkpoint::RESUME, "true");
+            let (files, large) = side_files::read(&mut request.function, &step.files)?;
+            // The other jobs run as fast as their checkpoints could be written.
+            if self.resume || matches!(request.function, FunctionSpec::Streaming(_)) {
+                let function =
+                    checkpoint::enable(&request.function, (&files, &large), step.reduces);
+                request.function = self.with_checkpoint_options(function, number < steps.len());
             }
-            jobs.push(Step { request, files });
+            jobs.push(Step { request, files, large });
         }
         // Otherwise this would be noticed only after the earlier steps have run.
         if jobs.len() > 1 && !self.overwrite && publish::has_output(&*storage::open(&output)?)? {
             return Err(publish::not_empty(&output));
         }
         Ok(jobs)
+    }
+
+    fn with_checkpoint_options(&self, function: FunctionSpec, has_next: bool) -> FunctionSpec {
+        let options = [
+            (checkpoint::RESUME, self.resume),
+            (checkpoint::DISABLED, self.no_checkpoints),
+            (checkpoint::KEEP, has_next),
+        ];
+        let chosen = options.into_iter().filter(|(_, is_set)| *is_set);
+        chosen.fold(function, |function, (name, _)| function.with_setting(name, "true"))
     }
 
     /// Waits as long as a scheduler's queue may take, unless the user set a timeout.
@@ -260,7 +279,11 @@ pub(crate) fn settle_claims(steps: &[Step], no_run_is_alive: bool) -> Result<(),
         let Some(job) = publish::claimant(&*storage)?.filter(|job| !is_dead(job)) else {
             continue;
         };
-        if !last.request.overwrite {
+        // See `publish::succeed_run`.
+        let succeeds = step.request.function.setting(checkpoint::RESUME).is_some()
+            && storage.directory().is_none()
+            && job.starts_with(publish::RUN);
+        if !last.request.overwrite && !succeeds {
             return Err(publish::claimed(&step.request.output, &job));
         }
         // A job beyond its commit point has read all its input.

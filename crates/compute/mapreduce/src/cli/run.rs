@@ -18,7 +18,7 @@ use crate::cli::job::{JobArgs, Step};
 use crate::cli::progress::Display;
 use crate::cli::scratch::Scratch;
 use crate::cli::serve::cpus;
-use crate::cli::{Program, To, show};
+use crate::cli::{Program, To, show, submission};
 use crate::client::Client;
 use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
@@ -30,9 +30,13 @@ use crate::{checkpoint, widening};
 pub(crate) struct RunArgs {
     #[command(flatten)]
     job: JobArgs,
-    /// Number of worker processes [default: the number of CPUs]
+    /// Number of worker processes [default: the number of CPUs, or of --devices]
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     workers: Option<u32>,
+    /// Give the workers these GPUs in turn, such as 0,1. A worker's programs find theirs in
+    /// `CUDA_VISIBLE_DEVICES`
+    #[arg(long, value_name = "ID,..", value_delimiter = ',')]
+    devices: Vec<String>,
     /// Concurrent tasks per worker
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     slots: u32,
@@ -76,8 +80,7 @@ pub(crate) async fn submit(args: SubmitArgs, program: &Program) -> Result<ExitCo
             )
             .hint("this command submits each step when the one before it has succeeded"));
         }
-        let Step { request, files } = steps.remove(0);
-        say!("{}", client.submit_with(&request, files).await?);
+        say!("{}", submission::submit(&mut client, &steps[0].request, &steps[0]).await?);
         return Ok(ExitCode::SUCCESS);
     }
     super::job::settle_claims(&steps, false)?;
@@ -95,8 +98,13 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
             .context("cannot watch the parent process")?;
     }
-    let workers = args.workers.unwrap_or_else(cpus);
+    let devices = u32::try_from(args.devices.len()).ok().filter(|count| *count > 0);
+    let workers = args.workers.or(devices).unwrap_or_else(cpus);
     if args.launch.is_scheduled() {
+        if devices.is_some() {
+            return Err(Error::new("--devices cannot be used with --on")
+                .hint("ask the scheduler for GPUs, with --scheduler-arg or --pod-spec"));
+        }
         args.job.expect_queue();
     }
     let slots = workers.saturating_mul(args.slots);
@@ -175,7 +183,7 @@ fn mention_checkpoints((storage, _): &Claim) {
     match checkpoint::count(&**storage) {
         Ok(0) => {}
         Ok(count) => note!(
-            "note: {} keeps the results of finished map tasks ({count}): add --resume to reuse them",
+            "note: {} keeps the results of finished tasks ({count}): add --resume to reuse them",
             storage.location()
         ),
         Err(error) => tracing::warn!(%error, "cannot list the job's checkpoints"),
@@ -237,6 +245,7 @@ impl Processes<'_> {
             _ => {}
         }
         let mut supervised: Vec<Supervised> = Vec::new();
+        let mut devices = args.devices.iter().cloned().cycle();
         for number in (1..=self.workers).filter(|_| fleet.is_none()) {
             supervised.push(children::worker(
                 program,
@@ -244,6 +253,7 @@ impl Processes<'_> {
                 args.slots,
                 &address,
                 &scratch.work,
+                devices.next(),
             )?);
         }
         let tls = fleet.as_ref().map(|fleet| fleet.tls().clone());
@@ -307,10 +317,10 @@ async fn run_steps<'s>(
     started: &mut Instant,
     on_accepted: impl Fn(),
 ) -> Result<(Status, &'s JobRequest), Error> {
-    let mut steps = steps.iter().peekable();
+    let mut rest = steps.iter().peekable();
     loop {
-        let Step { request, files } = steps.next().expect("there is a step");
-        let job = client.submit_with(request, files.clone()).await?;
+        let step @ Step { request, .. } = rest.next().expect("there is a step");
+        let job = submission::submit(client, request, step).await?;
         on_accepted();
         let mut status = follow(client, &job).await?;
         while let Some(error) = status.summary.error.clone()
@@ -328,10 +338,14 @@ async fn run_steps<'s>(
             note!("note: {message}: casting their files to one");
             let function = request.function.with_setting(checkpoint::CONTINUES, &job);
             let cast = JobRequest { id: Some(rerun_id(&job)), function, ..request.clone() };
-            let job = client.submit_with(&cast, files.clone()).await?;
+            let job = submission::submit(client, &cast, step).await?;
             status = follow(client, &job).await?;
         }
-        if steps.peek().is_none() || status.summary.state != State::Ended(Outcome::Succeeded) {
+        if status.summary.state != State::Ended(Outcome::Succeeded) {
+            return Ok((status, request));
+        }
+        if rest.peek().is_none() {
+            submission::finish_chain(steps).await;
             return Ok((status, request));
         }
         show::conclusion(&status, &request.output, started.elapsed());

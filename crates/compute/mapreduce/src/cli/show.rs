@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{HumanBytes, HumanCount};
-use mapreduce_core::{Outcome, check_receipt};
+use mapreduce_core::{Outcome, Stage, check_receipt};
 use mapreduce_data::storage;
 
 use crate::cli::To;
 use crate::coordinator::{history, publish};
 use crate::error::Error;
 use crate::spec::{State, Status};
-use crate::{checkpoint, verify};
+use crate::{checkpoint, named_files, verify};
 
 /// Arguments of `status`.
 #[derive(Args, Clone, Debug)]
@@ -196,7 +196,11 @@ pub(crate) fn conclusion(status: &Status, output: &str, took: Duration) {
         };
         line("input", &verdict.input, format!(", {}", counted(receipt.plan.maps.into(), "map")));
         line("shuffled", &verdict.shuffled, String::new());
-        let files = counted(receipt.plan.reduces.into(), "file");
+        let is_listed = receipt.reduces.iter().any(|it| named_files::is_list(&it.done));
+        let files = match is_listed {
+            true => "named files".to_owned(),
+            false => counted(receipt.plan.reduces.into(), "file"),
+        };
         let reduces = format!(", {files} in {output}");
         line("output", &verdict.output, reduces);
         say!(
@@ -211,12 +215,16 @@ pub(crate) fn conclusion(status: &Status, output: &str, took: Duration) {
     }
     say!("  receipt {output}/{}", publish::RECEIPT);
     say!("  timeline {output}/{}", publish::TIMELINE);
-    let (group, name) = checkpoint::REUSED;
-    if let Some(reused) = receipt.counters.get(&format!("{group}:{name}")) {
-        note!(
-            "note: resumed an unfinished job: reused {reused} of {} map tasks",
-            receipt.plan.maps
-        );
+    let reused = |stage| {
+        let (group, name) = checkpoint::reused(stage);
+        receipt.counters.get(&format!("{group}:{name}"))
+    };
+    if let Some(maps) = reused(Stage::Map) {
+        let plan = receipt.plan;
+        let reduces =
+            reused(Stage::Reduce).map(|it| format!(" and {it} of {} reduce tasks", plan.reduces));
+        let reduces = reduces.unwrap_or_default();
+        note!("note: resumed an unfinished job: reused {maps} of {} map tasks{reduces}", plan.maps);
     }
     // The job may have read its table otherwise than the user meant.
     for (name, value) in &receipt.counters {

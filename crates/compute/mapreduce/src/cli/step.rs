@@ -29,8 +29,8 @@ pub(super) struct StepArgs {
     /// Set an environment variable for the programs; may be repeated
     #[arg(long, value_name = "NAME=VALUE", requires = "map")]
     env: Vec<String>,
-    /// Copy this file into the programs' working directory on every worker; may be repeated.
-    /// Beyond 32 MiB in total, the largest are linked instead, so workers must reach their paths
+    /// Copy this file into the programs' working directory on every worker; may be repeated. It
+    /// may have any size, and is sent to each worker once
     #[arg(long = "file", value_name = "PATH", requires = "map")]
     pub(super) files: Vec<PathBuf>,
     /// Read the inputs as one table and pass its rows to the mapper in this format

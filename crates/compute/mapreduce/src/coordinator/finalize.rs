@@ -80,6 +80,7 @@ pub(super) async fn give_back(spec: &JobSpec) {
     let (job, output) = (spec.id.clone(), spec.request.output.clone());
     let released = tokio::task::spawn_blocking(move || {
         let storage = storage::open(&output)?;
+        storage.remove_folder(&publish::large_files(&job))?;
         // Another job may have claimed the output, and then owns the attempt files.
         if publish::claimant(&*storage)?.is_some_and(|claimant| claimant != job) {
             return Ok(());

@@ -14,13 +14,21 @@ use crate::coordinator::{publish, row_ranges};
 use crate::error::{Context as _, Error};
 use crate::spec::{JobRequest, JobSpec, MapInput, new_id, wall_ms};
 use crate::wire::v1::SideFile;
-use crate::{checkpoint, limits, side_files};
+use crate::{checkpoint, limits, marks, side_files};
 
 /// Job setting: the mapper may be slow, so its tasks should be many. The value is the least input of
 /// one, in bytes.
 const TASK_BYTES_MIN: &str = "mapreduce_job_task_bytes_min";
 /// The tasks that such a job has for each slot. An interruption costs at most one of them.
 const TASKS_PER_SLOT: u64 = 32;
+/// With a large input, it has one for each so many bytes instead, up to [`TASKS_MAX`].
+const TASK_BYTES: u64 = 64 << 20;
+/// The receipt grows with the product of the map and reduce tasks.
+const TASKS_MAX: u64 = 1_024;
+/// A batch job without a reducer writes a file for each so many bytes of input, up to
+/// [`FILES_MAX`], and at least one for each slot.
+const FILE_BYTES: u64 = 512 << 20;
+const FILES_MAX: u64 = 128;
 
 /// Plans a job's inputs and prepares its output directory.
 pub(crate) fn plan(
@@ -49,8 +57,11 @@ pub(crate) fn plan(
     let splits = map_tasks(&function, splits, &options)?;
     let fingerprint = checkpoint::fingerprint(&request, &function, &splits);
     let is_map_only = request.reduces == 0 || function.is_convert();
-    let reduces =
-        if is_map_only { map_only_files(&request, splits.len()) } else { request.reduces };
+    let reduces = match function.setting(checkpoint::NO_REDUCER) {
+        Some(_) => batch_files(&request, &splits),
+        None if is_map_only => map_only_files(&request, splits.len()),
+        None => request.reduces,
+    };
     let fresh = checkpoint::Plan { fingerprint, token: id.clone(), splits, reduces };
     let earlier = fresh.earlier(&*storage, &function)?;
     let is_fresh = earlier.is_none();
@@ -71,11 +82,14 @@ pub(crate) fn plan(
         function = function.with_setting(checkpoint::TOKEN, &work.token);
     }
     // The output is touched last, when nothing about the job itself can fail any more.
+    if !is_fresh {
+        publish::succeed_run(&*storage)?;
+    }
     publish::prepare(&*storage, &id, request.overwrite)?;
     let stage = || {
         if is_fresh && has_checkpoints {
             checkpoint::clear(&*storage)?;
-            work.save(&*storage)?;
+            work.save(&*storage, &function)?;
         }
         side_files::stage(&*storage, function, files)
     };
@@ -84,7 +98,7 @@ pub(crate) fn plan(
             tracing::warn!("cannot release the output: {}", error.line());
         }
     })?;
-    let splits = work.splits;
+    let splits = marks::add(work.splits);
     let format = format(&request.function, &splits);
     let plan = Plan { maps, reduces: request.reduces, seed: stdx::random_id() };
     Ok(JobSpec { format, id, request, splits, plan, submitted_ms: wall_ms() })
@@ -130,6 +144,14 @@ fn map_only_files(request: &JobRequest, maps: usize) -> u32 {
     count(maps).min(files).clamp(1, data_limits::PARTITIONS_MAX)
 }
 
+/// The number of output files of a batch job without a reducer.
+fn batch_files(request: &JobRequest, tasks: &[MapInput]) -> u32 {
+    let files = tasks.iter().flat_map(MapInput::splits).map(|it| (&it.location, it.file_len));
+    let bytes: u64 = files.collect::<BTreeSet<_>>().iter().map(|(_, len)| len).sum();
+    let wanted = (bytes / FILE_BYTES).min(FILES_MAX).max(request.reduces.into());
+    u32::try_from(wanted.min(tasks.len() as u64)).unwrap_or(u32::MAX).max(1)
+}
+
 fn check_limits(request: &JobRequest) -> Result<(), Error> {
     if request.reduces > data_limits::PARTITIONS_MAX {
         let max = data_limits::PARTITIONS_MAX;
@@ -162,6 +184,7 @@ fn find_inputs(request: &JobRequest) -> Result<(Vec<Split>, InputOptions), Error
             let files = mapreduce_data::find_inputs(&request.inputs)?;
             let total: u64 = files.iter().map(|file| file.len).sum();
             let tasks = TASKS_PER_SLOT.saturating_mul(options.splits_min.max(1) as u64);
+            let tasks = tasks.max((total / TASK_BYTES).min(TASKS_MAX));
             options.split_bytes = options.split_bytes.min(least.max(total.div_ceil(tasks)));
         }
         plan_waves(&request.inputs, &options)

@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Context as _, Error};
 use crate::spec::MapInput;
-use crate::{checkpoint, limits};
+use crate::{checkpoint, limits, named_files};
 
 /// The folder for everything that isn't output.
 pub(crate) const META: &str = "_kontiki";
@@ -48,10 +48,12 @@ pub(crate) const PENDING_HISTORY: &str = "_kontiki/pending/history.jsonl";
 pub(crate) const PENDING_TIMELINE: &str = "_kontiki/pending/timeline.svg";
 /// Holds a folder for each job, with the standard error of its programs.
 const LOGS: &str = "_kontiki/logs";
+/// Holds a folder for each job, with its large side files.
+const LARGE_FILES: &str = "_kontiki/files";
 const ATTEMPTS: &str = "_kontiki/attempts";
 /// Holds the name of the job that has claimed this output, until it is released.
 const CLAIM: &str = "_kontiki/attempts/job";
-const OUTPUT_PREFIX: &str = "mr-out-";
+pub(crate) const OUTPUT_PREFIX: &str = "mr-out-";
 /// The extension of Parquet output files. Their digest is that of their bytes, not of lines.
 pub(crate) const PARQUET: &str = ".parquet";
 /// The id prefix of jobs that end with the command that started them.
@@ -112,7 +114,11 @@ pub(crate) fn attempt_file(
     task: TaskId,
     attempt: AttemptId,
 ) -> String {
-    let extension = if function.writes_parquet() { PARQUET } else { "" };
+    let extension = match function.setting(named_files::SETTING) {
+        Some(_) => named_files::EXTENSION,
+        None if function.writes_parquet() => PARQUET,
+        None => "",
+    };
     format!("{job}-{task}-{attempt}{extension}")
 }
 
@@ -124,6 +130,11 @@ pub(crate) fn attempt_path(file: &str) -> String {
 /// The folder with the standard error of a job's attempts.
 pub(crate) fn logs(job: &str) -> String {
     format!("{LOGS}/{job}")
+}
+
+/// The folder with a job's large side files.
+pub(crate) fn large_files(job: &str) -> String {
+    format!("{LARGE_FILES}/{job}")
 }
 
 /// The names of the latest job's history and timeline.
@@ -145,11 +156,11 @@ pub(crate) fn promote_diagnostics(storage: &dyn Storage) -> Result<(), StorageEr
     storage.remove_folder(PENDING)
 }
 
-/// Removes the logs of all jobs but one.
-fn keep_logs_of(storage: &dyn Storage, job: Option<&str>) -> Result<(), StorageError> {
-    let others = storage.entries(LOGS, |_| false)?.into_iter();
+/// Removes the subfolders of all jobs but one.
+fn keep_only(storage: &dyn Storage, folder: &str, job: Option<&str>) -> Result<(), StorageError> {
+    let others = storage.entries(folder, |_| false)?.into_iter();
     let mut others = others.filter(|other| Some(other.as_str()) != job);
-    others.try_for_each(|other| storage.remove_folder(&logs(&other)))
+    others.try_for_each(|other| storage.remove_folder(&format!("{folder}/{other}")))
 }
 
 /// Whether a name beside `_kontiki` belongs to a job's output.
@@ -174,6 +185,12 @@ pub(crate) fn claimed(location: &str, job: &str) -> Error {
     Error::new(format!("job {job} is writing to {location}, or was interrupted")).hint(
         "choose another --output; if that job is no longer running, add --overwrite to replace it",
     )
+}
+
+/// The error for a job that has lost its output.
+pub(crate) fn taken(location: &str) -> Error {
+    Error::new(format!("{location} was emptied, or taken by another job"))
+        .hint("give every job an --output of its own")
 }
 
 /// Prepares and claims a job's output location.
@@ -202,7 +219,8 @@ pub(crate) fn prepare(storage: &dyn Storage, job: &str, overwrite: bool) -> Resu
         release(storage)?;
     }
     // Remove what failed jobs left for diagnosis.
-    keep_logs_of(storage, earlier.as_deref())?;
+    keep_only(storage, LOGS, earlier.as_deref())?;
+    keep_only(storage, LARGE_FILES, Some(job))?;
     storage.remove(&[PENDING_HISTORY, PENDING_TIMELINE])?;
     if has_output {
         storage.replace(PENDING_HISTORY, b"")?;
@@ -237,8 +255,22 @@ pub(crate) fn take_over(storage: &dyn Storage) -> Result<bool, Error> {
     Ok(true)
 }
 
+/// Releases the claim of a `run` whose work the next job resumes. An object store has no lock to
+/// show that it is dead. If it is alive, it fails, and the next job finishes the same work.
+pub(crate) fn succeed_run(storage: &dyn Storage) -> Result<(), StorageError> {
+    if storage.directory().is_none()
+        && let Some(job) = claimant(storage)?.filter(|job| job.starts_with(RUN))
+        && publisher(storage)? != Some(job)
+    {
+        release(storage)?;
+    }
+    Ok(())
+}
+
 /// Removes the traces of a job that will not be resumed, unless it has reached its commit point.
 pub(crate) fn abandon(storage: &dyn Storage, job: &str) -> Result<(), Error> {
+    // The client uploads these before the job has a claim.
+    storage.remove_folder(&large_files(job))?;
     if claimant(storage)?.as_deref() != Some(job) || publisher(storage)?.as_deref() == Some(job) {
         return Ok(());
     }
@@ -365,8 +397,11 @@ fn publish_once(
 ) -> Result<(), Error> {
     let location = storage.location();
     let (table, columns) = table.cloned().unzip();
-    let manifest =
+    let mut manifest =
         Manifest { table, columns: columns.unwrap_or_default(), ..manifest_of(job, receipt) };
+    if receipt.reduces.iter().any(|reduce| named_files::is_list(&reduce.done)) {
+        manifest.files = named_files::collect(storage, job, receipt)?;
+    }
     // Without the claim there is nothing to commit: an earlier call did it, or another job took
     // over the output.
     if claimant(storage)?.as_deref() == Some(job) {
@@ -376,10 +411,7 @@ fn publish_once(
     // Another coordinator may have written the manifest; if so, it must name our files. One of an
     // earlier version records no `table`.
     let found: Option<Manifest> = read_json(storage, MANIFEST)?;
-    let found = found.ok_or_else(|| {
-        Error::new(format!("{location} was emptied, or taken by another job"))
-            .hint("give every job an --output of its own")
-    })?;
+    let found = found.ok_or_else(|| taken(location))?;
     if found.job != manifest.job || found.files != manifest.files {
         return Err(Error::new(format!(
             "{location}/{MANIFEST} is the manifest of another result (job {})",
@@ -405,7 +437,9 @@ fn publish_once(
     let json = write_inputs(inputs).context("cannot write the list of inputs")?;
     storage.replace(INPUTS, &json)?;
     storage.replace(SUCCESS, b"")?;
-    let cleaned = keep_logs_of(storage, Some(job)).and_then(|()| checkpoint::clear(storage));
+    let cleaned = keep_only(storage, LOGS, Some(job))
+        .and_then(|()| storage.remove_folder(&large_files(job)))
+        .and_then(|()| checkpoint::finish(storage));
     if let Err(error) = cleaned.and_then(|()| release(storage)) {
         tracing::warn!(%error, "cannot remove attempt files");
     }
@@ -449,7 +483,7 @@ fn inputs_of(
     let is_plain = splits.iter().all(|input| input.single().is_some());
     let maps = splits.into_iter().zip(&mut receipt.maps);
     let input = |(split, map): (MapInput, &mut TaskReceipt<MapDone>)| Input {
-        split,
+        split: split.with_marks(Vec::new()),
         read: map.done.input,
         marks: std::mem::take(&mut map.done.marks),
     };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use mapreduce_core::{AttemptId, Batch, Job, Receipt, Stage, TaskId, ToWorker, WorkerId};
 use mapreduce_data::storage::Storage;
+use mapreduce_data::{Digest, input_digest};
 use stdx::Instant;
 use tokio::sync::mpsc;
 
@@ -13,9 +14,9 @@ use crate::coordinator::history::{EntryContent, History};
 use crate::coordinator::peer::Peer;
 use crate::coordinator::{publish, state};
 use crate::spec::{Details, JobSpec, State, Status};
-use crate::widening;
 use crate::wire::encode;
 use crate::wire::v1::{Envelope, coordinator_message};
+use crate::{checkpoint, widening};
 
 #[derive(Debug)]
 pub(crate) struct Running {
@@ -84,6 +85,13 @@ impl Running {
             .and_then(|task| spec.splits.get(task.index as usize));
         let split = reads.and_then(|reads| reads.single().cloned());
         let together = reads.filter(|_| split.is_none()).cloned();
+        let marks = reads.filter(|_| split.is_some()).map(|reads| reads.marks().to_vec());
+        let is_stored = task.is_some_and(|task| task.stage == Stage::Reduce)
+            && spec.request.function.setting(checkpoint::TOKEN).is_some();
+        let map_inputs = is_stored.then(|| {
+            let digests = self.job.map_inputs().map(|digest| Digest::from_u128(digest.0));
+            input_digest(&digests.collect::<Vec<_>>())
+        });
         let addresses = sources.filter_map(|worker| {
             let address = addresses.get(&worker)?.clone();
             Some((format!("{:x}", worker.0), address))
@@ -96,6 +104,8 @@ impl Running {
             output: spec.request.output.clone(),
             split,
             together,
+            marks: marks.unwrap_or_default(),
+            map_inputs,
             is_audit: false,
             addresses: addresses.collect(),
         }

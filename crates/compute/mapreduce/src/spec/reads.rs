@@ -9,28 +9,44 @@ use serde::{Deserialize, Serialize};
 /// length alone, so that a job with a million files has a specification of some megabytes.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(into = "Written", try_from = "Written")]
-pub struct MapInput(Vec<Split>);
+pub struct MapInput {
+    splits: Vec<Split>,
+    /// For each split, the [mark](mapreduce_data::input_mark) of its file when the job was planned.
+    /// Empty if none has one.
+    marks: Vec<Option<u32>>,
+}
 
 impl MapInput {
     /// The splits, in the order in which they are read: at least one.
     #[must_use]
     pub fn splits(&self) -> &[Split] {
-        &self.0
+        &self.splits
     }
 
     /// The split, if there is only one.
     #[must_use]
     pub fn single(&self) -> Option<&Split> {
-        match self.0.as_slice() {
+        match self.splits.as_slice() {
             [one] => Some(one),
             _ => None,
         }
+    }
+
+    pub(crate) fn marks(&self) -> &[Option<u32>] {
+        &self.marks
+    }
+
+    pub(crate) fn with_marks(self, mut marks: Vec<Option<u32>>) -> Self {
+        if marks.iter().all(Option::is_none) {
+            marks.clear();
+        }
+        Self { marks, ..self }
     }
 }
 
 impl From<Split> for MapInput {
     fn from(split: Split) -> Self {
-        Self(vec![split])
+        Self { splits: vec![split], marks: Vec::new() }
     }
 }
 
@@ -41,14 +57,19 @@ impl TryFrom<Vec<Split>> for MapInput {
         if splits.is_empty() {
             return Err("a map must read something");
         }
-        Ok(Self(splits))
+        Ok(Self { splits, marks: Vec::new() })
     }
 }
 
 #[derive(Deserialize, Serialize)]
 #[serde(untagged)]
 enum Written {
-    One(Split),
+    One {
+        #[serde(flatten)]
+        split: Split,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        marks: Vec<Option<u32>>,
+    },
     Several(Vec<Run>),
 }
 
@@ -59,15 +80,20 @@ struct Run {
     /// read as a whole.
     like: Split,
     files: Vec<(String, u64)>,
+    /// In the first run, those of all runs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    marks: Vec<Option<u32>>,
 }
 
 impl From<MapInput> for Written {
-    fn from(input: MapInput) -> Self {
-        match <[Split; 1]>::try_from(input.0) {
-            Ok([one]) => Self::One(one),
+    fn from(MapInput { splits, marks }: MapInput) -> Self {
+        match <[Split; 1]>::try_from(splits) {
+            Ok([split]) => Self::One { split, marks },
             Err(splits) => {
                 let runs = splits.chunk_by(|one, other| like(one) == like(other));
-                Self::Several(runs.map(Run::of).collect())
+                let mut runs: Vec<Run> = runs.map(Run::of).collect();
+                runs[0].marks = marks;
+                Self::Several(runs)
             }
         }
     }
@@ -78,10 +104,11 @@ impl TryFrom<Written> for MapInput {
 
     fn try_from(written: Written) -> Result<Self, Self::Error> {
         match written {
-            Written::One(split) => Ok(split.into()),
+            Written::One { split, marks } => Ok(Self::from(split).with_marks(marks)),
             Written::Several(runs) => {
                 let splits: Vec<Split> = runs.iter().flat_map(Run::splits).collect();
-                splits.try_into()
+                let marks = runs.into_iter().flat_map(|run| run.marks).collect();
+                Ok(Self::try_from(splits)?.with_marks(marks))
             }
         }
     }
@@ -112,11 +139,12 @@ impl Run {
         Self {
             like: Split { location: folder.to_owned(), ..like(first) },
             files: splits.iter().map(file).collect(),
+            marks: Vec::new(),
         }
     }
 
     fn splits(&self) -> impl Iterator<Item = Split> + use<'_> {
-        let Self { like, files } = self;
+        let Self { like, files, .. } = self;
         files.iter().map(|(name, file_len)| Split {
             location: format!("{}{name}", like.location),
             len: if like.len == 0 { *file_len } else { like.len },
@@ -151,6 +179,11 @@ mod tests {
         let json = serde_json::to_string(&MapInput::from(split.clone())).unwrap();
         assert_eq!(json, serde_json::to_string(&split).unwrap());
         assert_eq!(serde_json::from_str::<MapInput>(&json).unwrap().single(), Some(&split));
+        // An earlier release ignores the marks.
+        let marked = MapInput::from(split.clone()).with_marks(vec![Some(7)]);
+        let json = serde_json::to_string(&marked).unwrap();
+        assert_eq!(serde_json::from_str::<MapInput>(&json).unwrap(), marked);
+        assert_eq!(serde_json::from_str::<Split>(&json).unwrap(), split);
     }
 
     #[test]

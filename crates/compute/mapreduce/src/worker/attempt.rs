@@ -16,16 +16,17 @@ use stdx::error::describe;
 use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
 use crate::spec::{Details, MapInput};
-use crate::worker::checkpoint::Checkpoint;
+use crate::worker::checkpoint as stored;
 use crate::worker::fetch::Extents;
 use crate::worker::outputs::Output;
-use crate::{checkpoint, side_files, widening};
+use crate::{checkpoint, marks, named_files, side_files, widening};
 
 /// The inputs of an attempt.
 #[derive(Debug)]
 pub(crate) struct Work {
     pub(crate) job_id: String,
     pub(crate) job: Arc<dyn Job>,
+    pub(crate) side_files: Arc<side_files::Cache>,
     pub(crate) assignment: Assignment,
     pub(crate) details: Details,
     /// For a map.
@@ -51,10 +52,7 @@ pub(crate) enum Ended {
 pub(crate) fn execute(mut work: Work) -> Ended {
     let extents = work.extents.take();
     let outcome = catch_unwind(AssertUnwindSafe(|| {
-        if let Some(names) = work.details.function.setting(settings::FILES) {
-            side_files::fetch(&*storage::open(&work.details.output)?, names, &work.dir)?;
-            side_files::link(&work.details.function, &work.dir)?;
-        }
+        work.side_files.provide(&work.details.function, &work.dir, &work.progress, &work.cancel)?;
         match extents {
             None => map(&work),
             Some(extents) => reduce(&work, extents),
@@ -163,11 +161,12 @@ fn map(work: &Work) -> Result<(Report, Option<Output>), TaskError> {
         skip: work.assignment.skip.iter().copied().collect::<BTreeSet<_>>(),
         compression: work.details.options.compression,
     };
-    let run = || run_map_of(&task, more, &work.progress, &work.cancel);
-    let output = match Checkpoint::of(&work.job_id, &work.details, &task, splits)? {
-        Some(checkpoint) => checkpoint.reuse_or(run, &work.progress, &work.cancel)?,
-        None => run()?,
-    };
+    let output = stored::map(work, &task, splits, || {
+        let output = run_map_of(&task, more, &work.progress, &work.cancel);
+        // A changed input also explains a failure.
+        work.reads.iter().try_for_each(marks::check)?;
+        output
+    })?;
     let mut done = map_done(&output);
     let ranges = work.details.function.setting(settings::ROW_RANGES);
     if let Some((index, count)) = settings::row_range(ranges, task.task) {
@@ -220,7 +219,8 @@ fn reduce(work: &Work, mut extents: Extents) -> Result<(Report, Option<Output>),
         work.assignment.attempt,
     );
     let name = publish::attempt_path(&file);
-    let draft = storage.draft(&name, &work.dir);
+    let is_list = work.details.function.setting(named_files::SETTING).is_some();
+    let draft = if is_list { work.dir.join(&file) } else { storage.draft(&name, &work.dir) };
     let mut options = work.details.options.output;
     if draft.starts_with(&work.dir) {
         // The draft is lost if this machine crashes, whether or not it was synced.
@@ -235,12 +235,19 @@ fn reduce(work: &Work, mut extents: Extents) -> Result<(Report, Option<Output>),
         output: draft,
         options,
     };
-    let output = run_reduce(&task, &mut extents, &work.progress, &work.cancel)?;
-    storage.deliver(&name, &output.file, &work.progress, &work.cancel)?;
+    let Work { progress, cancel, .. } = work;
+    let output = stored::reduce(work, &task, || run_reduce(&task, &mut extents, progress, cancel))?;
+    let delivered = if is_list {
+        let durability = work.details.options.output.durability;
+        named_files::deliver(&*storage, (&file, &output.file), durability, progress, cancel)?
+    } else {
+        storage.deliver(&name, &output.file, progress, cancel)?;
+        vec![name]
+    };
     // If the job ended before this file existed, no other process will remove it. The file is also
     // unknown to them until it is reported.
     if publish::claimant(&*storage)?.as_ref() != Some(&work.job_id) {
-        storage.remove(&[&name])?;
+        storage.remove(&delivered.iter().map(String::as_str).collect::<Vec<_>>())?;
         let location = work.details.output.clone();
         let reason = "it isn't this job's any more".to_owned();
         return Err(StorageError::Failed { location, reason }.into());

@@ -1,194 +1,223 @@
-//! Writing and reading the [checkpoint] of one map task.
+//! Writing and reading the [checkpoint] of one task.
 //!
-//! An attempt stores its run file, then creates the task's record if that is absent. An attempt that
+//! An attempt stores its result, then creates the task's record if that is absent. An attempt that
 //! finds a record reports the stored result as its own. All attempts of a task therefore agree, even
-//! if its mapper is not deterministic.
+//! if its function is not deterministic.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, BufReader};
 use std::path::Path;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
 
+use mapreduce_core::Stage;
 use mapreduce_data::storage::{self, Created, Storage};
 use mapreduce_data::{
-    Cancel, Contents, Digest, Durability, Format, MAP_OUTPUT_FILE, MapOutput, MapTask, Progress,
-    Split, StreamDigest, TaskError, input_digest, open_range, read_columns_like, settings,
+    Contents, Counters, Digest, Durability, Format, MAP_OUTPUT_FILE, MapOutput, MapTask,
+    ReduceOutput, ReduceTask, Split, TaskError, input_digest, open_range, read_columns_like,
+    settings,
 };
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::checkpoint;
 use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
-use crate::spec::{Details, rerun_id};
+use crate::spec::rerun_id;
+use crate::worker::attempt::Work;
+use crate::{checkpoint, transfer};
 
-/// Job setting: the job's reduce tasks only write what its mappers return.
-const NO_REDUCER: &str = "mapreduce_job_no_reducer";
-/// In a job with a reducer, a task that takes less time is cheaper to repeat than to store.
-const DURATION_MIN: Duration = Duration::from_secs(1);
-/// So is one that writes more bytes per second: storing them would add over a tenth to its time.
-const BYTES_PER_SECOND_MAX: u64 = 10 << 20;
 /// How much of the start of a CSV file is compared, because its header is in no split's digest.
 const HEADER_BYTES: u64 = 64 << 10;
 
-/// The checkpoint of one map task.
-pub(super) struct Checkpoint<'a> {
-    storage: Arc<dyn Storage>,
-    job: &'a str,
-    details: &'a Details,
-    task: &'a MapTask,
-    splits: &'a [Split],
+/// The stored result of a map task, or else that of `run`, which is then stored.
+pub(super) fn map(
+    work: &Work,
+    task: &MapTask,
+    splits: &[Split],
+    run: impl FnOnce() -> Result<MapOutput, TaskError>,
+) -> Result<MapOutput, TaskError> {
+    // The next job may allow fewer skipped records.
+    let Some(token) = token(work).filter(|_| task.skip.is_empty()) else { return run() };
+    let file = task.dir.join(MAP_OUTPUT_FILE);
+    let checkpoint = Checkpoint {
+        storage: &*storage::open(&work.details.output)?,
+        work,
+        name: checkpoint::record_path(token, work.assignment.task),
+        file: &file,
+        input: &|| headers(splits),
+        is_current: &|stored| has_input_of(task, splits, stored),
+    };
+    let (mut output, origin) = checkpoint.reuse_or(run)?;
+    origin.count(Stage::Map, &mut output.counters);
+    Ok(MapOutput { file, ..output })
+}
+
+/// The same for a reduce task.
+pub(super) fn reduce(
+    work: &Work,
+    task: &ReduceTask,
+    run: impl FnOnce() -> Result<ReduceOutput, TaskError>,
+) -> Result<ReduceOutput, TaskError> {
+    // Joining or casting stored results calls no function, so it is cheap to repeat.
+    let is_cast = work.details.function.setting(checkpoint::CONTINUES).is_some();
+    let Some(token) = token(work).filter(|_| has_reducer(work) && !is_cast) else { return run() };
+    // The digests of the shuffle ignore the order of values, which those of the inputs do not.
+    let sources = work.assignment.sources.iter().map(|it| Digest::from_u128(it.tally.digest.0));
+    let input = input_digest(&sources.chain(work.details.map_inputs).collect::<Vec<_>>());
+    let checkpoint = Checkpoint {
+        storage: &*storage::open(&work.details.output)?,
+        work,
+        name: checkpoint::record_path(token, work.assignment.task),
+        file: &task.output,
+        input: &|| Ok(input),
+        is_current: &|_: &ReduceOutput| Ok(true),
+    };
+    let (mut output, origin) = checkpoint.reuse_or(run)?;
+    if origin != Origin::Computed && task.options.durability == Durability::Synced {
+        let synced = File::open(&task.output).and_then(|file| file.sync_data());
+        let path = task.output.clone();
+        synced.map_err(|source| TaskError::Disk { path, action: "sync", source })?;
+    }
+    origin.count(Stage::Reduce, &mut output.counters);
+    Ok(ReduceOutput { file: task.output.clone(), ..output })
+}
+
+/// `None` if this attempt neither reads nor writes a checkpoint.
+fn token(work: &Work) -> Option<&str> {
+    let function = &work.details.function;
+    let is_disabled = work.details.is_audit || function.setting(checkpoint::DISABLED).is_some();
+    function.setting(checkpoint::TOKEN).filter(|_| !is_disabled)
+}
+
+fn has_reducer(work: &Work) -> bool {
+    let names = [settings::MAP_ONLY, checkpoint::NO_REDUCER];
+    names.iter().all(|name| work.details.function.setting(name).is_none())
+}
+
+/// The checkpoint of one task, whose report is a `T`.
+struct Checkpoint<'a, T> {
+    storage: &'a dyn Storage,
+    work: &'a Work,
     /// The path of the record.
     name: String,
+    /// Where the attempt's result belongs.
+    file: &'a Path,
+    /// A digest of what the result depends on, beyond what its report shows.
+    input: &'a dyn Fn() -> Result<Digest, Error>,
+    /// Whether an earlier job's report describes the present input.
+    is_current: &'a dyn Fn(&T) -> Result<bool, Error>,
 }
 
 /// The record that commits a task.
 #[derive(Deserialize, Serialize)]
-struct Record {
+struct Record<T> {
     /// The job that ran it.
     job: String,
-    /// The path of the run file, and the digest of its bytes.
+    /// The path of the result, and the digest of its bytes.
     file: String,
     digest: Digest,
-    /// See [`HEADER_BYTES`].
-    headers: Digest,
-    output: MapOutput,
+    /// See [`Checkpoint::input`].
+    input: Digest,
+    output: T,
 }
 
-enum Found {
+/// Who computed a result.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Origin {
+    Computed,
+    OtherAttempt,
+    EarlierJob,
+}
+
+impl Origin {
+    fn count(self, stage: Stage, counters: &mut Counters) {
+        if self == Self::EarlierJob {
+            let (group, name) = checkpoint::reused(stage);
+            counters.add(group, name, 1);
+        }
+    }
+}
+
+enum Found<T> {
     Nothing,
     /// A checkpoint that is damaged, or whose input has changed.
     Stale,
-    Usable(Box<MapOutput>),
+    Usable(T, Origin),
 }
 
-impl<'a> Checkpoint<'a> {
-    /// `None` if this attempt neither reads nor writes one.
-    pub(super) fn of(
-        job: &'a str,
-        details: &'a Details,
-        task: &'a MapTask,
-        splits: &'a [Split],
-    ) -> Result<Option<Self>, TaskError> {
-        let token = details.function.setting(checkpoint::TOKEN);
-        // The next job may allow fewer skipped records.
-        let Some(token) = token.filter(|_| !details.is_audit && task.skip.is_empty()) else {
-            return Ok(None);
-        };
-        let (storage, name) =
-            (storage::open(&details.output)?, checkpoint::record_path(token, task.task));
-        Ok(Some(Self { storage, job, details, task, splits, name }))
-    }
-
-    /// The stored result, or else that of `run`, which is then stored. A checkpoint only saves work,
-    /// so a failure to read or write it does not fail the task.
-    pub(super) fn reuse_or(
+impl<T: DeserializeOwned + Serialize> Checkpoint<'_, T> {
+    /// A checkpoint only saves work, so a failure to read or write it does not fail the task.
+    fn reuse_or(
         &self,
-        run: impl FnOnce() -> Result<MapOutput, TaskError>,
-        progress: &Progress,
-        cancel: &Cancel,
-    ) -> Result<MapOutput, TaskError> {
+        run: impl FnOnce() -> Result<T, TaskError>,
+    ) -> Result<(T, Origin), TaskError> {
         let found = self.load().unwrap_or_else(|error| {
             tracing::warn!("cannot read a task's checkpoint: {}", error.line());
             Found::Nothing
         });
-        if let Found::Usable(output) = found {
-            return Ok(*output);
-        }
-        let started = Instant::now();
-        let output = run()?;
         let is_stale = matches!(found, Found::Stale);
-        if !self.is_worthwhile(&output, started.elapsed()) {
-            return Ok(output);
+        if let Found::Usable(output, origin) = found {
+            return Ok((output, origin));
         }
-        match self.save(&output, is_stale, progress, cancel) {
-            Ok(Found::Usable(first)) => return Ok(*first),
+        let output = run()?;
+        match self.save(&output, is_stale) {
+            Ok(Found::Usable(first, origin)) => return Ok((first, origin)),
             Ok(Found::Nothing | Found::Stale) => {}
-            Err(_) if cancel.is_cancelled() => return Err(TaskError::Cancelled),
+            Err(_) if self.work.cancel.is_cancelled() => return Err(TaskError::Cancelled),
             Err(error) => tracing::warn!("cannot write a task's checkpoint: {}", error.line()),
         }
-        Ok(output)
+        Ok((output, Origin::Computed))
     }
 
-    fn is_worthwhile(&self, output: &MapOutput, took: Duration) -> bool {
-        let has = |name| self.details.function.setting(name).is_some();
-        let bytes: u64 = output.extents.iter().map(|extent| extent.len).sum();
-        has(settings::MAP_ONLY)
-            || has(NO_REDUCER)
-            || (took >= DURATION_MIN && bytes / BYTES_PER_SECOND_MAX < took.as_secs())
-    }
-
-    /// Copies a usable checkpoint into the attempt's directory.
-    fn load(&self) -> Result<Found, Error> {
+    /// Makes a usable checkpoint the attempt's result.
+    fn load(&self) -> Result<Found<T>, Error> {
         let Some(file) = self.storage.open(&self.name)? else { return Ok(Found::Nothing) };
-        let record: Record = match serde_json::from_reader(BufReader::new(file)) {
+        let record: Record<T> = match serde_json::from_reader(BufReader::new(file)) {
             Ok(record) => record,
             Err(error) if error.is_io() => return Err(error).context("cannot read its record"),
             Err(_) => return Ok(Found::Stale),
         };
         // A job and its continuation have one view of the input, as its attempts do.
-        let is_own = self.job == record.job || self.job == rerun_id(&record.job);
-        if !is_own && !self.has_input_of(&record)? {
+        let job = &self.work.job_id;
+        let is_own = *job == record.job || *job == rerun_id(&record.job);
+        if !(is_own || (self.input)()? == record.input && (self.is_current)(&record.output)?) {
             return Ok(Found::Stale);
         }
         let Some(mut source) = self.storage.open(&record.file)? else { return Ok(Found::Stale) };
-        let (copy, file) = (self.task.dir.join("checkpoint"), self.task.dir.join(MAP_OUTPUT_FILE));
-        let copied = File::create(&copy).and_then(|mut to| copy_hashed(&mut source, &mut to));
-        if copied.context("cannot copy its run file")? != record.digest {
+        let copy = self.file.with_extension(format!("{:x}", stdx::random_id()));
+        let stored = self.storage.directory().map(|it| it.join(&record.file));
+        let Work { progress, cancel, .. } = self.work;
+        let copied = if stored.is_some_and(|stored| fs::hard_link(stored, &copy).is_ok()) {
+            transfer::copy_hashed(&mut source, &mut io::sink(), progress, cancel)
+        } else {
+            let target = File::create(&copy);
+            target.and_then(|mut it| transfer::copy_hashed(&mut source, &mut it, progress, cancel))
+        };
+        if copied.context("cannot copy its result")? != record.digest {
+            fs::remove_file(&copy).context("cannot remove a damaged result")?;
             return Ok(Found::Stale);
         }
-        fs::rename(&copy, &file).context("cannot rename its run file")?;
-        let mut output = MapOutput { file, ..record.output };
-        if !is_own {
-            output.counters.add(checkpoint::REUSED.0, checkpoint::REUSED.1, 1);
-        }
-        Ok(Found::Usable(Box::new(output)))
+        fs::rename(&copy, self.file).context("cannot rename its result")?;
+        let origin = if is_own { Origin::OtherAttempt } else { Origin::EarlierJob };
+        Ok(Found::Usable(record.output, origin))
     }
 
-    /// Reads the input again, and compares it with what the stored task read.
-    fn has_input_of(&self, record: &Record) -> Result<bool, Error> {
-        let (columns, stored) = (self.task.job.columns_read(), &record.output);
-        let mut digests = Vec::new();
-        for (at, split) in self.splits.iter().enumerate() {
-            let mark =
-                stored.input_marks.get(at).copied().unwrap_or_else(|| stored.input_digest.mark());
-            let is_expected = |contents: &Contents| contents.digest.mark() == mark;
-            let contents = read_columns_like(split, columns.as_deref(), &is_expected);
-            digests.push(contents.context("cannot read its input")?.digest);
+    /// Stores the attempt's result. If another attempt was first, loads that one's instead.
+    fn save(&self, output: &T, replaces: bool) -> Result<Found<T>, Error> {
+        let Work { job_id, assignment, progress, cancel, .. } = self.work;
+        let file = checkpoint::path(&format!("{}-{:x}.run", assignment.task, stdx::random_id()));
+        let digest = File::open(self.file)
+            .and_then(|mut it| transfer::copy_hashed(&mut it, &mut io::sink(), progress, cancel));
+        let (digest, input) = (digest.context("cannot read its result")?, (self.input)()?);
+        if let Some(directory) = self.storage.directory()
+            && let Err(error) = self.link_or_copy(directory, &directory.join(&file))
+        {
+            self.storage.remove(&[&file])?;
+            return Err(error).context("cannot copy its result");
         }
-        Ok(input_digest(&digests) == stored.input_digest && self.headers()? == record.headers)
-    }
-
-    fn headers(&self) -> Result<Digest, Error> {
-        let mut digests = Vec::new();
-        for split in self.splits.iter().filter(|split| matches!(split.format, Format::Csv(_))) {
-            let failed = || format!("cannot read the start of {}", split.location);
-            let start = open_range(&split.location, 0..split.file_len.min(HEADER_BYTES));
-            digests.push(
-                copy_hashed(&mut start.context(failed())?, &mut io::sink()).context(failed())?,
-            );
-        }
-        Ok(input_digest(&digests))
-    }
-
-    /// Stores a result. If another attempt was first, returns that one's instead.
-    fn save(
-        &self,
-        output: &MapOutput,
-        replaces: bool,
-        progress: &Progress,
-        cancel: &Cancel,
-    ) -> Result<Found, Error> {
-        let file = checkpoint::path(&format!("m{}-{:x}.run", self.task.task, stdx::random_id()));
-        let draft = self.storage.draft(&file, &self.task.dir);
-        let digest = self.write_draft(&output.file, &draft).context("cannot copy its run file")?;
-        self.storage.deliver(&file, &draft, progress, cancel)?;
-        let (job, headers) = (self.job.to_owned(), self.headers()?);
-        let record = Record { job, file, digest, headers, output: output.clone() };
+        self.storage.deliver(&file, self.file, progress, cancel)?;
+        let record = Record { job: job_id.clone(), file, digest, input, output };
         let json = serde_json::to_vec(&record).context("cannot write its record")?;
         // If the job has ended, no other process will remove these files.
-        let has_claim =
-            || publish::claimant(&*self.storage).map(|it| it.as_deref() == Some(self.job));
+        let has_claim = || publish::claimant(self.storage).map(|it| it.as_ref() == Some(job_id));
         if !has_claim()? {
             self.storage.remove(&[&record.file])?;
             return Ok(Found::Nothing);
@@ -198,36 +227,56 @@ impl<'a> Checkpoint<'a> {
         } else if self.storage.create(&self.name, &json)? == Created::Existed {
             return self.load();
         }
-        if !has_claim()? && publish::publisher(&*self.storage)?.as_deref() == Some(self.job) {
+        if !has_claim()? && publish::publisher(self.storage)?.as_ref() == Some(job_id) {
             self.storage.remove(&[&self.name, &record.file])?;
         }
         Ok(Found::Nothing)
     }
 
-    fn write_draft(&self, run: &Path, draft: &Path) -> io::Result<Digest> {
+    /// Gives the attempt's result a second name in the output directory.
+    fn link_or_copy(&self, directory: &Path, target: &Path) -> io::Result<()> {
         // The worker's directory is usually on the output's file system, but need not be.
-        fs::hard_link(run, draft).or_else(|_| fs::copy(run, draft).map(drop))?;
-        let mut file = File::open(draft)?;
-        let is_synced = self.details.options.output.durability == Durability::Synced;
-        if is_synced && !draft.starts_with(&self.task.dir) {
-            file.sync_data()?;
+        if fs::hard_link(self.file, target).is_err() {
+            // Copies of the whole shuffle must leave room for an output of the same size.
+            let tasks = u64::from(self.work.maps);
+            let wanted = fs::metadata(self.file)?.len().saturating_mul(2 * tasks);
+            let disk = rustix::fs::statvfs(directory)?;
+            if disk.f_bavail.saturating_mul(disk.f_frsize) < wanted {
+                return Err(io::Error::other("the output's disk has too little room"));
+            }
+            fs::copy(self.file, target)?;
         }
-        copy_hashed(&mut file, &mut io::sink())
+        // Syncing a whole shuffle would slow a job down. The digest shows what a crash has torn.
+        if !has_reducer(self.work)
+            && self.work.details.options.output.durability == Durability::Synced
+        {
+            File::open(target)?.sync_data()?;
+        }
+        Ok(())
     }
 }
 
-/// Copies all bytes, and returns their digest.
-fn copy_hashed(source: &mut dyn Read, target: &mut dyn Write) -> io::Result<Digest> {
-    let (mut digest, mut buffer) = (StreamDigest::new(), vec![0; 256 << 10]);
-    loop {
-        match source.read(&mut buffer) {
-            Ok(0) => return Ok(digest.finish()),
-            Ok(count) => {
-                digest.update(&buffer[..count]);
-                target.write_all(&buffer[..count])?;
-            }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
+/// Reads a map's input again, and compares it with what the stored task read.
+fn has_input_of(task: &MapTask, splits: &[Split], stored: &MapOutput) -> Result<bool, Error> {
+    let columns = task.job.columns_read();
+    let mut digests = Vec::new();
+    for (at, split) in splits.iter().enumerate() {
+        let mark = stored.input_marks.get(at).copied();
+        let mark = mark.unwrap_or_else(|| stored.input_digest.mark());
+        let is_expected = |contents: &Contents| contents.digest.mark() == mark;
+        let contents = read_columns_like(split, columns.as_deref(), &is_expected);
+        digests.push(contents.context("cannot read its input")?.digest);
     }
+    Ok(input_digest(&digests) == stored.input_digest)
+}
+
+/// See [`HEADER_BYTES`].
+fn headers(splits: &[Split]) -> Result<Digest, Error> {
+    let mut digests = Vec::new();
+    for split in splits.iter().filter(|split| matches!(split.format, Format::Csv(_))) {
+        let failed = || format!("cannot read the start of {}", split.location);
+        let start = open_range(&split.location, 0..split.file_len.min(HEADER_BYTES));
+        digests.push(transfer::digest(&mut start.context(failed())?).context(failed())?);
+    }
+    Ok(input_digest(&digests))
 }

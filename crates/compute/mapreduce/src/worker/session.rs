@@ -20,7 +20,6 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::dial::Dialer;
 use crate::error::{Context as _, Error};
-use crate::limits;
 use crate::spec::Details;
 use crate::wire::v1::coordinator_client::CoordinatorClient;
 use crate::wire::v1::{
@@ -34,6 +33,10 @@ use crate::worker::fetch::{Channels, Fetcher, Sources};
 use crate::worker::http::Load;
 use crate::worker::outputs::{Key, Outputs, attempt_dir};
 use crate::worker::threads::Threads;
+use crate::{limits, side_files};
+
+/// Job setting: the mapper reports `mapped N rows`, so rows that are still in its pipe do not count.
+const REPORTS_ROWS: &str = "mapreduce_job_reports_rows";
 
 /// How a connection ended.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -68,13 +71,18 @@ struct Running {
     sources: Arc<Sources>,
     /// For a reduce: the total that the maps wrote for it.
     expected: Tally,
-    /// For a batch job's map: the number of tasks that share its rows.
-    row_ranges: Option<u32>,
+    /// For a map: the number of tasks that share its rows.
+    row_ranges: u32,
+    /// See [`REPORTS_ROWS`].
+    reports_rows: bool,
     /// Whether its result is sent to an object store.
     uploads: bool,
     /// It runs a program, which a scheduler may signal together with the worker.
     shares_signals: bool,
 }
+
+/// What the attempts of a job share.
+type Resolved = (Arc<dyn Job>, Arc<side_files::Cache>);
 
 /// A report that the coordinator hasn't acknowledged.
 #[derive(Debug)]
@@ -107,7 +115,7 @@ pub(crate) struct Worker {
     tasks: HashMap<Key, TaskId>,
     /// The epoch of each job's coordinator. Lower epochs come from deposed coordinators.
     epochs: HashMap<String, Epoch>,
-    jobs: HashMap<String, Arc<dyn Job>>,
+    jobs: HashMap<String, Resolved>,
     /// The jobs that no longer need this worker while it drains.
     released: HashSet<String>,
     /// Attempts that were executed or dropped here: none is executed twice, because its first
@@ -361,6 +369,17 @@ impl Worker {
         self.unacked.insert(key, Unacked { task, message, sent: None });
     }
 
+    fn resolve(&mut self, job_id: &str, details: &Details) -> Result<Resolved, Failure> {
+        if let Some(known) = self.jobs.get(job_id) {
+            return Ok(known.clone());
+        }
+        let job = details.function.resolve(&self.config.registry).map_err(|error| {
+            Failure::User { record: None, message: describe(&error), certain: false }
+        })?;
+        let files = Arc::new(side_files::Cache::new(job_id.to_owned(), details.output.clone()));
+        Ok(self.jobs.entry(job_id.to_owned()).or_insert((job, files)).clone())
+    }
+
     fn prepare(
         &mut self,
         job_id: &str,
@@ -373,18 +392,7 @@ impl Worker {
             let message = "the assignment names no split".to_owned();
             return Err(Failure::Worker { message });
         }
-        let job = if let Some(job) = self.jobs.get(job_id) {
-            Arc::clone(job)
-        } else {
-            let resolved = details.function.resolve(&self.config.registry);
-            let job = resolved.map_err(|error| Failure::User {
-                record: None,
-                message: describe(&error),
-                certain: false,
-            })?;
-            self.jobs.insert(job_id.to_owned(), Arc::clone(&job));
-            job
-        };
+        let (job, side_files) = self.resolve(job_id, &details)?;
         let dir = attempt_dir(&self.dir, &(job_id.to_owned(), assignment.attempt));
         fs::create_dir_all(&dir).map_err(|error| Failure::Worker {
             message: format!("cannot create {}: {error}", dir.display()),
@@ -399,6 +407,7 @@ impl Worker {
                 .iter()
                 .fold(Tally::default(), |all, source| all.plus(source.tally)),
             row_ranges: row_ranges(&details.function, task),
+            reports_rows: details.function.setting(REPORTS_ROWS).is_some(),
             uploads: storage::is_remote(&details.output),
             shares_signals: self.is_scheduled
                 && matches!(details.function, FunctionSpec::Streaming(_)),
@@ -426,6 +435,7 @@ impl Worker {
         let work = Work {
             job_id: job_id.to_owned(),
             job,
+            side_files,
             assignment: assignment.clone(),
             reads,
             maps: details.maps,
@@ -619,14 +629,20 @@ fn address_of(details: &Details, source: &Source) -> String {
 fn progress_of(running: &Running) -> Said {
     let now = running.progress.snapshot();
     let part = |done: u64, all: u64| (done as f64 / all.max(1) as f64).min(1.0);
+    // A changing status shows that a task works, also while it uploads its checkpoint.
+    let status = match now.uploaded_bytes {
+        0 => now.status.clone(),
+        bytes => format!("uploaded {bytes} bytes"),
+    };
     match running.task.stage {
         Stage::Map => {
-            let ranges = u64::from(running.row_ranges.unwrap_or(1));
+            let ranges = u64::from(running.row_ranges);
             let (read, bytes) = (now.input_records / ranges, now.input_bytes / ranges);
-            let records = running.row_ranges.and_then(|_| rows_mapped(&now.status)).unwrap_or(read);
+            let records =
+                if running.reports_rows { rows_mapped(&now.status).unwrap_or(0) } else { read };
             let mapped = if records < read { part(records, read) } else { 1.0 };
             let part = part(now.input_bytes, now.total_bytes) * mapped;
-            Said { part, records, bytes, status: now.status }
+            Said { part, records, bytes, status }
         }
         Stage::Reduce => {
             // Merging reads everything. Before that, fetching reads what is not left in place.
@@ -638,18 +654,18 @@ fn progress_of(running: &Running) -> Said {
             } else {
                 (fetched + merged) / (fetched + 1.0)
             };
-            Said { part, records: now.output_records, bytes: now.output_bytes, status: now.status }
+            Said { part, records: now.output_records, bytes: now.output_bytes, status }
         }
     }
 }
 
 /// See [`Running::row_ranges`].
-fn row_ranges(function: &FunctionSpec, task: TaskId) -> Option<u32> {
+fn row_ranges(function: &FunctionSpec, task: TaskId) -> u32 {
     let range = settings::row_range(function.setting(settings::ROW_RANGES), task.index);
-    function.has_batches().then(|| range.map_or(1, |(_, count)| count))
+    range.map_or(1, |(_, count)| count)
 }
 
-/// The count in a batch program's status that ends with `mapped N rows`.
+/// The count in a program's status that ends with `mapped N rows`.
 fn rows_mapped(status: &str) -> Option<u64> {
     status.strip_suffix(" rows")?.rsplit_once("mapped ")?.1.parse().ok()
 }

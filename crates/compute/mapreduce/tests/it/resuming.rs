@@ -1,9 +1,11 @@
-//! Resuming a streaming job from the checkpoints of its map tasks.
+//! Resuming a job from the checkpoints of its tasks, and what its tasks get from the output.
 
 use std::fs;
-use std::process::Output;
+use std::process::{Output, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::lab::{Lab, failed, succeeded};
+use crate::lab::{Lab, Process, count, eventually, failed, succeeded};
 use crate::objects::stores::Store;
 
 /// Logs and copies its input, but fails at the third file while the file `stop` exists.
@@ -62,4 +64,126 @@ fn only_intact_results_of_the_same_program_are_reused_and_only_on_request() {
     let (output, mapped) = run(&lab, &["--workers=1", "--resume"]);
     succeeded(&output);
     assert_eq!((mapped, lab.lines().len()), (2, 120));
+}
+
+/// Logs and copies its input. From the fourth task of the stage that the file `hold` names, it
+/// blocks instead.
+const STAGE: &str = r#"cd "$1"; touch "calls/$2$mapreduce_task_partition.$$"
+if [ -e "hold-$2" ] && [ $mapreduce_task_partition -ge 3 ]; then exec sleep 60; fi
+cat"#;
+
+/// The flags of a job with six tasks in each stage.
+fn staged(lab: &Lab) -> (String, Vec<String>) {
+    fs::write(lab.path("stage.sh"), STAGE).unwrap();
+    lab.tokens("calls", 0);
+    let command = |stage| format!("sh stage.sh {} {stage}", lab.path("").display());
+    let flags = [
+        format!("--reduce={}", command("r")),
+        format!("--file={}", lab.path("stage.sh").display()),
+        "--reduces=6".to_owned(),
+        "--no-backups".to_owned(),
+    ];
+    (format!("--map={}", command("m")), flags.into())
+}
+
+#[test]
+fn a_killed_job_with_a_reducer_repeats_only_one_task_of_each_slot() {
+    let store = Store::start(|_| true);
+    let on_store = |url| Lab::new(6).on_store(url, store.environment());
+    let labs = [Lab::new(6), Lab::new(6), on_store("s3://lab/m"), on_store("s3://lab/r")];
+    for (lab, (stage, started)) in labs.iter().zip([("m", 5), ("r", 11)].into_iter().cycle()) {
+        let (map, flags) = staged(lab);
+        let hold = lab.path(&format!("hold-{stage}"));
+        fs::write(&hold, "").unwrap();
+        let mut command = lab.command(&map, &["--workers=2"]);
+        command.args(&flags).env("TMPDIR", lab.path("")).stderr(Stdio::null());
+        let run = Process(command.spawn().unwrap());
+        eventually("both slots are blocked", || count(&lab.path("calls")) == started);
+        drop(run);
+        fs::remove_file(hold).unwrap();
+
+        let output = lab.command(&map, &["--workers=3", "--resume"]).args(&flags).output().unwrap();
+        succeeded(&output);
+        let said = String::from_utf8_lossy(&output.stderr);
+        let reused = if stage == "m" { "3 of 6 map tasks\n" } else { "and 3 of 6 reduce tasks" };
+        assert!(said.contains(reused), "{said}");
+        assert_eq!(count(&lab.path("calls")), 12 + 2, "{stage} in {}", lab.place());
+        let verified = succeeded(&lab.program().args(["verify", &lab.place()]).output().unwrap());
+        assert!(verified.contains("240 records out"), "{verified}");
+    }
+}
+
+#[test]
+fn a_chain_reuses_a_finished_step_unless_the_order_of_its_values_has_changed() {
+    let lab = Lab::new(0);
+    let (map, mut flags) = staged(&lab);
+    flags.push(format!("--then=--map 'cat - {}' --reduces 0", lab.path("end").display()));
+    let run = |text: &str| {
+        fs::write(lab.input().join("a.txt"), text).unwrap();
+        let more = ["--workers=1", "--resume", "--max-failures=1"];
+        let output = lab.command(&map, &more).args(&flags).output().unwrap();
+        (output, count(&lab.path("calls")))
+    };
+    let (output, calls) = run("k\t1\nk\t2\n");
+    assert!(failed(&output).contains("No such file"));
+    assert_eq!((calls, run("k\t1\nk\t2\n").1), (7, 7));
+    fs::write(lab.path("end"), "").unwrap();
+    // The shuffle has the same pairs, and so the same digests.
+    succeeded(&run("k\t2\nk\t1\n").0);
+    assert_eq!(fs::read_to_string(lab.output().join("mr-out-0")).unwrap(), "k\t2\nk\t1\n");
+    assert!(!lab.path("_out.steps/1/_kontiki/checkpoint").exists());
+}
+
+#[test]
+fn a_built_in_job_keeps_its_tasks_on_request() {
+    let lab = Lab::new(0);
+    fs::write(lab.input().join("a.csv"), "k,n\nx,1\n").unwrap();
+    let run = |last: &str| {
+        fs::write(lab.input().join("b.csv"), format!("k,n\n{last}\n")).unwrap();
+        let flags = ["--arg=by=k", "--arg=agg=sum(n)", "--schema=n:integer", "-w1", "--resume"];
+        lab.run("groupby", &flags)
+    };
+    failed(&run("x,y"));
+    let output = run("x,2");
+    succeeded(&output);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("reused 1 of 2 map tasks"));
+    assert_eq!(lab.lines(), ["k,sum(n)", "x,3"]);
+}
+
+#[test]
+fn an_input_that_is_replaced_during_the_job_fails_it_and_one_that_grows_does_not() {
+    for (redirection, is_accepted) in [(">>", true), (">", false)] {
+        let lab = Lab::new(2);
+        let later = lab.input().join("pg-1.txt");
+        let map = format!("--map=sh -c 'seq 999 {redirection} {}; cat'", later.display());
+        let output = lab.run(&map, &["--workers=1", "--reduces=0"]);
+        if is_accepted {
+            succeeded(&output);
+            assert_eq!(lab.lines().len(), 80);
+        } else {
+            let said = failed(&output);
+            assert!(said.contains("pg-1.txt: it was replaced or rewritten"), "{said}");
+        }
+    }
+}
+
+#[test]
+fn a_worker_fetches_side_files_of_any_size_once() {
+    let reads = Arc::new(AtomicU32::new(0));
+    let counted = Arc::clone(&reads);
+    let store = Store::start(move |request| {
+        let is_file = request.path.contains("/files/") || request.path.ends_with("side-file-0");
+        let is_start = request.headers.get("range").is_none_or(|it| it.starts_with("bytes=0-"));
+        let is_read = request.method == "GET" && is_file && is_start;
+        counted.fetch_add(is_read.into(), Ordering::Relaxed);
+        true
+    });
+    let lab = Lab::new(4).on_store("s3://lab/out", store.environment());
+    fs::write(lab.path("map.sh"), "wc -c <model").unwrap();
+    fs::write(lab.path("model"), vec![7; 33 << 20]).unwrap();
+    let files = ["map.sh", "model"].map(|name| format!("--file={}", lab.path(name).display()));
+    let flags = [&files[0], &files[1], "--workers=1", "--slots=2", "--reduces=1"];
+    succeeded(&lab.run("--map=sh map.sh", &flags));
+    assert_eq!(store.get("lab/out/mr-out-0").unwrap(), b"34603008\n".repeat(4));
+    assert_eq!(reads.load(Ordering::Relaxed), 2);
 }

@@ -7,7 +7,7 @@ use std::io;
 use parquet::basic::Repetition;
 use parquet::column::reader::ColumnReader;
 use parquet::errors::Result;
-use parquet::file::metadata::ColumnChunkMetaData;
+use parquet::file::metadata::{ColumnChunkMetaData, RowGroupMetaData};
 use parquet::file::reader::{FileReader as _, RowGroupReader};
 use parquet::file::statistics::Statistics;
 use parquet::schema::types::ColumnDescPtr;
@@ -147,11 +147,12 @@ impl Batches {
         Ok(has_rows.then_some(&self.batch))
     }
 
-    /// The number of rows in the next row group, and these of its columns as a Parquet file.
+    /// Moves past the next row group that has rows. Returns their number, and the stored bytes of
+    /// these columns.
     pub(crate) fn next_row_group(
         &mut self,
         names: &[String],
-    ) -> Result<Option<(u64, Vec<u8>)>, InputError> {
+    ) -> Result<Option<(u64, u64)>, InputError> {
         let next = guarded(|| {
             while self.left == 0 {
                 let Some(group) = self.groups.next() else { return Ok(None) };
@@ -159,9 +160,27 @@ impl Batches {
             }
             let rows = self.left as u64;
             self.skip_rest();
-            Ok(Some((rows, self.file.extract(self.groups.start - 1, names)?)))
+            let columns = self.file.metadata().row_group(self.groups.start - 1).columns().iter();
+            let read = columns.filter(|it| names.contains(&it.column_path().parts()[0]));
+            Ok(Some((rows, read.map(|it| it.byte_range().1).sum())))
         });
         next.map_err(|error| InputError::io(&self.location, error))
+    }
+
+    /// Writes these columns of the last [row group](Self::next_row_group) as a Parquet file.
+    pub(crate) fn extract(
+        &self,
+        names: &[String],
+        out: &mut (dyn io::Write + Send),
+    ) -> Result<(), InputError> {
+        let written = guarded(|| self.file.extract(self.groups.start - 1, names, out));
+        written.map_err(|error| InputError::io(&self.location, error))
+    }
+
+    /// The stored bytes of all row groups of the split.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        let chunks = self.file.metadata().row_groups().iter().flat_map(RowGroupMetaData::columns);
+        chunks.fold(0, |sum, it| sum.saturating_add(it.compressed_size().unsigned_abs()))
     }
 
     /// The rows so far, and the stored bytes of their row groups.

@@ -1,5 +1,6 @@
 //! A Parquet file reader that repairs known metadata defects first.
 
+use std::io::Write;
 use std::sync::Arc;
 
 use parquet::column::writer::ColumnCloseResult;
@@ -51,8 +52,13 @@ impl TableFile {
         Ok(Self { metadata, ..self })
     }
 
-    /// A file with some top-level columns of one row group. Their pages are copied as they are.
-    pub(super) fn extract(&self, group: usize, names: &[String]) -> Result<Vec<u8>, ParquetError> {
+    /// Writes a file with some top-level columns of one row group. Their pages are copied as they are.
+    pub(super) fn extract(
+        &self,
+        group: usize,
+        names: &[String],
+        out: &mut (dyn Write + Send),
+    ) -> Result<(), ParquetError> {
         let (file, group) = (self.metadata.file_metadata(), self.metadata.row_group(group));
         let is_chosen = |node: &Type| names.iter().any(|name| name == node.name());
         let fields = file.schema().get_fields().iter().filter(|node| is_chosen(node)).cloned();
@@ -62,7 +68,7 @@ impl TableFile {
             .set_created_by(file.created_by().unwrap_or_default().to_owned())
             .set_key_value_metadata(file.key_value_metadata().cloned());
         let mut writer =
-            SerializedFileWriter::new(Vec::new(), Arc::new(root), Arc::new(properties.build()))?;
+            SerializedFileWriter::new(out, Arc::new(root), Arc::new(properties.build()))?;
         let mut copy = writer.next_row_group()?;
         for (leaf, chunk) in group.columns().iter().enumerate() {
             if is_chosen(file.schema_descr().get_column_root(leaf)) {
@@ -78,7 +84,7 @@ impl TableFile {
             }
         }
         copy.close()?;
-        writer.into_inner()
+        writer.close().map(drop)
     }
 
     pub(super) fn chunks(&self) -> &Chunks {
