@@ -285,6 +285,7 @@ pub(crate) async fn run<C: Cluster>(
 ) -> Result<Outcome, JobError> {
     options.validate().map_err(JobError::Options)?;
     let facts = cluster.load().await?;
+    dataset.check_unchanged()?;
     let dimension = dataset.dimension();
     observer(Event::Loaded { rows: facts.rows, dimension });
     if facts.rows < options.k as u64 {

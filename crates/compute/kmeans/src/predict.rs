@@ -35,6 +35,7 @@ pub fn predict(
     let transform = dataset.transform();
     let whole = dataset.split(1).concat();
     let mut part = Part::read(&whole, transform, threads, isa)?;
+    dataset.check_unchanged()?;
     let facts = part.facts();
     let centred = transform.encode(centers);
     let scale = Scale::new(facts.magnitude, facts.rows);

@@ -25,7 +25,7 @@ pub struct Dataset {
     /// For each of `files`, the indexes of the id columns.
     id_places: Vec<Vec<usize>>,
     id_names: Vec<String>,
-    /// The local files, from which the ids are read again.
+    /// The files and objects as they were inspected.
     versions: Vec<Version>,
     transform: Transform,
     names: Vec<String>,
@@ -207,6 +207,11 @@ impl Dataset {
                 Format::Npy(_) => unreachable!("a dataset with a .npy file has no ids"),
             }
         }
+        self.check_unchanged()
+    }
+
+    /// Fails if an input was replaced or rewritten since it was inspected.
+    pub(crate) fn check_unchanged(&self) -> Result<(), InputError> {
         self.versions.iter().try_for_each(Version::check)
     }
 
@@ -221,9 +226,9 @@ impl Dataset {
             Reading { drop: [&reading.drop[..], ids, weight].concat(), ..reading.clone() };
         let (locations, copies) = spool::spool(inputs)?;
         let mut files = mapreduce_data::find_inputs(&locations)?;
-        let versions = files.iter().filter_map(|it| Version::of(&it.location));
+        let versions = files.iter().map(|found| Version::of(found, !ids.is_empty()));
         let mut dataset = Self {
-            versions: versions.collect(),
+            versions: versions.collect::<Result<_, _>>()?,
             files: Vec::new(),
             id_places: Vec::new(),
             id_names: Vec::new(),

@@ -1,42 +1,83 @@
-//! Detects a local input that was replaced or rewritten during a job.
+//! Detects an input that was replaced or rewritten during a job. Appending to a file is allowed,
+//! because those rows are never read.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::MetadataExt as _;
 use std::time::SystemTime;
 
+use mapreduce_data::{Digest, Format, Found, StreamDigest, input_mark, open_range};
+
 use crate::input::InputError;
 
-/// A local file as it was inspected.
+/// A file or object as it was inspected.
 #[derive(Clone, Debug)]
 pub(super) struct Version {
-    path: String,
+    location: String,
+    len: u64,
+    /// See [`input_mark`].
+    mark: Option<u32>,
+    /// `None` for an object, whose mark is exact.
+    stamp: Option<Stamp>,
+    /// The digest of all bytes, which tells exactly whether a file that grew was only appended to.
+    digest: Option<Digest>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+struct Stamp {
     inode: u64,
     len: u64,
     modified: SystemTime,
 }
 
 impl Version {
-    /// `None` for an object, or a file that is gone: reading it reports that.
-    pub(super) fn of(location: &str) -> Option<Self> {
-        let found = fs::metadata(location).ok()?;
-        Some(Self {
-            path: location.to_owned(),
-            inode: found.ino(),
-            len: found.len(),
-            modified: found.modified().ok()?,
+    /// A text file whose ids will be read again is read completely.
+    pub(super) fn of(found: &Found, has_ids: bool) -> Result<Self, InputError> {
+        let Found { location, len, .. } = found;
+        let stamp = Stamp::of(location);
+        let is_exact = has_ids && stamp.is_some() && found.guess().0 != Format::Parquet;
+        Ok(Self {
+            location: location.clone(),
+            len: *len,
+            mark: input_mark(location, *len)?,
+            stamp,
+            digest: is_exact.then(|| digest(location, *len)).transpose()?,
         })
     }
 
-    /// Fails if the rows that the job has read may have changed. Appended ones are never read.
+    /// Fails if the rows that the job reads may have changed. Reading reports an input that is gone.
     pub(super) fn check(&self) -> Result<(), InputError> {
-        let is_same = |now: Self| {
-            (now.modified, now.len) == (self.modified, self.len)
-                || (now.inode == self.inode && now.len > self.len)
-        };
-        if Self::of(&self.path).is_none_or(is_same) {
+        let Some(mark) = input_mark(&self.location, self.len)? else { return Ok(()) };
+        let is_same = Some(mark) == self.mark
+            && match (self.stamp.zip(Stamp::of(&self.location)), self.digest) {
+                (None, _) => true,
+                (Some((before, now)), _) if before == now => true,
+                (Some(_), Some(before)) => digest(&self.location, self.len)? == before,
+                (Some((before, now)), None) => now.inode == before.inode && now.len > before.len,
+            };
+        if is_same {
             return Ok(());
         }
-        let what = "it changed during the job, so its ids may not match the clusters";
-        Err(InputError::file(&self.path, what))
+        let what =
+            "it changed during the job, which may have mixed two versions: run the job again";
+        Err(InputError::file(&self.location, what))
     }
+}
+
+impl Stamp {
+    fn of(location: &str) -> Option<Self> {
+        let found = fs::metadata(location).ok()?;
+        Some(Self { inode: found.ino(), len: found.len(), modified: found.modified().ok()? })
+    }
+}
+
+fn digest(location: &str, len: u64) -> Result<Digest, InputError> {
+    let mut reader = BufReader::with_capacity(256 << 10, open_range(location, 0..len)?);
+    let mut digest = StreamDigest::new();
+    while let block @ [_, ..] = reader.fill_buf().map_err(InputError::io(location))? {
+        let read = block.len();
+        digest.update(block);
+        reader.consume(read);
+    }
+    Ok(digest.finish())
 }

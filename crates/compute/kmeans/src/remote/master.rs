@@ -104,6 +104,10 @@ pub async fn run_in(
     let outcome =
         job::run(&mut remote, options, dataset, context.checkpoint.as_ref(), &mut observe).await?;
     remote.assign(&outcome.centred, outcome.scale, sink).await?;
+    // A mapper that takes over a part reads it again. Otherwise a later change does no harm.
+    if remote.mappers.has_moved_work() {
+        dataset.check_unchanged()?;
+    }
     remote.write_centroids(&outcome)?;
     journal.close()?;
     Ok(outcome)

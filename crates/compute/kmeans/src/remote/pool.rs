@@ -1,9 +1,10 @@
 //! A pool of mappers or reducers: starting, calling, failure detection and replacement.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use listen::{Protocol, Tls, probe};
@@ -43,6 +44,8 @@ pub(crate) struct Pool {
     /// If set, slot `i` holds the worker in seat `i`, and the scheduler replaces workers.
     roster: Option<Roster>,
     replacements: AtomicU32,
+    /// For every task that succeeded: its preferred slot, and the slot and generation of its worker.
+    placements: std::sync::Mutex<BTreeSet<(usize, usize, u32)>>,
     lease: Duration,
     journal: Arc<Journal>,
 }
@@ -96,6 +99,7 @@ impl Pool {
             tls: setup.tls.clone(),
             roster: roster.cloned(),
             replacements: AtomicU32::new(0),
+            placements: std::sync::Mutex::default(),
             lease: setup.lease,
             journal,
         }
@@ -131,6 +135,9 @@ impl Pool {
             let status = match result {
                 Ok(Reply::Success(reply)) => {
                     self.journal.line(format_args!("  {task}: SUCCESS"));
+                    let placements = self.placements.lock();
+                    let placement = (preferred, slot, generation);
+                    placements.unwrap_or_else(PoisonError::into_inner).insert(placement);
                     return Ok((reply, address));
                 }
                 Ok(Reply::Failure) => {
@@ -156,6 +163,12 @@ impl Pool {
             self.lose(slot, generation, is_silent).await;
         }
         Err(JobError::Attempts { task: task.to_owned(), attempts: ATTEMPTS_MAX, last })
+    }
+
+    /// Whether tasks that prefer the same slot have run on different workers.
+    pub(crate) fn has_moved_work(&self) -> bool {
+        let placements = self.placements.lock().unwrap_or_else(PoisonError::into_inner);
+        placements.iter().zip(placements.iter().skip(1)).any(|(one, next)| one.0 == next.0)
     }
 
     /// The process ids of the spawned workers.

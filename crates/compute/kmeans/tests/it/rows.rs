@@ -114,6 +114,29 @@ fn ids_are_refused_from_a_replaced_file_but_not_from_one_that_has_grown() {
     assert_eq!(fs::read_to_string(by_id).unwrap(), "id,cluster\na,0\nb,1\n");
 }
 
+#[test]
+fn a_file_that_is_rewritten_in_place_and_grows_is_noticed() {
+    let mut world = World::new(Missing::Refuse);
+    let rows = "c,5\n".repeat(3_000);
+    let text = |middle: &str, end: &str| format!("id,x\n{rows}{middle}{rows}{end}");
+    // The two versions differ only far from the ends of the file.
+    world.preprocessing.id_columns = words("id");
+    let input = world.write("in.csv", text("a,1\nb,9\n", ""));
+    let dataset = world.dataset(&input).unwrap();
+    world.write("in.csv", text("b,9\na,1\n", "d,7\n"));
+    let written = kmeans::output::write_by_id(&dataset, &[0; 6_002], &world.path("ids.csv"));
+    fails(written, "changed during the job");
+
+    // Without ids, the change would be between the inspection and the mappers' reads.
+    world.preprocessing.id_columns.clear();
+    let input = world.write("in.csv", "1\n2\n9\n");
+    let dataset = world.dataset(&input).unwrap();
+    world.write("in.csv", "10\n20\n90\n");
+    let (options, isa) = (Options { k: 2, ..Default::default() }, kmeans::Isa::detect());
+    fails(kmeans::local::fit(&dataset, &options, isa, &mut |_| {}), "changed during the job");
+    fails(kmeans::predict(&dataset, (1, &[0.0]), 1, isa), "changed during the job");
+}
+
 const PEOPLE: &str = "height,weight\n150,50\n190,100\n152,52\n192,102\n";
 
 #[test]
