@@ -89,17 +89,17 @@ impl Writer {
         }
     }
 
-    pub(crate) fn changes(&mut self, changes: &[Change]) {
-        self.out.reserve(changes.iter().map(Change::bytes).sum());
-        self.number(changes.len() as u64);
-        let mut origins: Vec<Origin> = Vec::new();
+    pub(crate) fn changes<'a>(&mut self, changes: impl IntoIterator<Item = &'a Change> + Clone) {
+        let (mut origins, mut count, mut bytes) = (Vec::<Origin>::new(), 0, 0);
         let place = |origins: &[Origin], origin| origins.iter().rposition(|known| *known == origin);
-        for change in changes {
-            let origin = change.row().stamp.origin;
-            if place(&origins, origin).is_none() {
-                origins.push(origin);
+        for row in changes.clone().into_iter().map(Change::row) {
+            (count, bytes) = (count + 1, bytes + row.bytes());
+            if place(&origins, row.stamp.origin).is_none() {
+                origins.push(row.stamp.origin);
             }
         }
+        self.out.reserve(bytes);
+        self.number(count);
         self.number(origins.len() as u64);
         for origin in &origins {
             self.fixed(origin.raw());
@@ -266,7 +266,7 @@ impl<'a> Reader<'a> {
         };
         let name = self.bytes(NAME_BYTES_MAX, "a key")?;
         let value_bytes_max = match space {
-            Space::Wish => VALUE_BYTES_MAX + GENERATION_BYTES,
+            Space::Value | Space::Wish => VALUE_BYTES_MAX + GENERATION_BYTES,
             _ => VALUE_BYTES_MAX,
         };
         let value =
@@ -314,8 +314,20 @@ impl Record {
     /// Encodes the record.
     #[must_use]
     pub fn encode(&self) -> Bytes {
+        self.encode_with(self.changes.iter())
+    }
+
+    /// Encodes the record of an actor's own changes, without collecting them. Internal.
+    #[doc(hidden)]
+    pub fn encode_own<'a>(changes: impl Iterator<Item = &'a Change> + Clone) -> Bytes {
+        let stamps = changes.clone().map(|change| change.row().stamp);
+        let known = stamps.map(|stamp| (stamp.origin, stamp.time)).collect();
+        Self { known, ..Self::default() }.encode_with(changes)
+    }
+
+    fn encode_with<'a>(&self, changes: impl Iterator<Item = &'a Change> + Clone) -> Bytes {
         let mut writer = Writer::framed(RECORD_VERSION);
-        writer.changes(&self.changes);
+        writer.changes(changes);
         writer.changes(&self.repairs);
         writer.vector(&self.known);
         writer.vector(&self.collected);

@@ -41,18 +41,24 @@ impl<'a> CounterPart<'a> {
         let mut parts: Vec<Self> = Vec::new();
         for part in keys.filter_map(|(suffix, time, value)| Self::decode(suffix, time, value)) {
             match parts.iter_mut().rfind(|known| known.id == part.id) {
-                Some(known) => {
-                    known.total = known.total.or(part.total);
-                    known.reset = known.reset.max(part.reset);
-                }
+                Some(known) => known.join(&part),
                 None => parts.push(part),
             }
         }
         parts
     }
 
+    /// Adds the fields of another of its keys. Internal.
+    #[doc(hidden)]
+    #[inline]
+    pub fn join(&mut self, other: &Self) {
+        self.total = self.total.or(other.total);
+        self.reset = self.reset.max(other.reset);
+    }
+
     /// Decodes one key into the fields of the part that it holds.
     #[must_use]
+    #[inline]
     pub fn decode(suffix: &'a [u8], time: Time, value: &[u8]) -> Option<Self> {
         let (sum, rest) = value.split_first_chunk()?;
         let sum = i64::from_le_bytes(*sum);

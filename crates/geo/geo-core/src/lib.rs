@@ -33,6 +33,7 @@ mod shift;
 mod stamp;
 mod state;
 mod table;
+mod text;
 mod tree;
 mod vector;
 
@@ -48,7 +49,7 @@ pub use family::{CLAIM_PREFIX, GENERATION_BYTES, HASH_PREFIX};
 pub use fuzz::fuzz_decode;
 pub use message::{Data, Down, Hello, Listing, NAME_BYTES_MAX, Note, Packet, Session, Up};
 #[doc(hidden)]
-pub use meta::{EXPIRY_PREFIX, generations_key, transactions_key};
+pub use meta::{EXPIRY_PREFIX, RENEWAL_PREFIX, generations_key, transactions_key};
 pub use moment::{AHEAD_MAX_MS, Moment};
 #[cfg(feature = "planted")]
 pub use planted::PlantedBug;
@@ -63,5 +64,9 @@ pub use share::{LostWrites, Share};
 pub use shift::Shift;
 pub use stamp::{Clock, Incarnation, Origin, Stamp, Time};
 pub use state::State;
-pub use table::{Applied, Row, Table, WriteBuffer};
+#[doc(hidden)]
+pub use table::Kind;
+pub use table::{Applied, Row, Staged, Table, WriteBuffer};
+#[doc(hidden)]
+pub use text::{split_text, text_of, text_suffix};
 pub use vector::Vector;

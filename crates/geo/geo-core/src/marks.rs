@@ -15,6 +15,7 @@ const TIME_CONFIRMED: u64 = 1 << 44;
 const TIME_EPOCH_SHIFT: u32 = 45;
 const HAS_TRANSACTIONS: u64 = 1 << 61;
 const READS_GENERATIONS: u64 = 1 << 62;
+const HAS_GENERATIONS: u64 = 1 << 63;
 
 /// The information in a packet beyond the fields of [`Packet`](crate::Packet).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -35,6 +36,8 @@ pub(crate) struct Marks {
     pub(crate) has_transactions: bool,
     /// The sender can read the generations of keys. Release `76200ece` cannot.
     pub(crate) reads_generations: bool,
+    /// The sender's feed may contain them.
+    pub(crate) has_generations: bool,
     /// Its offset follows the packet's fields, so it is sent only to a region that reads it.
     pub(crate) time: Option<StoreTime>,
 }
@@ -94,6 +97,7 @@ impl Marks {
             | u64::from(self.addressee) << ADDRESSEE_SHIFT
             | if self.has_transactions { HAS_TRANSACTIONS } else { 0 }
             | if self.reads_generations { READS_GENERATIONS } else { 0 }
+            | if self.has_generations { HAS_GENERATIONS } else { 0 }
             | if self.reads_time { READS_TIME } else { 0 }
             | self.time.map_or(0, |it| HAS_TIME | if it.is_confirmed { TIME_CONFIRMED } else { 0 })
             | self.time.map_or(0, |it| u64::from(it.epoch) << TIME_EPOCH_SHIFT)
@@ -119,6 +123,7 @@ impl Marks {
             addressee: u32::from_le_bytes([a, b, c, d]),
             has_transactions: flags & HAS_TRANSACTIONS != 0,
             reads_generations: flags & READS_GENERATIONS != 0,
+            has_generations: flags & HAS_GENERATIONS != 0,
             reads_time: flags & READS_TIME != 0,
             time: (flags & HAS_TIME != 0).then_some(StoreTime {
                 correction_ms: 0,
@@ -148,6 +153,7 @@ mod tests {
                     addressee: u32::MAX,
                     has_transactions: rejection.is_some(),
                     reads_generations: stage == Stage::Established,
+                    has_generations: rejection.is_none(),
                     reads_time: stage != Stage::Joining,
                     time: rejection.map(|it| StoreTime {
                         correction_ms: -3_600_000,

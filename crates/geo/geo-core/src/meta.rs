@@ -14,6 +14,10 @@ const PREFIX: u8 = 0xff;
 #[doc(hidden)]
 pub const EXPIRY_PREFIX: &[u8] = &[0, 0xfe];
 
+/// The prefix of renewals and their markers in [`Space::Wish`]. Internal.
+#[doc(hidden)]
+pub const RENEWAL_PREFIX: &[u8] = &[0, 0xfc];
+
 /// A kind of metadata. The discriminants are stored. Release `76200ece` also wrote `g`, which is
 /// ignored.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +31,7 @@ pub(crate) enum Meta {
     Vacated = b'v',
     /// By region: rewritten to start a barrier.
     Barrier = b'b',
-    /// Without a subject: 1 while every region can read the generations of keys.
+    /// Without a subject: 1 once every region can read the generations of keys.
     Generations = b'G',
     /// Without a subject: clients have used transactions, so updates must be seen whole.
     Transactions = b't',
@@ -59,7 +63,7 @@ pub(crate) fn has_transactions(table: &Table) -> bool {
     table.row(Space::Region, &[PREFIX, Meta::Transactions as u8]).is_some()
 }
 
-/// The key whose value is the byte 1 while writes belong to generations. Internal.
+/// The key whose value is the byte 1 once writes belong to generations. Internal.
 #[doc(hidden)]
 #[must_use]
 pub fn generations_key() -> Key {

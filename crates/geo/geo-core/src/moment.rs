@@ -10,6 +10,9 @@ pub const AHEAD_MAX_MS: u64 = 10_000;
 /// A larger change of the wall clock is a step.
 pub(crate) const STEP_MS: i64 = 1_000;
 
+/// The error of a measured offset: half of the longest round trip that counts.
+const OFFSET_ERROR_MS: u64 = 2_000;
+
 /// A reading of the monotonic clock and the wall clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
@@ -28,10 +31,14 @@ pub(crate) struct Correction {
 }
 
 impl Correction {
-    /// The offset at a moment, which cancels a step of the wall clock since, as far as it can.
+    /// The offset at a moment, after a step of the wall clock since.
+    ///
+    /// A step back is cancelled. A step forward may be a suspension, which is time that has passed,
+    /// so it counts in full unless it is the size of the offset: then the slow clock was set.
     pub(crate) fn at(self, moment: Moment) -> i64 {
         match self.base_ms.map(|base| base_of(moment) - base) {
-            Some(step) if step.abs() > STEP_MS => self.ms.saturating_sub(step).max(0),
+            Some(step) if step < -STEP_MS => self.ms.saturating_sub(step),
+            Some(step) if step > STEP_MS && step.abs_diff(self.ms) <= OFFSET_ERROR_MS => 0,
             _ => self.ms,
         }
     }
@@ -39,7 +46,11 @@ impl Correction {
 
 /// The wall clock less the monotonic clock. It changes when the wall clock steps.
 pub(crate) fn base_of(moment: Moment) -> i64 {
-    signed(moment.wall_ms) - millis(moment.now.since(Instant::EPOCH))
+    signed(moment.wall_ms) - monotonic_ms(moment.now)
+}
+
+pub(crate) fn monotonic_ms(now: Instant) -> i64 {
+    millis(now.since(Instant::EPOCH))
 }
 
 pub(crate) fn signed(millis: u64) -> i64 {

@@ -21,11 +21,17 @@ pub enum PlantedBug {
     ForeignCoins,
     /// A peer that has half of the feed is told that it is up to date.
     HalfIsAll,
+    /// A write to a key that looks expired erases the key's contents in every region.
+    ExpiredKeysErased,
+    /// The write clock follows only the monotonic clock, so it misses a suspension.
+    SuspensionIgnored,
+    /// Keys expire by a time that follows a fast clock, but not its correction.
+    TimeNeverGoesBack,
 }
 
 #[cfg(feature = "planted")]
 impl PlantedBug {
-    /// Every bug.
+    /// The bugs of replication and accounts. The others concern expiry.
     pub const ALL: [Self; 7] = [
         Self::WallClockOnly,
         Self::EarlyCollection,

@@ -22,6 +22,7 @@ use crate::shift::Shift;
 use crate::stamp::{Clock, Incarnation, Origin, Stamp, Time};
 use crate::state::is_forgotten;
 use crate::table::{Row, TOGETHER, Table};
+use crate::text::text_of;
 use crate::tree::{Tree, hash_of};
 use crate::vector::Vector;
 
@@ -34,6 +35,7 @@ mod horizon;
 mod lifecycle;
 mod maintenance;
 mod members;
+mod outage;
 mod packets;
 mod peer;
 mod repair;
@@ -121,7 +123,7 @@ pub struct Region {
     collected: Vector,
     /// Uncollected tombstones, oldest first.
     tombstones: VecDeque<Change>,
-    /// Those of evictions, which may be collected during an outage.
+    /// Those of evictions. They join the others while every region is reachable.
     evictions: VecDeque<Change>,
     /// Writes superseded by another region's, until all peers know them: see `packets`.
     hidden: BTreeMap<Key, Vector>,
@@ -483,19 +485,13 @@ impl Replaced {
 
 /// The conflict between a winning and a losing write, if they were concurrent.
 fn judge(winner: &Change, loser: &Change) -> Option<Note> {
-    let is_shared = match winner.key.space {
-        Space::Value => true,
-        // The value of a member is only its generation.
-        Space::Member => winner.entry.value.is_some() != loser.entry.value.is_some(),
-        _ => false,
+    // Clients see neither the deadline of a value nor the generation of a member.
+    let shown: fn(Bytes) -> Bytes = match winner.key.space {
+        Space::Value => text_of,
+        Space::Member => |_| Bytes::new(),
+        _ => return None,
     };
-    let shown = |entry: &Entry| match winner.key.space {
-        Space::Member => Entry { value: entry.value.as_ref().map(|_| Bytes::new()), ..*entry },
-        _ => entry.clone(),
-    };
-    (is_shared && winner.entry.conflicts(&loser.entry)).then(|| Note {
-        key: winner.key.clone(),
-        winner: shown(&winner.entry),
-        loser: shown(&loser.entry),
-    })
+    let shown = |it: &Change| Entry { value: it.entry.value.clone().map(shown), ..it.entry };
+    let note = Note { key: winner.key.clone(), winner: shown(winner), loser: shown(loser) };
+    note.winner.conflicts(&note.loser).then_some(note)
 }

@@ -19,7 +19,7 @@ use crate::planted::planted;
 use crate::share::{Horizon, LOST_WRITERS_MAX, LostWrites, Share, SharedTable};
 use crate::shift::Shift;
 use crate::stamp::{Clock, Origin, Stamp, Time};
-use crate::table::{Adoption, Applied, Row, TOGETHER, Table, WriteBuffer};
+use crate::table::{Adoption, Applied, Row, Staged, TOGETHER, Table, WriteBuffer};
 use crate::vector::Vector;
 
 mod account;
@@ -211,9 +211,26 @@ impl Replica {
         value: &[u8],
         buffer: &mut WriteBuffer,
     ) -> usize {
-        let (stamp, seen) = self.stamp(wall_ms, Space::Value, name, Time::ZERO);
-        let row = Row::of_value(name, stamp, seen, value);
+        let stamped = self.stamp(wall_ms, Space::Value, name, Time::ZERO);
+        let row = Row::borrowed((Space::Value, name), stamped, Some(value));
         buffer.copy(&row);
+        row.bytes()
+    }
+
+    /// As [`put`](Self::put), for any register. The change joins the current batch. Internal.
+    #[doc(hidden)]
+    pub fn stage(
+        &mut self,
+        wall_ms: u64,
+        (space, name): (Space, &[u8]),
+        value: Option<&[u8]>,
+        staged: &mut Staged,
+    ) -> usize {
+        let before = self.table.row(space, name);
+        let is_live = before.is_some_and(|row| row.value.is_some());
+        let stamped = self.tick(wall_ms, before.map_or(Time::ZERO, |row| row.stamp.time));
+        let row = Row::borrowed((space, name), stamped, value);
+        staged.copy(&self.table, &row, is_live);
         row.bytes()
     }
 
@@ -221,7 +238,11 @@ impl Replica {
     fn stamp(&mut self, wall_ms: u64, space: Space, name: &[u8], after: Time) -> (Stamp, Time) {
         let after = if self.can_follow(wall_ms, after) { after } else { Time::ZERO };
         let before = self.table.row(space, name);
-        let seen = before.map_or(after, |row| row.stamp.time.max(after));
+        self.tick(wall_ms, before.map_or(after, |row| row.stamp.time.max(after)))
+    }
+
+    #[inline]
+    fn tick(&mut self, wall_ms: u64, seen: Time) -> (Stamp, Time) {
         if !planted!(self.identity, WallClockOnly) {
             self.clock.observe(seen);
         }
@@ -251,12 +272,7 @@ impl Replica {
 
     /// As [`commit_blind`](Self::commit_blind), for several writes in their order.
     pub fn commit_all(&mut self, changes: &[Change]) {
-        // Plain values are still cached from when they were stamped.
-        let is_cold = changes.last().is_some_and(|it| it.row().space != Space::Value);
-        for (at, change) in changes.iter().enumerate() {
-            if is_cold && at.is_multiple_of(TOGETHER) {
-                self.table.fetch_changes(&changes[at..]);
-            }
+        for change in changes {
             if self.shifts.is_empty() && self.overruled.is_empty() {
                 let row = change.row();
                 self.clock.observe(row.stamp.time);
@@ -378,7 +394,7 @@ impl Replica {
     #[doc(hidden)]
     #[must_use]
     pub fn has_generations(&self) -> bool {
-        has_generations(&self.table)
+        has_generations(&self.table) && !planted!(self.identity, ExpiredKeysErased)
     }
 
     /// The number of the last fully merged update from the hub.

@@ -9,12 +9,14 @@ mod cow;
 mod delta;
 mod feed;
 mod index;
+mod kind;
 mod packing;
 mod partition;
 mod prefetch;
 mod record;
 mod row;
 mod segment;
+mod staged;
 #[cfg(test)]
 mod tests;
 
@@ -30,10 +32,12 @@ use crate::stamp::{Stamp, Time};
 pub use block::WriteBuffer;
 pub(crate) use block::{Block, Position};
 use cow::CowPartition;
+pub use kind::Kind;
 pub(crate) use packing::{Adoption, Segments};
 use partition::Partition;
 pub(crate) use prefetch::prefetch;
 pub use row::Row;
+pub use staged::Staged;
 
 /// Keys that are prefetched together: somewhat more than the cache misses that a CPU overlaps.
 pub(crate) const TOGETHER: usize = 32;
@@ -56,6 +60,8 @@ pub struct Table {
     position: u64,
     /// Incremented whenever a partition is packed.
     generation: u64,
+    /// Changes whenever a name may have left the table.
+    removals: u64,
 }
 
 /// The keys of one space.
@@ -69,6 +75,8 @@ struct Keys {
     deleted: usize,
     /// The length of the names of the tombstones.
     deleted_bytes: usize,
+    /// The number of rows of each [`Kind`].
+    kinds: [usize; Kind::COUNT],
 }
 
 /// The effect of a change.
@@ -92,6 +100,7 @@ impl Table {
             spaces: Space::ALL.map(Keys::new),
             position: 0,
             generation: 0,
+            removals: 0,
         }
     }
 
@@ -184,6 +193,12 @@ impl Table {
             keys.deleted = keys.deleted + is_deleted - was_deleted;
             keys.deleted_bytes += is_deleted * row.name.len();
             keys.deleted_bytes -= was_deleted * row.name.len();
+            if let Some(kind) = before.as_ref().and_then(Kind::of) {
+                keys.kinds[kind as usize] -= 1;
+            }
+            if let Some(kind) = Kind::of(row) {
+                keys.kinds[kind as usize] += 1;
+            }
             self.position = self.position.max(mark);
             inspect(before)
         })
@@ -231,6 +246,7 @@ impl Table {
         keys.count -= 1;
         keys.deleted -= 1;
         keys.deleted_bytes -= key.name.len();
+        self.removals += 1;
         true
     }
 
@@ -307,6 +323,24 @@ impl Table {
         keys.count - keys.deleted
     }
 
+    /// Whether it has a live row of a kind. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub const fn has(&self, kind: Kind) -> bool {
+        self.spaces[kind.space().number()].kinds[kind as usize] > 0
+    }
+
+    /// A number that changes whenever a name may have left the table.
+    const fn removals(&self) -> u64 {
+        self.removals
+    }
+
+    /// Takes the place of another table, whose names it may lack.
+    pub(crate) const fn succeed(&mut self, former: &Self) {
+        self.removals = former.removals + 1;
+    }
+
     /// The number of tombstones in all spaces.
     #[must_use]
     pub fn deleted(&self) -> usize {
@@ -353,6 +387,7 @@ impl Keys {
             count: 0,
             deleted: 0,
             deleted_bytes: 0,
+            kinds: [0; Kind::COUNT],
         }
     }
 

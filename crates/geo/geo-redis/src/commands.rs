@@ -19,6 +19,7 @@ use resp::{Encoder, Request, parse_i64};
 use self::hashes::Fields;
 use self::keys::Base::{Epoch, Now};
 use self::sets::Combination;
+use crate::census::KeyCount;
 use crate::keyspace::{BatchFull, Keyspace};
 use crate::local::{Acl, Client, Introspection, Local};
 use crate::queue::Arguments;
@@ -80,6 +81,7 @@ pub(crate) struct Carry {
     pub(crate) next: usize,
     pub(crate) count: usize,
     pub(crate) position: Position,
+    pub(crate) keys: KeyCount,
 }
 
 /// The environment of a running command.

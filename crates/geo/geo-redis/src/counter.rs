@@ -1,16 +1,26 @@
 //! The counters of strings and fields: their parts, increments and resets.
 
 use bytes::Bytes;
-use geo_core::{CounterPart, Space, Time};
+use geo_core::{CounterPart, Space};
+use smallvec::SmallVec;
 
 use crate::generation::{Generation, Generations};
 use crate::keyspace::Keyspace;
-use crate::lifetime::FOREVER;
-use crate::view::{Cell, Counter, Head, View};
+use crate::name::Name;
+use crate::view::{Cell, Cells, Counter, Head, View};
 
-/// Ends the name of a part that `INCR` writes. Unlike a native part, which
-/// only its owner may write, such a part can be reclaimed by any region.
+/// Ends the name of a part that any region can reclaim. Without generations, the native protocol
+/// writes *owned* parts instead, which only their writer may change.
 pub(crate) const PART_MARK: u8 = b'r';
+
+/// The parts of a counter: about one for each writer.
+pub(crate) type Parts<'a> = SmallVec<[Part<'a>; 2]>;
+
+/// The registers that an increment writes, in this order.
+struct Increment {
+    reset: Option<(Vec<u8>, Bytes)>,
+    total: (Name, Name),
+}
 
 /// A part of a counter that has a running total.
 #[derive(Clone, Copy, Debug)]
@@ -34,29 +44,23 @@ impl Part<'_> {
 
 impl<'a> View<'a> {
     /// All parts of a counter that have a total, even if it was reset or has expired.
-    pub(crate) fn parts(self, counter: &Counter, generations: &Generations) -> Vec<Part<'a>> {
+    pub(crate) fn parts(self, counter: &Counter, generations: &Generations) -> Parts<'a> {
         if !self.has_any(counter.space) {
-            return Vec::new();
+            return Parts::new();
         }
         parts_in(counter.space, &self.cells_of(counter), generations)
     }
 
-    pub(crate) fn visible_parts(
-        self,
-        counter: &Counter,
-        generations: &Generations,
-    ) -> Vec<Part<'a>> {
+    pub(crate) fn visible_parts(self, counter: &Counter, generations: &Generations) -> Parts<'a> {
         let mut parts = self.parts(counter, generations);
         parts.retain(|it| it.is_visible(generations));
         parts
     }
 
     /// The live registers with a counter's prefix, named by what follows that.
-    pub(crate) fn cells_of(self, counter: &Counter) -> Vec<Cell<'a>> {
-        let mut cells = self.family(counter.space, &counter.prefix);
-        cells.retain(|cell| cell.value.is_some());
-        cells.iter_mut().for_each(|cell| cell.name = &cell.name[counter.prefix.len()..]);
-        cells
+    #[inline]
+    pub(crate) fn cells_of(self, counter: &Counter) -> Cells<'a> {
+        self.family(counter.space, &counter.prefix)
     }
 
     /// A number plus the visible increments of a key, if it has any.
@@ -76,29 +80,32 @@ impl<'a> View<'a> {
 }
 
 impl Keyspace<'_> {
-    /// The generation for an increment of a key that exists: the one with the latest deadline.
-    pub(crate) fn join_counter(&mut self, key: &[u8]) -> Generation {
+    /// The generation for an increment of a visible string or counter.
+    pub(crate) fn join_counter(&mut self, key: &[u8]) -> Option<Generation> {
         let view = self.view();
-        let head = view.head(key);
-        let generations = view.generations_at(key, head);
-        let parts = view.visible_parts(&Counter::of(key), &generations);
-        generation_to_add_to(view, head, &parts, &generations)
+        let generations = view.generations(key);
+        generation_to_add_to(view, &view.parts(&Counter::of(key), &generations), &generations)
     }
 
-    /// The usual `INCR` in one seek: the key has increments, and nothing overflows. Returns the new
-    /// value. In any other case, it writes nothing.
+    /// The usual `INCR` in one lookup: the key has increments, and nothing overflows. Returns the
+    /// new value. In any other case, it writes nothing.
     pub(crate) fn add_again(&mut self, key: &[u8], by: i64) -> Option<i64> {
         let (view, counter) = (self.view(), Counter::of(key));
-        let cells = Some(view.cells_of(&counter)).filter(|it| !it.is_empty())?;
-        let head = view.head(key);
-        let generations = view.generations_at(key, head);
-        let parts = parts_in(counter.space, &cells, &generations);
-        let text = head.value.filter(|_| generations.is_live(generations.zero()));
-        let base = text.and_then(|it| it.value).map_or(Some(0), resp::parse_i64)?;
-        let after = add_up(base, &parts, &generations)?.checked_add(by)?;
-        let generation = generation_to_add_to(view, head, &parts, &generations);
-        let writes = increment(view, &counter, (&parts, &generations), generation, by)?;
-        self.write_all(counter.space, writes);
+        let (after, writes) = {
+            let cells = view.cells_of(&counter);
+            if cells.is_empty() {
+                return None;
+            }
+            let head = view.head(key);
+            let generations = view.generations_at(key, head);
+            let parts = parts_in(counter.space, &cells, &generations);
+            let text = generations.live_string().and_then(|_| head.value?.value);
+            let base = text.map_or(Some(0), resp::parse_i64)?;
+            let after = add_up(base, &parts, &generations)?.checked_add(by)?;
+            let generation = generation_to_add_to(view, &parts, &generations)?;
+            (after, increment(view, &counter, (&parts, &generations), generation, by)?)
+        };
+        self.write_increment(&counter, &writes);
         Some(after)
     }
 
@@ -114,36 +121,51 @@ impl Keyspace<'_> {
         let generations = view.generations(key);
         let parts = view.parts(counter, &generations);
         let writes = increment(view, counter, (&parts, &generations), generation, by)?;
-        self.write_all(counter.space, writes);
+        drop(parts);
+        self.write_increment(counter, &writes);
         Some(())
     }
 
     /// Cancels all increments that this replica has seen, visible or not.
     pub(crate) fn reset(&mut self, counter: &Counter) {
         let cells = self.view_without_values().cells_of(counter);
-        let writes = resets(counter, &records_in(&cells), self.replica.writer());
-        self.write_all(counter.space, writes);
+        let writes = resets(records_in(&cells).into_iter(), self.replica.writer());
+        drop(cells);
+        self.write_resets(counter, &writes);
     }
 
     /// Cancels the increments of generation zero that this replica has seen.
     pub(crate) fn reset_zero(&mut self, key: &[u8], counter: &Counter) {
         let view = self.view();
-        let parts = view.parts(counter, &view.generations(key));
-        let zero = parts.iter().filter(|it| it.generation.is_zero());
-        let writes =
-            resets(counter, &zero.map(|it| it.records).collect::<Vec<_>>(), view.replica.writer());
-        self.write_all(counter.space, writes);
+        let parts = view.parts(counter, &view.generations(key)).into_iter();
+        let zero = parts.filter(|it| it.generation.is_zero());
+        let writes = resets(zero.map(|it| it.records), view.replica.writer());
+        self.write_resets(counter, &writes);
     }
 
-    fn write_all(&mut self, space: Space, writes: impl IntoIterator<Item = (Bytes, Bytes)>) {
-        writes.into_iter().for_each(|(name, value)| self.write(space, name, Some(value)));
+    fn write_resets(&mut self, counter: &Counter, resets: &[(Vec<u8>, Bytes)]) {
+        for (suffix, record) in resets {
+            self.write(counter.space, &counter.name(suffix), Some(record));
+        }
+    }
+
+    fn write_increment(&mut self, counter: &Counter, Increment { reset, total }: &Increment) {
+        self.write_resets(counter, reset.as_slice());
+        self.write(counter.space, &total.0, Some(&total.1));
     }
 }
 
 /// Groups the records of a counter by part. `cells` are in key order, and may include a field's own.
-pub(crate) fn records_in<'a>(cells: &[Cell<'a>]) -> Vec<CounterPart<'a>> {
+pub(crate) fn records_in<'a>(cells: &[Cell<'a>]) -> SmallVec<[CounterPart<'a>; 2]> {
+    let mut parts = SmallVec::<[CounterPart<'a>; 2]>::new();
     let records = cells.iter().filter(|it| it.name.len() > 1);
-    CounterPart::collect(records.filter_map(|it| Some((it.name, it.time, it.value?))))
+    for part in records.filter_map(|it| CounterPart::decode(it.name, it.time, it.value?)) {
+        match parts.iter_mut().rfind(|known| known.id == part.id) {
+            Some(known) => known.join(&part),
+            None => parts.push(part),
+        }
+    }
+    parts
 }
 
 /// The parts among the live registers of a string's counter, or of a field.
@@ -151,17 +173,19 @@ pub(crate) fn parts_in<'a>(
     space: Space,
     cells: &[Cell<'a>],
     generations: &Generations,
-) -> Vec<Part<'a>> {
-    let part = |records: CounterPart<'a>| {
-        let cell = cells[cells.binary_search_by_key(&records.id, |it| it.name).ok()?];
-        let stored = cell.total_generation()?;
-        let generation = match space {
-            Space::Count => generations.of_part(stored),
-            _ => generations.of_element(stored, cell.time),
-        };
-        Some(Part { records, stored, generation })
-    };
-    records_in(cells).into_iter().filter_map(part).collect()
+) -> Parts<'a> {
+    let mut parts = Parts::new();
+    for &records in &records_in(cells) {
+        let cell = cells.binary_search_by_key(&records.id, |it| it.name).ok().map(|at| cells[at]);
+        if let Some((cell, stored)) = cell.and_then(|it| Some((it, it.total_generation()?))) {
+            let generation = match space {
+                Space::Count => generations.of_part(stored),
+                _ => generations.of_element(stored, cell.time),
+            };
+            parts.push(Part { records, stored, generation });
+        }
+    }
+    parts
 }
 
 /// A number plus a counter's visible increments, if it has any.
@@ -173,39 +197,31 @@ pub(crate) fn add_up(base: i64, parts: &[Part<'_>], generations: &Generations) -
     Some(i64::try_from(sum).unwrap_or(if sum > 0 { i64::MAX } else { i64::MIN }))
 }
 
-/// The names and values of a writer's records that reset these parts.
-fn resets(counter: &Counter, parts: &[CounterPart<'_>], writer: u64) -> Vec<(Bytes, Bytes)> {
-    let live = parts.iter().filter(|part| part.amount().is_some());
-    let records = live.filter_map(|part| Some(part.reset_record(writer, part.total?)));
-    records.map(|(suffix, record)| (counter.name(&suffix), record)).collect()
+/// The name suffixes and values of a writer's records that reset these parts.
+fn resets<'a>(parts: impl Iterator<Item = CounterPart<'a>>, writer: u64) -> Vec<(Vec<u8>, Bytes)> {
+    let live = parts.filter(|part| part.amount().is_some());
+    live.filter_map(|part| Some(part.reset_record(writer, part.total?))).collect()
 }
 
+/// The visible generation of a string or counter that has the latest deadline.
 fn generation_to_add_to(
     view: View<'_>,
-    head: Head<'_>,
     parts: &[Part<'_>],
     generations: &Generations,
-) -> Generation {
+) -> Option<Generation> {
     let visible = parts.iter().filter(|it| it.is_visible(generations)).map(|it| it.generation);
-    let latest = visible.chain(head.value.map(|_| generations.zero())).max();
-    match (latest.unwrap_or(Generation::ZERO), head.value) {
-        _ if !view.replica.has_generations() => Generation::ZERO,
-        // The increment keeps this deadline if a concurrent `SET` replaces the expiry record.
-        (Generation { id: Time::ZERO, deadline_ms }, Some(string)) if deadline_ms != FOREVER => {
-            Generation { deadline_ms, id: string.time }
-        }
-        (latest, _) => latest,
-    }
+    let latest = visible.chain(generations.live_string()).max()?;
+    Some(if view.has_generations { latest } else { Generation::ZERO })
 }
 
-/// The names and values of the registers that an increment writes.
+/// Returns `None` if this writer's part would overflow.
 fn increment(
     view: View<'_>,
     counter: &Counter,
     (parts, generations): (&[Part<'_>], &Generations),
     generation: Generation,
     by: i64,
-) -> Option<impl Iterator<Item = (Bytes, Bytes)> + use<>> {
+) -> Option<Increment> {
     let (writer, id) = (view.replica.writer(), generations.of_part(generation).id);
     let own = || parts.iter().rev().filter(|it| it.is_of(writer));
     let is_spent = |part: &&Part<'_>| part.records.amount().is_none();
@@ -214,22 +230,21 @@ fn increment(
         // A reclaimed part's name is never used again: a region that was restored from a backup
         // can still reset the old total, which would be subtracted from the new one.
         let name = |created_ms: u64| {
-            counter.name(
-                &[&writer.to_be_bytes()[..], &created_ms.to_be_bytes(), &[PART_MARK]].concat(),
-            )
+            let mut name = counter.name([writer, created_ms].map(u64::to_be_bytes).as_flattened());
+            name.push(PART_MARK);
+            name
         };
         let mut names = (view.replica.next_time(view.now_ms.unsigned_abs()).millis()..).map(name);
         let name = names.find(|it| view.get(counter.space, it).is_none())?;
-        return Some(None.into_iter().chain([(name, generation.after(&by.to_le_bytes()))]));
+        return Some(Increment { reset: None, total: (name, generation.after(&by.to_le_bytes())) });
     };
     let base = records.reset.map_or(0, |reset| reset.sum);
     let sum = base.wrapping_add(records.amount().unwrap_or(0).checked_add(by)?);
     // Another region may be reclaiming the part with its reset records. Rewriting one of them
     // ensures that it survives together with the new total.
-    let reset = records.reset.filter(|_| records.amount().is_none()).map(|reset| {
-        let (suffix, record) = records.reset_record(writer, reset);
-        (counter.name(&suffix), record)
-    });
-    let total = (counter.name(records.id), generation.after(&sum.to_le_bytes()));
-    Some(reset.into_iter().chain([total]))
+    let reset = records.reset.filter(|_| records.amount().is_none());
+    Some(Increment {
+        reset: reset.map(|it| records.reset_record(writer, it)),
+        total: (counter.name(records.id), generation.after(&sum.to_le_bytes())),
+    })
 }

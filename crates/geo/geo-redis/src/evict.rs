@@ -6,13 +6,14 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-use geo_core::{Change, Entry, Row, Space, Time, Vector, member};
+use geo_core::{Change, Entry, Row, Space, Time, Vector};
 
 use crate::counter::{PART_MARK, Part, parts_in};
 use crate::generation::{Generation, Generations};
 use crate::hash::field_counter;
 use crate::keyspace::Keyspace;
+use crate::lifetime::claim_name;
+use crate::name::{Name, member_name};
 use crate::view::{Cell, Counter, View, expiry_name};
 
 /// Registers of one key that one step evicts.
@@ -38,11 +39,11 @@ pub(crate) struct Evicted {
     pub(crate) is_key: bool,
 }
 
-/// A member, a field's own register or a counter's part.
+/// A string, a member, a field's own register or a counter's part.
 struct Element {
     space: Space,
     /// The registers, in the order of their eviction.
-    names: Vec<Bytes>,
+    names: Vec<Name>,
     /// No region had any of it before this time.
     since: Time,
     generation: Generation,
@@ -50,7 +51,7 @@ struct Element {
 
 impl Limit<'_> {
     /// Whether no unreachable region has a write from this time on.
-    fn is_unshared(&self, since: Time) -> bool {
+    pub(crate) fn is_unshared(&self, since: Time) -> bool {
         self.absent.is_none_or(|absent| absent.iter().all(|(_, time)| time < since))
     }
 }
@@ -71,8 +72,14 @@ pub(crate) fn evict(
     let has_expired =
         generations.claimed().any(|(it, _)| !generations.is_live(it) && is_final(it.id))
             || passed.iter().any(|id| generations.find(*id).is_none() && is_final(*id));
-    let (mut rows, mut is_key) = (Vec::new(), view.get(Space::Value, key).is_none());
-    for element in elements(view, key, &generations) {
+    let (mut rows, mut is_key) = (Vec::new(), true);
+    let string = generations.string().map(|generation| Element {
+        space: Space::Value,
+        names: vec![Name::from_slice(key)],
+        since: generation.id,
+        generation,
+    });
+    for element in elements(view, key, &generations).chain(string) {
         let id = element.generation.id;
         let is_expired = !generations.is_live(element.generation);
         let can_go = is_expired && id != Time::ZERO && is_final(id.min(element.since));
@@ -81,7 +88,7 @@ pub(crate) fn evict(
         } else {
             is_key = false;
             empty.remove(&id);
-            // A large collection is read to its end only if it has something to evict.
+            // A large collection is read to its end only if the key has something to evict.
             if empty.is_empty() && !has_expired {
                 break;
             }
@@ -97,7 +104,7 @@ pub(crate) fn evict(
     claims.sort_by_key(|it| it.cell.time);
     let unused = claims.iter().filter(|it| empty.contains(&it.generation));
     let unused: Option<Vec<_>> =
-        unused.map(|it| durable(view, Space::Wish, it.cell.name)).collect();
+        unused.map(|it| durable(view, Space::Wish, &claim_name(key, it.cell.name))).collect();
     let tombstones = rows.into_iter().chain(unused.into_iter().flatten()).map(tombstone).collect();
     Evicted { is_key, ..stage(keys, tombstones) }
 }
@@ -117,19 +124,37 @@ pub(crate) fn evict_zero(keys: &mut Keyspace<'_>, key: &[u8], limit: Limit<'_>) 
         element.rows(view).filter(|_| is_new)
     });
     let contents: Option<Vec<_>> = contents.collect();
-    let value = durable(view, Space::Value, key).filter(unshared);
-    // The record of a later `EXPIRE` stays: its tombstone could beat the record of an absent
-    // region's `SET` although its value does not. So does one that a renewal may need.
+    let is_zero = generations.string().is_none_or(Generation::is_zero);
+    let value = durable(view, Space::Value, key).filter(|_| is_zero);
+    // The record of a string's later `EXPIRE` stays: its tombstone could beat the record of an
+    // absent region's `SET` although its value does not. So does one that a renewal may need.
     let is_own = |record: &Row<'_>| {
-        value.is_some_and(|it| record.stamp.time.millis() <= it.stamp.time.millis() + 1)
+        let is_with = |it: Row<'_>| record.stamp.time.millis() <= it.stamp.time.millis() + 1;
+        unshared(record) && value.is_none_or(|it| unshared(&it) && is_with(it))
     };
-    let is_whole = contents.is_some() && view.replica.has_generations();
+    let is_whole = contents.is_some() && view.has_generations;
     let record = durable(view, Space::Wish, &expiry_name(key)).filter(|it| is_whole && is_own(it));
     let claims = record.map(|_| view.claims(key)).unwrap_or_default();
-    let claims = claims.iter().filter_map(|it| durable(view, Space::Wish, it.cell.name));
+    let claims =
+        claims.iter().filter_map(|it| durable(view, Space::Wish, &claim_name(key, it.cell.name)));
+    let value = value.filter(unshared);
     let rows = contents.into_iter().flatten().flatten().chain(value).chain(record);
     let tombstones = rows.chain(claims.filter(unshared)).map(tombstone).collect();
     Evicted { is_key: record.is_some(), ..stage(keys, tombstones) }
+}
+
+/// Evicts registers together, unless one cannot be evicted yet.
+pub(crate) fn evict_all(keys: &mut Keyspace<'_>, registers: &[(Space, Name)]) -> Evicted {
+    let view = keys.view();
+    let rows = registers.iter().map(|(space, name)| durable(view, *space, name).map(tombstone));
+    let tombstones = rows.collect::<Option<_>>().unwrap_or_default();
+    stage(keys, tombstones)
+}
+
+/// The time before which no region had a part, by its name. An owned part has none.
+pub(crate) fn created(part: &[u8]) -> Option<Time> {
+    let created = part.get(size_of::<u64>()..)?.strip_suffix(&[PART_MARK])?;
+    Some(Time::of_millis(u64::from_be_bytes(*created.last_chunk()?)))
 }
 
 impl Element {
@@ -140,7 +165,7 @@ impl Element {
 
     fn of_register(
         space: Space,
-        name: Bytes,
+        name: Name,
         cell: Cell<'_>,
         stored: Generation,
         all: &Generations,
@@ -153,14 +178,10 @@ impl Element {
     fn of_parts(counter: &Counter, cells: &[Cell<'_>], generations: &Generations) -> Vec<Self> {
         let element = |part: &Part<'_>| {
             let id = part.records.id;
-            // A total includes the earlier ones since the creation time in its name. A native part
-            // has only its writer's ID, and is never deleted.
-            let created = id.get(size_of::<u64>()..).and_then(|it| it.strip_suffix(&[PART_MARK]));
-            let created_ms = created.and_then(<[u8]>::last_chunk);
-            let since = match created_ms {
-                _ if !part.stored.is_zero() => part.stored.id,
-                Some(created_ms) => Time::of_millis(u64::from_be_bytes(*created_ms)),
-                None => Time::ZERO,
+            // A total includes the earlier ones since the part was created.
+            let since = match part.stored.is_zero() {
+                true => created(id).unwrap_or(Time::ZERO),
+                false => part.stored.id,
             };
             // The total comes first, so that no replica sees it without its reset records.
             let records = cells[cells.partition_point(|it| it.name < id)..].iter();
@@ -187,7 +208,7 @@ fn elements<'a>(
     let counter = Counter::of(key);
     let parts = Element::of_parts(&counter, &view.cells_of(&counter), generations);
     let members = view.elements(Space::Member, key, None).map(move |cell| {
-        let name = member(key, cell.name).name;
+        let name = member_name(key, cell.name);
         Element::of_register(Space::Member, name, cell, cell.member_generation(), generations)
     });
     let fields = view.field_cells(key, None).flat_map(move |(field, cells)| {

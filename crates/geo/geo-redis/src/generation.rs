@@ -1,18 +1,19 @@
-//! Generations: a write that creates a counter, set or hash starts one, and later writes join it.
+//! Generations: a write that creates a key starts one, and later writes join it.
 //!
 //! Every generation has its own deadline, and reads combine the unexpired ones. Starting one writes
 //! nothing about the others, so a region that wrongly takes a key for expired destroys nothing.
 //!
 //! A member, field or running total stores its generation's ID and the deadline that its writer
-//! knew. `EXPIRE` and `PERSIST` write [`Claim`]s, which override that. The string and all registers
-//! without an ID form *generation zero*, whose deadline is in the expiry record: see `lifetime`.
+//! knew. A string stores only a deadline, because its own time is the ID. `EXPIRE` and `PERSIST`
+//! write [`Claim`]s, which override the stored deadlines. The registers of earlier releases form
+//! *generation zero*, whose deadline is in the expiry record: see `lifetime`.
 
-use bytes::Bytes;
-use geo_core::{GENERATION_BYTES, Space, Time, member};
+use geo_core::{GENERATION_BYTES, Kind, Space, Time};
 
 use crate::hash::probe_fields;
 use crate::keyspace::Keyspace;
 use crate::lifetime::{Claim, FOREVER, claim_name};
+use crate::name::{Name, concat, member_name};
 use crate::view::{Cell, Counter, Head, View};
 
 /// The registers that a write examines to find the generation of a collection without deadlines.
@@ -35,8 +36,9 @@ pub(crate) struct Generation {
 pub(crate) struct Generations {
     now_ms: i64,
     zero: Generation,
-    /// The time of the string. The increments that joined it have this ID.
-    string: Option<Time>,
+    /// The time and the generation of the string. The increments that joined it have that time as
+    /// their ID, even if it belongs to generation zero.
+    string: Option<(Time, Generation)>,
     /// A renewal hides generation zero's members and fields up to this time.
     hidden: Time,
     /// The generations that have claims, by ID, each with the time of its latest claim.
@@ -68,11 +70,9 @@ impl Generation {
     }
 
     /// Appends it to a register's value. Generation zero keeps the format of earlier releases.
-    pub(crate) fn after(self, start: &[u8]) -> Bytes {
-        if self.is_zero() {
-            return Bytes::copy_from_slice(start);
-        }
-        [start, &self.encode()].concat().into()
+    #[inline]
+    pub(crate) fn after(self, start: &[u8]) -> Name {
+        if self.is_zero() { Name::from_slice(start) } else { concat(start, &self.encode()) }
     }
 }
 
@@ -81,8 +81,15 @@ impl Generations {
         generation.deadline_ms >= self.now_ms
     }
 
-    pub(crate) const fn zero(&self) -> Generation {
-        self.zero
+    /// The generation of the string, if there is one. It may have expired.
+    pub(crate) fn string(&self) -> Option<Generation> {
+        self.string.map(|(_, it)| it)
+    }
+
+    /// The generation of an unexpired string, with the ID by which increments and claims name it.
+    pub(crate) fn live_string(&self) -> Option<Generation> {
+        let (id, generation) = self.string.filter(|(_, it)| self.is_live(*it))?;
+        Some(Generation { id, ..generation })
     }
 
     pub(crate) fn claimed(&self) -> impl Iterator<Item = (Generation, Time)> {
@@ -91,10 +98,11 @@ impl Generations {
 
     /// The current generation of a counter's part, from the one that it stores.
     pub(crate) fn of_part(&self, stored: Generation) -> Generation {
-        if stored.is_zero() || Some(stored.id) == self.string {
-            return self.zero;
+        match self.string {
+            _ if stored.is_zero() => self.zero,
+            Some((id, string)) if id == stored.id => string,
+            _ => self.find(stored.id).unwrap_or(stored),
         }
-        self.find(stored.id).unwrap_or(stored)
     }
 
     /// As [`of_part`](Self::of_part), for a register of a set or hash that was written at `time`.
@@ -118,6 +126,11 @@ impl Generations {
         Some(self.of_element(stored, time)).filter(|it| !is_hidden && self.is_live(*it))
     }
 
+    /// The generation that a write to a collection joins, given that of one visible element.
+    pub(crate) fn to_join(&self, found: Generation) -> Generation {
+        self.longest().filter(|it| it.deadline_ms > found.deadline_ms).unwrap_or(found)
+    }
+
     /// The claimed generation with the latest deadline. It may have no contents.
     fn longest(&self) -> Option<Generation> {
         self.claimed().map(|(it, _)| it).max()
@@ -135,7 +148,28 @@ impl<'a> View<'a> {
         self.generations_at(key, self.head(key))
     }
 
+    #[inline]
     pub(crate) fn generations_at(self, key: &[u8], head: Head<'_>) -> Generations {
+        let deadline_ms = self.deadline_of(key, head).unwrap_or(FOREVER);
+        let zero = Generation { deadline_ms, id: Time::ZERO };
+        let mut all = Generations {
+            now_ms: self.now_ms,
+            zero,
+            string: None,
+            hidden: self.renewal(key).map_or(Time::ZERO, |it| it.members),
+            claimed: if self.has(Kind::Claim) { self.claimed(key) } else { Vec::new() },
+        };
+        all.string = head.value.map(|Cell { time: id, .. }| {
+            let is_plain = self.has_generations && deadline_ms == FOREVER;
+            let stored_ms = head.stored_ms.or_else(|| is_plain.then_some(FOREVER));
+            let stored = stored_ms.map(|deadline_ms| Generation { deadline_ms, id });
+            (id, all.find(id).or(stored).unwrap_or(zero))
+        });
+        all
+    }
+
+    /// See [`Generations::claimed`].
+    fn claimed(self, key: &[u8]) -> Vec<(Generation, Time)> {
         let mut claims = self.generation_claims(key);
         claims.sort_by_key(|it| it.generation);
         let combine = |claims: &[Claim<'_>]| {
@@ -144,25 +178,14 @@ impl<'a> View<'a> {
             let time = claims.iter().map(|it| it.cell.time).max()?;
             Some((Generation { deadline_ms, id: claims[0].generation }, time))
         };
-        let deadline_ms = self.deadline_of(key, head).unwrap_or(FOREVER);
-        Generations {
-            now_ms: self.now_ms,
-            zero: Generation { deadline_ms, id: Time::ZERO },
-            string: head.value.map(|it| it.time),
-            hidden: self.renewal(key).map_or(Time::ZERO, |it| it.members),
-            claimed: claims
-                .chunk_by(|a, b| a.generation == b.generation)
-                .filter_map(combine)
-                .collect(),
-        }
+        claims.chunk_by(|a, b| a.generation == b.generation).filter_map(combine).collect()
     }
 
     /// The deadline of a key that exists: the latest among its visible generations.
     pub(crate) fn deadline(self, key: &[u8]) -> Option<i64> {
-        let (head, counter) = (self.head(key), Counter::of(key));
-        let generations = self.generations_at(key, head);
-        let parts = self.visible_parts(&counter, &generations);
-        let string = head.value.map(|_| generations.zero).filter(|it| generations.is_live(*it));
+        let generations = self.generations(key);
+        let parts = self.visible_parts(&Counter::of(key), &generations);
+        let string = generations.live_string();
         let mut latest = parts.iter().map(|it| it.generation).chain(string).max();
         if latest.is_none() {
             let longest = generations.longest().map(|it| it.deadline_ms);
@@ -177,18 +200,6 @@ impl<'a> View<'a> {
             }
         }
         latest.map(|it| it.deadline_ms).filter(|it| *it != FOREVER)
-    }
-
-    /// The value of a member that is added now. Internal.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn member_value(self, key: &[u8], wall_ms: u64) -> Bytes {
-        if !self.replica.has_generations() || !self.has_deadlines(key) {
-            return Bytes::new();
-        }
-        let found = self.visible_elements(key, None).next().map(|(_, it)| it);
-        let next = Generation { deadline_ms: FOREVER, id: self.replica.next_time(wall_ms) };
-        found.map_or(next, |it| to_join(self, key, it)).after(b"")
     }
 
     /// Whether a key has a record of a deadline, which may have passed or been cancelled.
@@ -208,8 +219,8 @@ impl Keyspace<'_> {
     /// The generation for a new member or field. The error is the command's reply.
     pub(crate) fn join_collection(&mut self, key: &[u8]) -> Result<Generation, &'static str> {
         let view = self.view();
-        let (is_enabled, has_deadlines) = (view.replica.has_generations(), view.has_deadlines(key));
-        if !is_enabled {
+        let has_deadlines = view.has_deadlines(key);
+        if !view.has_generations {
             if (has_deadlines || view.is_deleted(key)) && !self.exists(key) {
                 self.try_vacate(key)?;
             }
@@ -217,7 +228,7 @@ impl Keyspace<'_> {
         }
         // Without deadlines any generation will do, so the search need not pass removed elements.
         let found = if has_deadlines {
-            self.witness(key).map(|it| to_join(self.view_without_values(), key, it))
+            self.witness(key).map(|it| self.view().generations(key).to_join(it))
         } else {
             probe(view, key)
         };
@@ -230,7 +241,7 @@ impl Keyspace<'_> {
         key: &[u8],
         deadline_ms: i64,
     ) -> Result<Generation, &'static str> {
-        if !self.replica.has_generations() {
+        if !self.has_generations {
             self.try_vacate(key)?;
             if deadline_ms != FOREVER {
                 self.expire_zero(key, deadline_ms);
@@ -241,8 +252,8 @@ impl Keyspace<'_> {
         let (view, writer) = (self.view_without_values(), self.replica.writer());
         let claims = view.generation_claims(key).into_iter();
         let empty = claims.filter(|it| it.writer() == writer && it.deadline_ms >= view.now_ms);
-        let names: Vec<_> = empty.map(|it| Bytes::copy_from_slice(it.cell.name)).collect();
-        names.into_iter().for_each(|name| self.write(Space::Wish, name, None));
+        let names: Vec<_> = empty.map(|it| claim_name(key, it.cell.name)).collect();
+        names.iter().for_each(|name| self.write(Space::Wish, name, None));
         Ok(Generation { deadline_ms, id: self.next_time() })
     }
 
@@ -250,27 +261,28 @@ impl Keyspace<'_> {
     pub(crate) fn expire(&mut self, key: &[u8], deadline_ms: i64) {
         let element = self.witness(key);
         let view = self.view();
-        let (head, is_enabled) = (view.head(key), view.replica.has_generations());
-        let generations = view.generations_at(key, head);
-        let zero = generations.zero;
+        let (generations, is_enabled) = (view.generations(key), view.has_generations);
+        let string = if is_enabled { generations.live_string() } else { generations.string() };
         let parts = view.visible_parts(&Counter::of(key), &generations);
-        let visible = parts.iter().map(|it| it.generation).chain(element);
-        let visible = visible.chain(generations.claimed().map(|(it, _)| it));
-        let visible =
-            visible.chain((head.value.is_some() || zero.deadline_ms != FOREVER).then_some(zero));
+        // Any generation that has a deadline may have further elements.
+        let zero = Some(generations.zero).filter(|it| it.deadline_ms != FOREVER);
+        let others = generations.claimed().map(|(it, _)| it).chain(zero);
+        let visible = parts.iter().map(|it| it.generation).chain(string).chain(element);
+        let visible = visible.chain(others.filter(|_| element.is_some()));
         let mut ids: Vec<_> =
             visible.filter(|it| generations.is_live(*it)).map(|it| it.id).collect();
+        drop(parts);
         ids.sort_unstable();
         ids.dedup();
         if ids == [Time::ZERO] && element.is_some() && is_enabled {
             // Its other elements may belong to generations that only a claim can reach.
             ids.push(self.next_time());
         }
-        for id in ids {
+        for &id in &ids {
             match (id, deadline_ms) {
                 (Time::ZERO, FOREVER) => self.persist_zero(key),
                 (Time::ZERO, _) => self.expire_zero(key, deadline_ms),
-                _ => self.claim_generation(key, Generation { deadline_ms, id }),
+                _ => self.claim_generation(key, Generation { deadline_ms, id }, &ids),
             }
         }
     }
@@ -278,24 +290,27 @@ impl Keyspace<'_> {
     /// Writes this writer's claim on a generation, which supersedes all that it has of that.
     ///
     /// The claim is named by a slot, so that a key that is created again and again reuses its names.
-    fn claim_generation(&mut self, key: &[u8], generation: Generation) {
-        let writer = self.replica.writer();
-        let claims = self.view_without_values().generation_claims(key);
+    /// An unexpired generation that is not `visible` has no contents, so its slot is free.
+    fn claim_generation(&mut self, key: &[u8], generation: Generation, visible: &[Time]) {
+        let (view, writer) = (self.view_without_values(), self.replica.writer());
+        let claims = view.generation_claims(key);
         let own = || claims.iter().filter(|it| it.writer() == writer);
-        let name = if let Some(claim) = own().find(|it| it.generation == generation.id) {
-            Bytes::copy_from_slice(claim.cell.name)
+        let is_free =
+            |it: &&Claim<'_>| it.deadline_ms >= view.now_ms && !visible.contains(&it.generation);
+        let reused =
+            own().find(|it| it.generation == generation.id).or_else(|| own().find(is_free));
+        let suffix = if let Some(claim) = reused {
+            Name::from_slice(claim.cell.name)
         } else {
             // The claims are in the order of their slots.
-            let name = |slot: u32| {
-                claim_name(key, &[&slot.to_be_bytes()[..], &writer.to_be_bytes()].concat())
-            };
-            let is_taken = |(slot, claim): &(u32, &Claim<'_>)| claim.cell.name == name(*slot);
-            name((0..).zip(own()).take_while(is_taken).last().map_or(0, |it| it.0 + 1))
+            let suffix = |slot: u32| concat(&slot.to_be_bytes(), &writer.to_be_bytes());
+            let is_taken = |(slot, claim): &(u32, &Claim<'_>)| *claim.cell.name == *suffix(*slot);
+            suffix((0..).zip(own()).take_while(is_taken).last().map_or(0, |it| it.0 + 1))
         };
         let others =
-            claims.iter().filter(|it| it.generation == generation.id && it.cell.name != name);
+            claims.iter().filter(|it| it.generation == generation.id && *it.cell.name != *suffix);
         let value = Claim::encode(generation, others);
-        self.write(Space::Wish, name, Some(value));
+        self.write(Space::Wish, &claim_name(key, &suffix), Some(&value));
     }
 }
 
@@ -312,16 +327,10 @@ impl Cell<'_> {
     }
 }
 
-/// The generation that a write to a collection joins, given that of one visible element.
-fn to_join(view: View<'_>, key: &[u8], found: Generation) -> Generation {
-    let longer = view.generations(key).longest().filter(|it| it.deadline_ms > found.deadline_ms);
-    longer.unwrap_or(found)
-}
-
 /// The generation of one of the first elements of a collection without deadlines.
 fn probe(view: View<'_>, key: &[u8]) -> Option<Generation> {
     let members = view.has_any(Space::Member).then(|| {
-        let cells = view.range(Space::Member, member(key, b"").name, None);
+        let cells = view.range(Space::Member, &member_name(key, b""), None);
         cells.take(PROBE_REGISTERS).filter_map(|it| it.value.map(Generation::decode))
     });
     let found = members.into_iter().flatten().next();

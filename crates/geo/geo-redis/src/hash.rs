@@ -5,14 +5,14 @@
 use core::iter;
 use std::borrow::Cow;
 
-use bytes::Bytes;
 pub(crate) use geo_core::HASH_PREFIX;
-use geo_core::{GENERATION_BYTES, Space, member, prefixed_name, split_name};
+use geo_core::{GENERATION_BYTES, Kind, Space, split_name};
 use resp::parse_i64;
 
 use crate::counter::{add_up, parts_in, records_in};
 use crate::generation::{Generation, Generations};
 use crate::keyspace::{BatchFull, Keyspace};
+use crate::name::{Name, concat, member_name, name_of, push_sized};
 use crate::view::{Cell, Counter, View};
 
 /// Fields that are deleted between two seeks.
@@ -81,6 +81,26 @@ impl<'a> Cell<'a> {
 }
 
 impl Keyspace<'_> {
+    /// The usual `HSET` in one lookup: the field is visible, and has no other register than its
+    /// text. Returns the generation that the new text has joined. Otherwise it writes nothing.
+    pub(crate) fn replace_field(
+        &mut self,
+        key: &[u8],
+        field: &[u8],
+        text: &[u8],
+    ) -> Option<Generation> {
+        let (view, mut counter) = (self.view(), field_counter(key, field));
+        let cell = match view.cells_of(&counter)[..] {
+            [cell] if cell.name == TEXT_SUFFIX && view.has_generations => cell,
+            _ => return None,
+        };
+        let generations = view.generations(key);
+        let generation = generations.to_join(generations.show(cell.field_text()?.0, cell.time)?);
+        counter.prefix.extend_from_slice(TEXT_SUFFIX);
+        self.write(Space::Wish, &counter.prefix, Some(&concat(&generation.encode(), text)));
+        Some(generation)
+    }
+
     /// Replaces or deletes a field, with the increments that this replica has seen.
     pub(crate) fn set_field(
         &mut self,
@@ -89,17 +109,16 @@ impl Keyspace<'_> {
         value: Option<(Generation, &[u8])>,
     ) {
         let counter = field_counter(key, field);
-        self.has_hashes = true;
         self.reset(&counter);
         let names = (counter.name(TEXT_SUFFIX), counter.prefix);
-        let ((name, other), value) = if self.replica.has_generations() {
-            (names, value.map(|(it, text)| [&it.encode(), text].concat().into()))
+        let ((name, other), value) = if self.has_generations {
+            (names, value.map(|(it, text)| concat(&it.encode(), text)))
         } else {
-            ((names.1, names.0), value.map(|(_, text)| Bytes::copy_from_slice(text)))
+            ((names.1, names.0), value.map(|(_, text)| Name::from_slice(text)))
         };
-        self.write(Space::Wish, name, value);
+        self.write(Space::Wish, &name, value.as_deref());
         if self.view_without_values().get(Space::Wish, &other).is_some() {
-            self.write(Space::Wish, other, None);
+            self.write(Space::Wish, &other, None);
         }
     }
 
@@ -152,13 +171,16 @@ fn resolve<'a>(cells: &[Cell<'a>], generations: &Generations) -> Option<Field<'a
     Some((value.or_else(|| text.map(Cow::Borrowed))?, latest))
 }
 
-pub(crate) fn hash_name(key: &[u8], rest: &[u8]) -> Bytes {
-    prefixed_name(HASH_PREFIX, key, rest)
+pub(crate) fn hash_name(key: &[u8], rest: &[u8]) -> Name {
+    name_of(HASH_PREFIX, key, rest)
 }
 
 /// A field's counter. Its prefix also begins the names of the field's own registers.
+#[inline]
 pub(crate) fn field_counter(key: &[u8], field: &[u8]) -> Counter {
-    Counter { space: Space::Wish, prefix: hash_name(key, &member(field, b"").name) }
+    let mut counter = Counter { space: Space::Wish, prefix: hash_name(key, b"") };
+    push_sized(&mut counter.prefix, field);
+    counter
 }
 
 /// The key, the field and the rest of the name of a hash's register.
@@ -173,12 +195,12 @@ fn hash_cells<'a>(
     key: &[u8],
     after: Option<&[u8]>,
 ) -> impl Iterator<Item = (&'a [u8], Cell<'a>)> + use<'a> {
-    let cells = view.has_hashes.then(|| {
+    let cells = view.has(Kind::Field).then(|| {
         let prefix = hash_name(key, b"");
         // No part has so long a run of these bytes.
-        let after = after.map(|field| hash_name(key, &member(field, &[0xff; 32]).name));
+        let after = after.map(|field| hash_name(key, &member_name(field, &[0xff; 32])));
         let length = prefix.len();
-        view.range(Space::Wish, prefix, after).filter_map(move |cell| {
+        view.range(Space::Wish, &prefix, after.as_deref()).filter_map(move |cell| {
             let (field, name) = split_name(&cell.name[length..])?;
             Some((field, Cell { name, ..cell }))
         })

@@ -1,14 +1,11 @@
 //! Writes to the Redis keyspace. They are stamped here; the actor logs and commits them.
 
-use bytes::Bytes;
-use geo_core::{Change, Key, Replica, Space, Time, WriteBuffer, member, transactions_key};
+use geo_core::{Change, Kind, Replica, Space, Staged, Time, text_suffix, transactions_key};
 
 use crate::generation::Generation;
-use crate::hash::HASH_PREFIX;
-use crate::lifetime::{FOREVER, NO_CLAIM};
-use crate::renewal::RENEWAL_PREFIX;
+use crate::name::{concat, member_name};
 use crate::scan::Cursors;
-use crate::view::{Content, Counter, Staged, View};
+use crate::view::{Counter, View};
 
 /// After writing this much, a pipeline continues in the next log record.
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -28,25 +25,22 @@ pub struct Keyspace<'a> {
     pub(crate) cursors: &'a mut Cursors,
     staged: &'a mut Staged,
     wall_ms: u64,
-    changes: WriteBuffer,
-    /// The changes that `staged` has. The others are values.
-    staged_count: usize,
     bytes: usize,
     bytes_max: usize,
+    is_in_transaction: bool,
     is_catching_up: bool,
     pub(crate) is_out_of_memory: bool,
-    /// See [`View::has_hashes`].
-    pub(crate) has_hashes: bool,
-    pub(crate) has_renewals: bool,
+    /// See [`Replica::has_generations`].
+    pub(crate) has_generations: bool,
 }
 
 /// The state at the start of a transaction or script.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Savepoint {
-    changes: usize,
+    /// The number of the last staged write.
+    last: u64,
     bytes: usize,
-    /// The length of the undo log, if it is within a transaction.
-    undo: Option<usize>,
+    is_nested: bool,
 }
 
 /// The batch is full, and a large set has been deleted only in part.
@@ -61,21 +55,18 @@ impl<'a> Keyspace<'a> {
         cursors: &'a mut Cursors,
         wall_ms: u64,
     ) -> Self {
-        let view = View { staged, ..View::new(replica, wall_ms) };
-        let has = |prefix: &'static [u8]| {
-            view.has_expiries() && view.range(Space::Wish, prefix.into(), None).next().is_some()
-        };
+        if staged.has_more_than_values() {
+            staged.index(replica.table());
+        }
         Self {
-            has_hashes: has(HASH_PREFIX),
-            has_renewals: has(RENEWAL_PREFIX),
+            has_generations: replica.has_generations(),
             replica,
             cursors,
             staged,
             wall_ms,
-            changes: WriteBuffer::new(),
-            staged_count: 0,
             bytes: 0,
             bytes_max: BATCH_BYTES_MAX,
+            is_in_transaction: false,
             is_catching_up: false,
             is_out_of_memory: false,
         }
@@ -97,14 +88,13 @@ impl<'a> Keyspace<'a> {
     pub(crate) fn begin(&mut self, may_write: bool) -> Savepoint {
         let marker = transactions_key();
         let is_first = self.view().get(marker.space, &marker.name).is_none() && may_write;
-        let undo = self.staged.undo.as_ref().map(Vec::len);
-        let savepoint = Savepoint { changes: self.staged_count, bytes: self.bytes, undo };
-        if undo.is_none() {
-            self.staged.undo = Some(Vec::new());
+        let is_nested = core::mem::replace(&mut self.is_in_transaction, true);
+        let savepoint = Savepoint { last: self.staged.last(), bytes: self.bytes, is_nested };
+        if !is_nested {
             self.bytes_max = self.bytes + TRANSACTION_BYTES_MAX;
         }
         if is_first {
-            self.write(marker.space, marker.name, Some(Bytes::new()));
+            self.write(marker.space, &marker.name, Some(b""));
         }
         savepoint
     }
@@ -112,51 +102,52 @@ impl<'a> Keyspace<'a> {
     /// Keeps or discards the writes since a savepoint.
     pub(crate) fn end(&mut self, savepoint: Savepoint, is_kept: bool) {
         if !is_kept {
-            self.stage_all();
-            self.staged.roll_back(savepoint.undo.unwrap_or(0));
-            let changes = core::mem::replace(&mut self.changes, WriteBuffer::new()).into_changes();
-            changes.into_iter().take(savepoint.changes).for_each(|it| self.changes.push(it));
-            (self.staged_count, self.bytes) = (savepoint.changes, savepoint.bytes);
+            self.staged.roll_back(savepoint.last);
+            self.staged.index(self.replica.table());
+            self.bytes = savepoint.bytes;
         }
-        if savepoint.undo.is_none() {
-            (self.staged.undo, self.bytes_max) = (None, BATCH_BYTES_MAX);
+        if !savepoint.is_nested {
+            (self.is_in_transaction, self.bytes_max) = (false, BATCH_BYTES_MAX);
         }
     }
 
     /// The writes of this batch, in order.
     #[must_use]
-    pub fn into_changes(mut self) -> Vec<Change> {
-        self.stage_all();
-        self.changes.into_changes()
+    pub fn into_changes(self) -> Vec<Change> {
+        self.staged.end_batch()
     }
 
     /// Read access, including all staged writes.
+    #[inline]
     pub fn view(&mut self) -> View<'_> {
-        self.stage_all();
-        self.staged.index();
+        self.staged.index(self.replica.table());
         self.view_without_values()
     }
 
-    /// As [`view`](Self::view), but staged values may be missing.
+    /// As [`view`](Self::view), but staged values may be missing. They are indexed only once a
+    /// command reads, so a pipeline of `SET`s skips that cost.
+    #[inline]
     pub(crate) fn view_without_values(&self) -> View<'_> {
         View {
+            replica: self.replica,
             staged: self.staged,
-            has_hashes: self.has_hashes,
-            has_renewals: self.has_renewals,
-            ..View::new(self.replica, self.wall_ms)
+            now_ms: self.replica.expiry_ms(self.wall_ms).cast_signed(),
+            has_generations: self.has_generations,
         }
     }
 
     /// As [`View::exists`], with the shortcut of [`witness`](Self::witness).
     pub(crate) fn exists(&mut self, key: &[u8]) -> bool {
-        (View { has_hashes: false, ..self.view() }).content_or_set(key) != Content::Set
-            || self.witness(key).is_some()
+        self.view().string(key).is_some() || self.witness(key).is_some()
     }
 
     /// The generation of an unexpired field or member. The search resumes at the last one found, so
     /// repeated calls do not pass the removed ones again.
     pub(crate) fn witness(&mut self, key: &[u8]) -> Option<Generation> {
-        self.view();
+        let view = self.view();
+        if !view.has_any(Space::Member) && !view.has(Kind::Field) {
+            return None;
+        }
         let (view, last) = (self.view_without_values(), self.cursors.witnesses.get(key));
         let check = |name: &[u8]| view.member(key, name).or_else(|| Some(view.field(key, name)?.1));
         if let Some(generation) = last.and_then(|it| check(it)) {
@@ -207,23 +198,23 @@ impl<'a> Keyspace<'a> {
         value: &[u8],
         deadline_ms: Option<i64>,
     ) -> Result<(), BatchFull> {
-        let had_expiry = self.view_without_values().get_expiry(key).is_some();
-        // No other region can be changing the expiry of a new key, which saves most claims.
-        // Replacing one expiry with another always writes a claim, so that skips the lookups.
-        let is_old = had_expiry != deadline_ms.is_some() && self.view().exists(key);
+        if !self.has_generations {
+            return self.set_zero(key, value, deadline_ms);
+        }
         self.clear_collections(key)?;
-        // Before the value: a concurrent `SET .. EX` that beats the value then keeps its expiry.
-        if had_expiry && deadline_ms.is_none() {
-            self.record_expiry(key, None);
-        }
-        self.bytes += self.replica.put(self.wall_ms, key, value, &mut self.changes);
-        if is_old || had_expiry {
-            self.claim(key, deadline_ms.unwrap_or(if is_old { FOREVER } else { NO_CLAIM }), false);
-        }
-        if deadline_ms.is_some() {
-            self.record_expiry(key, deadline_ms);
-        }
+        let has_record = self.view_without_values().has(Kind::Expiry);
+        let stored_ms =
+            deadline_ms.or_else(|| has_record.then(|| self.view().deadline_to_store(key))?);
+        self.put(key, value, stored_ms);
         Ok(())
+    }
+
+    /// Writes a value register.
+    pub(crate) fn put(&mut self, key: &[u8], text: &[u8], stored_ms: Option<i64>) {
+        match text_suffix(text, stored_ms) {
+            Some(suffix) => self.write(Space::Value, key, Some(&concat(text, &suffix))),
+            None => self.write(Space::Value, key, Some(text)),
+        }
     }
 
     /// Deletes a key. The tombstone also beats earlier strings that have not arrived yet.
@@ -238,20 +229,21 @@ impl<'a> Keyspace<'a> {
                 None => self.drop_expiry(key),
             }
         }
-        self.write(Space::Value, Bytes::copy_from_slice(key), None);
+        self.write(Space::Value, key, None);
         Ok(())
     }
 
     /// Adds a member to a generation, or removes it.
     pub(crate) fn set_member(&mut self, key: &[u8], name: &[u8], generation: Option<Generation>) {
-        self.write(Space::Member, member(key, name).name, generation.map(|it| it.after(b"")));
+        let value = generation.map(|it| it.after(b""));
+        self.write(Space::Member, &member_name(key, name), value.as_deref());
     }
 
     /// Removes the increments, members and fields that this replica has seen, visible or not. On an
     /// error, at least one member or field is left, and nothing else has changed.
-    fn clear_collections(&mut self, key: &[u8]) -> Result<(), BatchFull> {
+    pub(crate) fn clear_collections(&mut self, key: &[u8]) -> Result<(), BatchFull> {
         let view = self.view_without_values();
-        let has_counters = view.has_any(Space::Count);
+        let (has_counters, has_hashes) = (view.has_any(Space::Count), view.has(Kind::Field));
         if view.has_any(Space::Member) {
             let (mut names, mut bytes, mut is_all) = (Vec::new(), self.bytes, true);
             for cell in view.elements(Space::Member, key, None) {
@@ -259,15 +251,15 @@ impl<'a> Keyspace<'a> {
                     is_all = false;
                     break;
                 }
-                names.push(member(key, cell.name).name);
+                names.push(cell.name.to_vec());
                 bytes += key.len() + cell.name.len() + size_of::<Time>();
             }
             for name in names {
-                self.write(Space::Member, name, None);
+                self.set_member(key, &name, None);
             }
             is_all.then_some(()).ok_or(BatchFull)?;
         }
-        if self.has_hashes {
+        if has_hashes {
             self.clear_fields(key)?;
         }
         if has_counters {
@@ -276,22 +268,14 @@ impl<'a> Keyspace<'a> {
         Ok(())
     }
 
-    pub(crate) fn write(&mut self, space: Space, name: Bytes, value: Option<Bytes>) {
-        let change = self.replica.write(self.wall_ms, Key { space, name }, value, Time::ZERO);
-        self.stage(change);
+    pub(crate) fn write(&mut self, space: Space, name: &[u8], value: Option<&[u8]>) {
+        self.bytes += self.replica.stage(self.wall_ms, (space, name), value, self.staged);
     }
 
+    /// Adds a write that has its stamp already.
     pub(crate) fn stage(&mut self, change: Change) {
         self.bytes += change.bytes();
-        self.changes.push(change);
-        self.stage_all();
-    }
-
-    #[inline]
-    fn stage_all(&mut self) {
-        for change in &self.changes.changes()[self.staged_count..] {
-            self.staged.push(change.clone());
-            self.staged_count += 1;
-        }
+        self.staged.append(change);
+        self.staged.index(self.replica.table());
     }
 }

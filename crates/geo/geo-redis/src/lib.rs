@@ -21,6 +21,8 @@ mod introspection;
 mod keyspace;
 mod lifetime;
 mod local;
+mod name;
+mod native;
 mod pipeline;
 mod prefetch;
 mod queue;
@@ -34,7 +36,10 @@ mod transaction;
 mod users;
 mod view;
 
+#[doc(hidden)]
+pub use census::KeyCount;
 pub use commands::{Command, catalogue};
+pub use geo_core::Staged;
 #[doc(hidden)]
 pub use introspection::Details;
 pub use introspection::Info;
@@ -50,7 +55,7 @@ pub use session::{Action, Route, Session};
 #[doc(hidden)]
 pub use settings::{Scripting, Settings};
 pub use users::{Account, DEFAULT_USER, Login, Proof, UserError, Users, is_user_record};
-pub use view::{Staged, View, is_expiry_record};
+pub use view::{View, is_expiry_record};
 
 /// The first character of names that clients cannot write. They belong to embedded services.
 pub const RESERVED: char = '@';

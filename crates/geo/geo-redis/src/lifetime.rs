@@ -7,12 +7,12 @@
 //!
 //! That record belongs to generation zero. The other generations have claims alone.
 
-use bytes::Bytes;
 pub(crate) use geo_core::CLAIM_PREFIX;
-use geo_core::{Space, Time, prefixed_name, split_name};
+use geo_core::{Kind, Space, Time, split_name};
 
 use crate::generation::Generation;
 use crate::keyspace::Keyspace;
+use crate::name::{Name, name_of};
 use crate::view::{Cell, View, expiry_name};
 
 /// The deadline in the claim of a writer that has removed the expiry.
@@ -27,6 +27,7 @@ const OF_GENERATION: u8 = 2;
 /// One writer's claim.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Claim<'a> {
+    /// Its register. From a [`View`], that is named by what follows the key.
     pub(crate) cell: Cell<'a>,
     /// It was left by a `DEL`, for the increments and members that survive that.
     pub(crate) is_deletion: bool,
@@ -58,7 +59,7 @@ impl<'a> Claim<'a> {
     pub(crate) fn encode<'b>(
         generation: Generation,
         others: impl Iterator<Item = &'b Self>,
-    ) -> Bytes
+    ) -> Vec<u8>
     where
         'a: 'b,
     {
@@ -66,7 +67,7 @@ impl<'a> Claim<'a> {
         value.extend(generation.id.raw().to_le_bytes());
         value.extend(generation.deadline_ms.to_le_bytes());
         value.extend(others.flat_map(|it| it.id()));
-        value.into()
+        value
     }
 
     pub(crate) fn writer(self) -> u64 {
@@ -95,15 +96,18 @@ impl<'a> View<'a> {
 
     /// The live claims of a key, in the order of their names.
     pub(crate) fn all_claims(self, key: &[u8]) -> Vec<Claim<'a>> {
-        let cells = self.has_expiries().then(|| self.family(Space::Wish, &claim_name(key, b"")));
-        cells.into_iter().flatten().filter_map(Claim::decode).collect()
+        if !self.has(Kind::Claim) {
+            return Vec::new();
+        }
+        let cells = self.family(Space::Wish, &claim_name(key, b""));
+        cells.iter().copied().filter_map(Claim::decode).collect()
     }
 
     /// The longest of a recorded deadline and those concurrent with it; `None` if one is unlimited.
     pub(crate) fn extend(self, key: &[u8], recorded_ms: i64) -> Option<i64> {
         let claims = self.claims(key);
         // A later `SET` has replaced the key together with its expiry.
-        let replaced = self.get(Space::Value, key).map_or(Time::ZERO, |it| it.time);
+        let replaced = self.plain_value(key).map_or(Time::ZERO, |it| it.time);
         let valid =
             claims.iter().filter(|it| it.cell.time > replaced && !it.is_superseded(&claims));
         match valid.map(|it| it.deadline_ms).max() {
@@ -137,22 +141,22 @@ impl Keyspace<'_> {
     }
 
     pub(crate) fn record_expiry(&mut self, key: &[u8], deadline_ms: Option<i64>) {
-        let value = deadline_ms.map(|it| Bytes::copy_from_slice(&it.to_le_bytes()));
-        self.write(Space::Wish, expiry_name(key).into(), value);
+        let value = deadline_ms.map(i64::to_le_bytes);
+        self.write(Space::Wish, &expiry_name(key), value.as_ref().map(|it| &it[..]));
     }
 
     /// Writes this writer's claim, which supersedes all that it has.
     pub(crate) fn claim(&mut self, key: &[u8], deadline_ms: i64, is_deletion: bool) {
-        let name = claim_name(key, &self.replica.writer().to_be_bytes());
+        let writer = self.replica.writer().to_be_bytes();
         let mut value = [&[u8::from(is_deletion)][..], &deadline_ms.to_le_bytes()].concat();
         let claims = self.view_without_values().claims(key);
-        value.extend(claims.iter().filter(|it| it.cell.name != name).flat_map(|it| it.id()));
-        self.write(Space::Wish, name, Some(value.into()));
+        value.extend(claims.iter().filter(|it| it.cell.name != writer).flat_map(|it| it.id()));
+        self.write(Space::Wish, &claim_name(key, &writer), Some(&value));
     }
 }
 
-pub(crate) fn claim_name(key: &[u8], writer: &[u8]) -> Bytes {
-    prefixed_name(CLAIM_PREFIX, key, writer)
+pub(crate) fn claim_name(key: &[u8], writer: &[u8]) -> Name {
+    name_of(CLAIM_PREFIX, key, writer)
 }
 
 /// The key of a claim.

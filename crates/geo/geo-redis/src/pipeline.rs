@@ -78,9 +78,8 @@ impl Pipeline {
                 return;
             }
             if ran.is_multiple_of(Replica::TOGETHER) && self.waiting() > 1 {
-                let next = (self.done..self.queue.len()).take(Replica::TOGETHER);
-                let next = next.filter_map(|at| self.queue.get(at).1.get(0));
-                prefetch(keys.replica, &next, self.queue.has_writes);
+                let next = self.done..self.queue.len().min(self.done + Replica::TOGETHER);
+                prefetch(keys.replica.table(), &self.queue, next, &mut keys.cursors.names);
             }
             let ((entry, arguments), length) = (self.queue.get(self.done), self.output.len());
             let mut call = Call {

@@ -10,21 +10,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use geo_core::{
-    Change, Clock, CounterPart, Entry, Horizon, Incarnation, Key, Origin, Space, Stamp, Time,
-    member, split_name,
+    Change, Clock, CounterPart, Entry, Horizon, Incarnation, Key, Kind, Origin, RENEWAL_PREFIX,
+    Space, Stamp, Time, split_name, split_text,
 };
 
 use crate::counter::records_in;
-use crate::evict::{Evicted, Limit, evict, evict_zero};
+use crate::evict::{Evicted, Limit, created, evict, evict_all, evict_zero};
 use crate::generation::Generation;
 use crate::hash::{HASH_PREFIX, field_counter, split_field_name};
 use crate::keyspace::Keyspace;
-use crate::lifetime::{CLAIM_PREFIX, Claim, claimed_key};
-use crate::renewal::{RENEWAL_PREFIX, marked_key, zero_fields, zero_members};
+use crate::lifetime::{CLAIM_PREFIX, Claim, claim_name, claimed_key};
+use crate::name::{Name, member_name};
+use crate::renewal::{marked_key, zero_fields, zero_members};
 use crate::view::{Cell, Counter, EXPIRY_PREFIX, View, expiry_name};
 
 /// Registers of each kind that one step examines.
 const STEP_KEYS: usize = 1_024;
+
+/// Values that one step passes in search of those that store a deadline.
+const STEP_VALUES: usize = 16 * STEP_KEYS;
 
 /// Members of one set that one step deletes.
 const STEP_MEMBERS: usize = 4_096;
@@ -35,16 +39,17 @@ const EVICTED_BYTES_MUCH: usize = 1 << 20;
 /// Origins that are set aside for each start of an actor.
 const WRITERS_PER_START: u16 = 16;
 
-/// The length of a native part's ID. Such a part belongs to its writer, and is never deleted.
-const NATIVE_ID_BYTES: usize = 8;
+/// The length of an owned part's ID. Such a part is never deleted.
+const OWNED_ID_BYTES: usize = 8;
 
-/// An incremental sweep over the expiry records and counters.
+/// An incremental sweep over the registers that may have expired or were reset.
 #[derive(Clone, Debug)]
 pub struct Reclaimer {
     incarnation: Incarnation,
     /// Counts down from the top; the actors use the lower half.
     writer: u16,
     clock: Clock,
+    after_value: Option<Bytes>,
     after_expiry: Option<Bytes>,
     after_renewal: Option<Bytes>,
     after_claim: Option<Bytes>,
@@ -61,13 +66,13 @@ struct Positions(BTreeMap<Bytes, Bytes>);
 
 impl Positions {
     /// Records where a step has stopped, unless it has reached the end of the set.
-    fn record(&mut self, record: &Bytes, members: &[Cell<'_>]) {
+    fn record(&mut self, record: &[u8], members: &[Cell<'_>]) {
         if let Some(last) = members.get(STEP_MEMBERS - 1) {
             // A set that is deleted meanwhile leaves its position behind.
             if self.0.len() >= STEP_KEYS {
                 self.0.clear();
             }
-            self.0.insert(record.clone(), Bytes::copy_from_slice(last.name));
+            self.0.insert(Bytes::copy_from_slice(record), Bytes::copy_from_slice(last.name));
         }
     }
 }
@@ -93,7 +98,7 @@ struct Pages {
 }
 
 /// A register to delete.
-type Victim = (Space, Bytes);
+type Victim = (Space, Name);
 
 impl Reclaimer {
     /// The sweep of one incarnation of a region.
@@ -103,6 +108,7 @@ impl Reclaimer {
             incarnation,
             writer: u16::MAX,
             clock: Clock::default(),
+            after_value: None,
             after_expiry: None,
             after_renewal: None,
             after_claim: None,
@@ -153,6 +159,11 @@ impl Reclaimer {
         }
         if limit.absent.is_none() {
             total.registers += self.delete_zero(keys, &pages, limit, &mut progress);
+        } else {
+            for counter in &pages.counters {
+                let victims = spent_parts(keys.view(), counter, limit);
+                total.registers += evict_all(keys, &victims).registers;
+            }
         }
         progress.is_behind =
             total.registers >= STEP_KEYS / 4 || total.bytes >= EVICTED_BYTES_MUCH || keys.is_full();
@@ -179,6 +190,13 @@ impl Reclaimer {
                 pages.evictable.entry(Bytes::copy_from_slice(key)).or_default().insert(stored.id);
             }
         };
+        for cell in timed_page(view, &mut self.after_value) {
+            let stored_ms = cell.value.and_then(|it| split_text(it).1);
+            check(
+                cell.name,
+                stored_ms.map(|deadline_ms| Generation { deadline_ms, id: cell.time }),
+            );
+        }
         for cell in page(view, Space::Member, b"", &mut self.after_member) {
             if let Some((key, _)) = split_name(cell.name) {
                 check(key, Some(cell.member_generation()));
@@ -208,7 +226,7 @@ impl Reclaimer {
         &mut self,
         keys: &mut Keyspace<'_>,
         pages: &Pages,
-        Limit { time_ms, stamps: horizon, .. }: Limit<'_>,
+        limit @ Limit { time_ms, stamps: horizon, .. }: Limit<'_>,
         progress: &mut Progress,
     ) -> usize {
         let horizon_ms = horizon.millis();
@@ -237,12 +255,12 @@ impl Reclaimer {
         let markers = page(keys.view(), Space::Wish, RENEWAL_PREFIX, &mut self.after_renewal);
         for marker in markers.iter().map(|it| Bytes::copy_from_slice(it.name)).collect::<Vec<_>>() {
             if !keys.is_full() {
-                let victims = renewed(keys.view(), marker, horizon, &mut self.positions);
+                let victims = renewed(keys.view(), &marker, horizon, &mut self.positions);
                 deleted += self.delete(keys, victims, horizon_ms);
             }
         }
         for counter in &pages.counters {
-            let victims = spent_parts(keys.view(), counter, horizon);
+            let victims = spent_parts(keys.view(), counter, limit);
             deleted += self.delete(keys, victims, horizon_ms);
         }
         deleted
@@ -258,7 +276,7 @@ impl Reclaimer {
             let seen = keys.view().get(space, &name);
             let entry =
                 Entry { stamp, seen: seen.map_or(Time::ZERO, |cell| cell.time), value: None };
-            keys.stage(Change::new(Key { space, name }, entry));
+            keys.stage(Change::new(Key { space, name: Bytes::copy_from_slice(&name) }, entry));
         }
         count
     }
@@ -271,10 +289,24 @@ fn page<'a>(
     prefix: &'static [u8],
     after: &mut Option<Bytes>,
 ) -> Vec<Cell<'a>> {
-    let cells = view.range(space, prefix.into(), after.take());
+    let cells = view.range(space, prefix, after.take().as_deref());
     let mut cells: Vec<_> = cells.take(STEP_KEYS).collect();
     *after = cells.get(STEP_KEYS - 1).map(|last| Bytes::copy_from_slice(last.name));
     cells.retain(|cell| cell.value.is_some());
+    cells
+}
+
+/// As [`page`], for the values that store a deadline.
+fn timed_page<'a>(view: View<'a>, after: &mut Option<Bytes>) -> Vec<Cell<'a>> {
+    let (start, mut cells) = (after.take(), Vec::new());
+    let values = view.has(Kind::Timed).then(|| view.range(Space::Value, b"", start.as_deref()));
+    for (cell, passed) in values.into_iter().flatten().zip(1..) {
+        cells.extend(cell.value.and_then(|it| split_text(it).1).map(|_| cell));
+        if cells.len() == STEP_KEYS || passed == STEP_VALUES {
+            *after = Some(Bytes::copy_from_slice(cell.name));
+            break;
+        }
+    }
     cells
 }
 
@@ -291,14 +323,14 @@ fn settled_claims(view: View<'_>, key: &[u8], horizon: Time) -> Vec<Victim> {
         let is_empty = || !View { now_ms: i64::MIN, ..view }.exists(key);
         let deadline = view.extend(key, recorded);
         if deadline.is_none() || claims.iter().any(|it| it.is_deletion) && is_empty() {
-            victims.push((Space::Wish, expiry_name(key).into()));
+            victims.push((Space::Wish, expiry_name(key)));
         } else if deadline != Some(recorded) {
             return victims;
         }
     }
     // No replica may see a superseded claim without the one that supersedes it.
     claims.sort_by_key(|it| it.cell.time);
-    victims.extend(claims.iter().map(|it| (Space::Wish, Bytes::copy_from_slice(it.cell.name))));
+    victims.extend(claims.iter().map(|it| (Space::Wish, claim_name(key, it.cell.name))));
     victims
 }
 
@@ -315,7 +347,7 @@ fn expired(
     if !head.expiry.is_some_and(|it| is_old(it.time)) {
         return (Vec::new(), false);
     }
-    let record = (Space::Wish, Bytes::from(expiry_name(key)));
+    let record = (Space::Wish, expiry_name(key));
     if head.recorded_deadline().is_none() {
         // A later value has cancelled it.
         return (vec![record], false);
@@ -323,12 +355,12 @@ fn expired(
     if !(View { now_ms: time_ms, ..view }).has_expired(key, head) {
         return (Vec::new(), false);
     }
-    let after = positions.0.remove(&record.1);
+    let after = positions.0.remove(&record.1[..]);
     let members: Vec<_> = zero_members(view, key, after.as_deref()).take(STEP_MEMBERS).collect();
     positions.record(&record.1, &members);
     let old = members.iter().filter(|cell| is_old(cell.time));
     let mut victims: Vec<Victim> =
-        old.map(|cell| (Space::Member, member(key, cell.name).name)).collect();
+        old.map(|cell| (Space::Member, member_name(key, cell.name))).collect();
     let fields: Vec<_> = zero_fields(view, key).take(STEP_MEMBERS).collect();
     let old = fields.iter().filter(|(_, time)| is_old(*time));
     victims.extend(old.map(|(field, _)| (Space::Wish, field.clone())));
@@ -337,40 +369,47 @@ fn expired(
     if after.is_some() || victims.len() < count || count >= STEP_MEMBERS {
         return (victims, false);
     }
-    // Another region may still have a value that was evicted here.
-    if view.get(Space::Value, key).is_some()
-        || count == 0 && view.cells_of(&Counter::of(key)).is_empty()
-    {
-        victims.push((Space::Value, Bytes::copy_from_slice(key)));
+    let has_value = match view.generations_at(key, head).string() {
+        Some(generation) => generation.is_zero(),
+        // Another region may still have a value that was evicted here.
+        None => {
+            view.plain_value(key).is_some()
+                || count == 0 && view.cells_of(&Counter::of(key)).is_empty()
+        }
+    };
+    if has_value {
+        victims.push((Space::Value, Name::from_slice(key)));
     }
     victims.push(record);
     (victims, true)
 }
 
 /// The reclaimable hidden registers of a renewed key. Its marker and records are deleted last.
-fn renewed(view: View<'_>, marker: Bytes, horizon: Time, positions: &mut Positions) -> Vec<Victim> {
-    let Some(key) = marked_key(&marker) else {
+fn renewed(view: View<'_>, marker: &[u8], horizon: Time, positions: &mut Positions) -> Vec<Victim> {
+    let Some(key) = marked_key(marker) else {
         return Vec::new();
     };
     let mut victims = Vec::new();
-    let after = positions.0.remove(&marker);
+    let after = positions.0.remove(marker);
     if let Some(renewal) = view.renewal(key) {
         let can_go = |time: Time, through: Time| time <= through && time < horizon;
         if renewal.members > Time::ZERO {
             let members = zero_members(view, key, after.as_deref());
             let hidden = members.filter(|cell| can_go(cell.time, renewal.members));
             let hidden: Vec<_> = hidden.take(STEP_MEMBERS).collect();
-            positions.record(&marker, &hidden);
-            let names = hidden.iter().map(|cell| member(key, cell.name).name);
+            positions.record(marker, &hidden);
+            let names = hidden.iter().map(|cell| member_name(key, cell.name));
             victims.extend(names.map(|name| (Space::Member, name)));
             let fields = zero_fields(view, key).filter(|(_, time)| can_go(*time, renewal.members));
             let names = fields.take(STEP_MEMBERS).map(|(name, _)| name);
             victims.extend(names.map(|name| (Space::Wish, name)));
         }
-        for (space, name) in [(Space::Value, key), (Space::Wish, &expiry_name(key)[..])] {
-            if view.get(space, name).is_some_and(|cell| can_go(cell.time, renewal.head)) {
-                victims.push((space, Bytes::copy_from_slice(name)));
-            }
+        let is_hidden = |cell: Cell<'_>| can_go(cell.time, renewal.head);
+        if view.plain_value(key).is_some_and(is_hidden) {
+            victims.push((Space::Value, Name::from_slice(key)));
+        }
+        if view.get_expiry(key).is_some_and(is_hidden) {
+            victims.push((Space::Wish, expiry_name(key)));
         }
     }
     let records = view.range(Space::Wish, marker, None);
@@ -378,18 +417,20 @@ fn renewed(view: View<'_>, marker: Bytes, horizon: Time, positions: &mut Positio
     let is_complete = after.is_none() && victims.len() < STEP_MEMBERS;
     if is_complete && records.iter().all(|cell| cell.time < horizon) {
         // The sweep finds the records by their marker, so that goes last.
-        let names = records.iter().rev().map(|it| Bytes::copy_from_slice(it.name));
+        let names = records.iter().rev().map(|it| Name::from_slice(it.name));
         victims.extend(names.map(|name| (Space::Wish, name)));
     }
     victims
 }
 
 /// The registers of parts whose increments were all reset before the horizon. A part comes before
-/// its reset records, so no replica sees it without them.
-fn spent_parts(view: View<'_>, counter: &Counter, horizon: Time) -> Vec<Victim> {
+/// its reset records, so no replica sees it without them. An unreachable region may have added to
+/// or reset the parts that it has, so those stay.
+fn spent_parts(view: View<'_>, counter: &Counter, limit: Limit<'_>) -> Vec<Victim> {
     let (mut victims, all) = (Vec::new(), view.cells_of(counter));
     for part in records_in(&all) {
-        if part.amount().is_some() || part.id.len() == NATIVE_ID_BYTES {
+        let is_unshared = || limit.is_unshared(created(part.id).unwrap_or(Time::ZERO));
+        if part.amount().is_some() || part.id.len() == OWNED_ID_BYTES || !is_unshared() {
             continue;
         }
         let cells = all.iter().filter(|cell| {
@@ -397,7 +438,7 @@ fn spent_parts(view: View<'_>, counter: &Counter, horizon: Time) -> Vec<Victim> 
             decoded.is_some_and(|it| it.id == part.id)
         });
         let cells: Vec<_> = cells.collect();
-        if cells.iter().all(|cell| cell.time < horizon) {
+        if cells.iter().all(|cell| cell.time < limit.stamps) {
             victims.extend(cells.iter().map(|cell| (counter.space, counter.name(cell.name))));
         }
     }

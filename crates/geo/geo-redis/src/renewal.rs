@@ -1,24 +1,22 @@
 //! Renewal: how releases up to `76200ece` start a new key over an expired one's registers.
 //!
-//! It concerns only generation zero. Redis commands renew a key only while some region cannot read
-//! generations; native writes of values and counters, which have none, always do.
+//! It concerns only generation zero. This release writes as they do only until every region can
+//! read generations, and always reads what they have written.
 //!
-//! Tombstones for those would get a fresh timestamp, and beat a concurrent `SET`, `EXPIRE` or
+//! Tombstones for the old registers would get a fresh timestamp, and beat a concurrent `SET`, `EXPIRE` or
 //! `SADD` in another region. The writer instead records the latest timestamps that it observed.
 //! Registers up to those are hidden until they are reclaimed, and later ones are not affected.
 //!
 //! Every writer has its own record for a key, and the maximum counts. A shared *marker* with no
 //! writer in its name lets reads of all other keys get by with one lookup.
 
-use bytes::Bytes;
-use geo_core::{Space, Time, prefixed_name, split_name};
+use geo_core::{Kind, RENEWAL_PREFIX, Space, Time, split_name, text_suffix};
 
 use crate::hash::field_counter;
-use crate::keyspace::Keyspace;
+use crate::keyspace::{BatchFull, Keyspace};
+use crate::lifetime::{FOREVER, NO_CLAIM};
+use crate::name::{Name, name_of};
 use crate::view::{Cell, Counter, View};
-
-/// The prefix of markers and records in [`Space::Wish`]. No request for coins has such a name.
-pub(crate) const RENEWAL_PREFIX: &[u8] = &[0, 0xfc];
 
 /// The timestamps up to which a key's registers are hidden.
 #[derive(Clone, Copy, Debug)]
@@ -29,9 +27,9 @@ pub(crate) struct Renewal {
 }
 
 impl Renewal {
-    pub(crate) fn encode(self) -> Bytes {
+    pub(crate) fn encode(self) -> Name {
         let words = [self.head, self.members].map(|time| time.raw().to_le_bytes());
-        Bytes::copy_from_slice(words.as_flattened())
+        Name::from_slice(words.as_flattened())
     }
 
     fn decode(cell: Cell<'_>) -> Option<Self> {
@@ -48,17 +46,16 @@ impl Renewal {
 
 impl<'a> View<'a> {
     /// The combined renewals of a key, if it has any.
+    #[inline]
     pub(crate) fn renewal(self, key: &[u8]) -> Option<Renewal> {
-        let marker = (self.has_renewals && self.has_expiries()).then(|| renewal_name(key, b""))?;
-        self.get(Space::Wish, &marker)?;
-        let records = self.range(Space::Wish, marker, None);
-        records.filter_map(Renewal::decode).reduce(Renewal::join)
+        self.has(Kind::Renewal).then(|| self.read_renewal(key))?
     }
 
-    /// The keys that have a marker.
-    pub(crate) fn renewed_keys(self) -> impl Iterator<Item = &'a [u8]> {
-        let cells = self.range(Space::Wish, RENEWAL_PREFIX.into(), None);
-        cells.filter_map(|cell| cell.value.and_then(|_| marked_key(cell.name)))
+    fn read_renewal(self, key: &[u8]) -> Option<Renewal> {
+        let marker = renewal_name(key, b"");
+        self.get(Space::Wish, &marker)?;
+        let records = self.range(Space::Wish, &marker, None);
+        records.filter_map(Renewal::decode).reduce(Renewal::join)
     }
 }
 
@@ -77,10 +74,9 @@ impl Keyspace<'_> {
         let renewal = view.renewal(key).map_or(observed, |it| it.join(observed));
         self.reset_zero(key, &Counter::of(key));
         self.reset_zero_fields(key);
-        self.has_renewals = true;
         let record = renewal_name(key, &self.replica.writer().to_be_bytes());
-        self.write(Space::Wish, record, Some(renewal.encode()));
-        self.write(Space::Wish, renewal_name(key, b""), Some(Bytes::new()));
+        self.write(Space::Wish, &record, Some(&renewal.encode()));
+        self.write(Space::Wish, &renewal_name(key, b""), Some(b""));
         true
     }
 
@@ -97,14 +93,31 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Gives generation zero the key's deadline, before a native increment. Internal.
-    #[doc(hidden)]
-    pub fn share_deadline(&mut self, key: &[u8]) {
-        let view = self.view();
-        if let Some(deadline_ms) = view.deadline(key).filter(|_| view.has_deadline_beyond_zero(key))
-        {
-            self.expire_zero(key, deadline_ms);
+    /// As [`set`](Self::set), with the deadline in the expiry record.
+    pub(crate) fn set_zero(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        deadline_ms: Option<i64>,
+    ) -> Result<(), BatchFull> {
+        let had_expiry = self.view_without_values().get_expiry(key).is_some();
+        // No other region can be changing the expiry of a new key, which saves most claims.
+        // Replacing one expiry with another always writes a claim, so that skips the lookups.
+        let is_old = had_expiry != deadline_ms.is_some() && self.view().exists(key);
+        self.clear_collections(key)?;
+        // Before the value: a concurrent `SET .. EX` that beats the value then keeps its expiry.
+        if had_expiry && deadline_ms.is_none() {
+            self.record_expiry(key, None);
         }
+        // A text that must be escaped does not follow the expiry record.
+        self.put(key, value, text_suffix(value, None).and(deadline_ms));
+        if is_old || had_expiry {
+            self.claim(key, deadline_ms.unwrap_or(if is_old { FOREVER } else { NO_CLAIM }), false);
+        }
+        if deadline_ms.is_some() {
+            self.record_expiry(key, deadline_ms);
+        }
+        Ok(())
     }
 
     /// As [`vacate`](Self::vacate), for a command. The error is its reply.
@@ -118,8 +131,8 @@ impl Keyspace<'_> {
 }
 
 /// The name of a writer's record for a key. With an empty `writer`, that of the key's marker.
-pub(crate) fn renewal_name(key: &[u8], writer: &[u8]) -> Bytes {
-    prefixed_name(RENEWAL_PREFIX, key, writer)
+pub(crate) fn renewal_name(key: &[u8], writer: &[u8]) -> Name {
+    name_of(RENEWAL_PREFIX, key, writer)
 }
 
 /// The key that a register marks, if it is a marker.
@@ -141,7 +154,7 @@ pub(crate) fn zero_members<'a>(
 pub(crate) fn zero_fields<'a, 'k>(
     view: View<'a>,
     key: &'k [u8],
-) -> impl Iterator<Item = (Bytes, Time)> + use<'a, 'k> {
+) -> impl Iterator<Item = (Name, Time)> + use<'a, 'k> {
     view.field_cells(key, None).flat_map(move |(field, cells)| {
         let own = cells.into_iter().filter(|it| it.field_text().is_some_and(|it| it.0.is_zero()));
         own.map(move |cell| (field_counter(key, field).name(cell.name), cell.time))

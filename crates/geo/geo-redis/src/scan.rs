@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use geo_core::{Space, member, split_name};
+use geo_core::{Space, split_name};
 
 use crate::census::Census;
 use crate::hash::{HASH_PREFIX, hash_name};
-use crate::view::{Content, EXPIRY_PREFIX, View};
+use crate::name::{Name, member_name};
+use crate::view::{Content, View};
 
 /// The memory for positions. The oldest cursors become invalid first.
 const CURSOR_BYTES_MAX: usize = 32 << 20;
@@ -30,6 +31,8 @@ pub struct Cursors {
     /// By key: the field or member that last proved it to exist.
     pub(crate) witnesses: BTreeMap<Vec<u8>, Vec<u8>>,
     pub(crate) census: Census,
+    /// Scratch space for the names that are prefetched.
+    pub(crate) names: Vec<u8>,
     /// The cursor of the first position.
     first: u64,
     positions: VecDeque<Position>,
@@ -95,33 +98,6 @@ impl<'a> View<'a> {
         }
         None
     }
-
-    /// The number of keys, and of those that have an expiry. This examines every collection and
-    /// expiry record, but no other value.
-    #[must_use]
-    pub fn key_counts(self) -> (usize, usize) {
-        let (mut keys, mut expiring) = (self.value_count(), 0);
-        for space in [Space::Member, Space::Wish, Space::Count] {
-            let is_home = |key: &&[u8]| home(self, key, self.content(key)) == Some(space);
-            for key in names(self, space, None).filter(is_home) {
-                keys += 1;
-                expiring += usize::from(self.deadline(key).is_some());
-            }
-        }
-        for cell in self.range(Space::Wish, EXPIRY_PREFIX.into(), None) {
-            let key = &cell.name[EXPIRY_PREFIX.len()..];
-            let head = self.head(key);
-            if self.has_expired(key, head) {
-                keys = keys.saturating_sub(head.value.is_some().into());
-            } else if head.value.is_some() {
-                expiring += usize::from(self.deadline(key).is_some());
-            }
-        }
-        let is_hidden =
-            |key: &&[u8]| self.get(Space::Value, key).is_some() && self.head(key).value.is_none();
-        keys = keys.saturating_sub(self.renewed_keys().filter(is_hidden).count());
-        (keys, expiring)
-    }
 }
 
 /// The space in which an iteration reports a key.
@@ -141,11 +117,11 @@ fn names<'a>(view: View<'a>, space: Space, after: Option<Bytes>) -> impl Iterato
     let seek = move |after: Option<&[u8]>| {
         // Skips nearly all elements of a collection; `find` below skips the rest.
         let after = after.map(|key| match space {
-            Space::Value => Bytes::copy_from_slice(key),
+            Space::Value => Name::from_slice(key),
             Space::Wish => hash_name(key, &[0xff; 16]),
-            _ => member(key, &[0xff; 16]).name,
+            _ => member_name(key, &[0xff; 16]),
         });
-        view.range(space, prefix.into(), after)
+        view.range(space, prefix, after.as_deref())
     };
     let mut cells = seek(after.as_deref());
     let mut last: Option<&'a [u8]> = None;

@@ -176,7 +176,7 @@ impl Users {
     #[must_use]
     pub fn read(view: View<'_>) -> Self {
         let mut users = Self::default();
-        let cells = view.range(Space::Wish, PREFIX.into(), None);
+        let cells = view.range(Space::Wish, PREFIX, None);
         for (cell, value) in cells.filter_map(|cell| Some((cell, cell.value?))) {
             users.bytes += cell.name.len() + value.len();
             let Some((&kind, rest)) = cell.name[PREFIX.len()..].split_first() else {
@@ -262,7 +262,7 @@ impl Users {
         }
         let generation = before.map_or(random, |account| account.generation);
         let record = record_name(RULES, generation, name);
-        keys.write(Space::Wish, record, Some(rules.into()));
+        keys.write(Space::Wish, &record, Some(rules.as_ref()));
         Ok(())
     }
 
@@ -279,8 +279,8 @@ impl Users {
         for (name, generation) in &self.generations {
             if names.contains(&&**name) {
                 let removal = record_name(REMOVAL, *generation, name);
-                keys.write(Space::Wish, removal, Some(Bytes::new()));
-                keys.write(Space::Wish, record_name(RULES, *generation, name), None);
+                keys.write(Space::Wish, &removal, Some(b""));
+                keys.write(Space::Wish, &record_name(RULES, *generation, name), None);
             }
         }
         Ok(self.iter().filter(|it| names.contains(&&*it.name)).count())

@@ -2,104 +2,39 @@
 
 use core::iter;
 use core::ops::Bound;
-use std::collections::BTreeMap;
 
-use bytes::Bytes;
 pub(crate) use geo_core::EXPIRY_PREFIX;
-use geo_core::{Change, Key, Replica, Row, Space, Time, member};
+use geo_core::{Key, Kind, RENEWAL_PREFIX, Replica, Row, Space, Staged, Time, split_text};
 use resp::parse_i64;
+use smallvec::SmallVec;
 
 use crate::generation::Generation;
 use crate::hash::HASH_PREFIX;
 use crate::lifetime::CLAIM_PREFIX;
-use crate::renewal::RENEWAL_PREFIX;
+use crate::name::{Name, concat, member_name};
 
 static NOTHING_STAGED: Staged = Staged::new();
 
-/// An actor's writes that are stamped but not durable yet.
-#[derive(Debug, Default)]
-pub struct Staged {
-    by_name: [BTreeMap<Bytes, Change>; Space::ALL.len()],
-    /// Values are indexed only once a command reads, so a pipeline of `SET`s skips that cost.
-    unindexed: Vec<Change>,
-    /// During a transaction: each indexed write's key, and the write that it replaced.
-    pub(crate) undo: Option<Vec<(Key, Option<Change>)>>,
-}
-
-impl Staged {
-    /// No writes.
-    #[must_use]
-    pub const fn new() -> Self {
-        Self {
-            by_name: [const { BTreeMap::new() }; Space::ALL.len()],
-            unindexed: Vec::new(),
-            undo: None,
-        }
-    }
-
-    /// Whether there are no writes.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.unindexed.is_empty() && self.by_name.iter().all(BTreeMap::is_empty)
-    }
-
-    /// Adds a write. It replaces earlier ones to its key.
-    pub fn push(&mut self, change: Change) {
-        match change.row().space {
-            Space::Value => self.unindexed.push(change),
-            _ => self.insert(change),
-        }
-    }
-
-    /// Forgets all writes.
-    pub fn clear(&mut self) {
-        self.unindexed.clear();
-        self.by_name.iter_mut().for_each(BTreeMap::clear);
-    }
-
-    pub(crate) fn index(&mut self) {
-        if !self.unindexed.is_empty() {
-            core::mem::take(&mut self.unindexed).into_iter().for_each(|it| self.insert(it));
-        }
-    }
-
-    fn insert(&mut self, change: Change) {
-        let key = change.key.clone();
-        let Some(undo) = &mut self.undo else {
-            return drop(self.by_name[key.space.number()].insert(key.name, change));
-        };
-        let replaced = self.by_name[key.space.number()].insert(key.name.clone(), change);
-        undo.push((key, replaced));
-    }
-
-    /// Takes back the writes since the undo log had this length.
-    pub(crate) fn roll_back(&mut self, length: usize) {
-        self.index();
-        for (key, replaced) in self.undo.iter_mut().flat_map(|it| it.drain(length..).rev()) {
-            let by_name = &mut self.by_name[key.space.number()];
-            match replaced {
-                Some(change) => by_name.insert(key.name, change),
-                None => by_name.remove(&key.name),
-            };
-        }
-    }
-}
+/// The registers of a family: about one for each writer.
+pub(crate) type Cells<'a> = SmallVec<[Cell<'a>; 3]>;
 
 /// The registers of a counter: those of a space whose names continue a prefix.
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) struct Counter {
     pub(crate) space: Space,
-    pub(crate) prefix: Bytes,
+    pub(crate) prefix: Name,
 }
 
 impl Counter {
     /// The counter of a string.
+    #[inline]
     pub(crate) fn of(key: &[u8]) -> Self {
-        Self { space: Space::Count, prefix: member(key, b"").name }
+        Self { space: Space::Count, prefix: member_name(key, b"") }
     }
 
-    pub(crate) fn name(&self, suffix: &[u8]) -> Bytes {
-        [&self.prefix[..], suffix].concat().into()
+    #[inline]
+    pub(crate) fn name(&self, suffix: &[u8]) -> Name {
+        concat(&self.prefix, suffix)
     }
 }
 
@@ -114,7 +49,10 @@ pub(crate) struct Cell<'a> {
 /// The registers of a key that a single lookup finds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Head<'a> {
+    /// The string, with its text alone.
     pub(crate) value: Option<Cell<'a>>,
+    /// The deadline that the string stores. With one, it is not part of generation zero.
+    pub(crate) stored_ms: Option<i64>,
     pub(crate) expiry: Option<Cell<'a>>,
 }
 
@@ -135,10 +73,8 @@ pub struct View<'a> {
     pub(crate) replica: &'a Replica,
     pub(crate) staged: &'a Staged,
     pub(crate) now_ms: i64,
-    /// False only if there is no hash, which saves a seek for each key.
-    pub(crate) has_hashes: bool,
-    /// False only if no key was renewed, which saves a lookup for each key.
-    pub(crate) has_renewals: bool,
+    /// See [`Replica::has_generations`].
+    pub(crate) has_generations: bool,
 }
 
 impl<'a> View<'a> {
@@ -148,19 +84,19 @@ impl<'a> View<'a> {
         Self {
             replica,
             staged: &NOTHING_STAGED,
-            now_ms: wall_ms.cast_signed(),
-            has_hashes: true,
-            has_renewals: true,
+            now_ms: replica.expiry_ms(wall_ms).cast_signed(),
+            has_generations: replica.has_generations(),
         }
     }
 
     /// Whether any key may have an expiry.
     #[must_use]
     pub fn has_expiries(self) -> bool {
-        self.has_any(Space::Wish)
+        [Kind::Timed, Kind::Claim, Kind::Expiry, Kind::Renewal].into_iter().any(|it| self.has(it))
     }
 
-    /// Whether the deadline of a key's generation zero has passed. Its registers remain until they are reclaimed.
+    /// Whether the deadline of a key's generation zero has passed. Its registers remain until they
+    /// are reclaimed.
     #[must_use]
     pub fn is_expired(self, key: &[u8]) -> bool {
         self.get_expiry(key).is_some() && self.has_expired(key, self.head(key))
@@ -184,14 +120,6 @@ impl<'a> View<'a> {
         self.zero_deadline(key).is_some_and(|it| it < self.now_ms || !self.exists(key))
     }
 
-    /// Whether a key has a deadline that generation zero, and so a native counter, lacks. Internal.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn has_deadline_beyond_zero(self, key: &[u8]) -> bool {
-        self.has_expiries()
-            && self.deadline(key).is_some_and(|it| Some(it) != self.zero_deadline(key))
-    }
-
     /// The approximate memory of the region's tombstones. Internal.
     #[doc(hidden)]
     #[must_use]
@@ -202,8 +130,7 @@ impl<'a> View<'a> {
     /// Whether a key's value register must not be shown: the key has expired, or was renewed.
     #[must_use]
     pub fn hides_value(self, key: &[u8]) -> bool {
-        let head = self.head(key);
-        head.value.is_none() || self.has_expired(key, head)
+        self.text(key, self.head(key)).is_none()
     }
 
     /// Whether a counter has increments that are neither deleted nor expired.
@@ -227,16 +154,39 @@ impl<'a> View<'a> {
     /// A key's value and expiry record, unless a renewal hides them.
     #[inline]
     pub(crate) fn head(self, key: &[u8]) -> Head<'a> {
-        let (value, expiry) = (self.get(Space::Value, key), self.get_expiry(key));
+        let (mut value, expiry) = (self.get(Space::Value, key), self.get_expiry(key));
+        let stored_ms = value.as_mut().and_then(|cell| {
+            let (text, stored_ms) = split_text(cell.value?);
+            cell.value = Some(text);
+            stored_ms
+        });
         let renewal = value.or(expiry).and_then(|_| self.renewal(key));
         let is_shown = |cell: &Cell<'_>| renewal.is_none_or(|it| cell.time > it.head);
-        Head { value: value.filter(is_shown), expiry: expiry.filter(is_shown) }
+        let value = value.filter(|it| stored_ms.is_some() || is_shown(it));
+        Head { value, stored_ms, expiry: expiry.filter(is_shown) }
+    }
+
+    /// The text of a key's string, unless that has expired.
+    #[inline]
+    pub(crate) fn text(self, key: &[u8], head: Head<'a>) -> Option<&'a [u8]> {
+        let text = head.value?.value?;
+        let deadline_ms = match head.expiry.is_some() || self.has(Kind::Claim) {
+            true => self.generations_at(key, head).string().map(|it| it.deadline_ms),
+            false => head.stored_ms,
+        };
+        deadline_ms.is_none_or(|it| it >= self.now_ms).then_some(text)
+    }
+
+    /// A key's value register, if it stores no deadline. A renewal may hide it.
+    pub(crate) fn plain_value(self, key: &[u8]) -> Option<Cell<'a>> {
+        let is_plain = |value| split_text(value).1.is_none();
+        self.get(Space::Value, key).filter(|cell| cell.value.is_some_and(is_plain))
     }
 
     /// A key's expiry record, even if it is cancelled or hidden.
     #[inline]
     pub(crate) fn get_expiry(self, key: &[u8]) -> Option<Cell<'a>> {
-        self.has_expiries().then(|| self.get(Space::Wish, &expiry_name(key)))?
+        self.has(Kind::Expiry).then(|| self.get(Space::Wish, &expiry_name(key)))?
     }
 
     /// A string hides a counter unless it is an integer, both hide a hash, and all hide a set.
@@ -249,20 +199,23 @@ impl<'a> View<'a> {
 
     /// As [`Self::content`], but a set may be empty. Finding a member means passing all removed ones.
     pub(crate) fn content_or_set(self, key: &[u8]) -> Content<'a> {
+        self.string(key).unwrap_or_else(|| {
+            let is_hash = self.has(Kind::Field) && self.fields(key, None).next().is_some();
+            if is_hash { Content::Hash } else { Content::Set }
+        })
+    }
+
+    /// The text or number of a key that is a string.
+    pub(crate) fn string(self, key: &[u8]) -> Option<Content<'a>> {
         let head = self.head(key);
-        let value = head.value.filter(|_| !self.has_expired(key, head));
-        let text = value.and_then(|cell| cell.value);
+        let text = self.text(key, head);
         if self.has_any(Space::Count)
             && let Some(base) = text.map_or(Some(0), parse_i64)
             && let Some(sum) = self.number(key, head, base)
         {
-            return Content::Number(sum);
+            return Some(Content::Number(sum));
         }
-        match text {
-            Some(text) => Content::Text(text),
-            None if self.has_hashes && self.fields(key, None).next().is_some() => Content::Hash,
-            None => Content::Set,
-        }
+        text.map(Content::Text)
     }
 
     pub(crate) fn exists(self, key: &[u8]) -> bool {
@@ -271,10 +224,11 @@ impl<'a> View<'a> {
 
     /// The number of live value registers.
     pub(crate) fn value_count(self) -> usize {
-        let staged = &self.staged.by_name[Space::Value.number()];
-        let added = staged.values().filter(|it| it.entry.value.is_some()).count();
-        let was_live = |name: &&Bytes| self.replica.row(name).is_some_and(|it| it.value.is_some());
-        durable_count(self, Space::Value) + added - staged.keys().filter(was_live).count()
+        let staged = || self.staged.latest().filter(|it| it.space == Space::Value);
+        let added = staged().filter(|it| it.value.is_some()).count();
+        let was_live =
+            |row: &Row<'_>| self.replica.row(row.name).is_some_and(|it| it.value.is_some());
+        self.replica.table().live(Space::Value) + added - staged().filter(was_live).count()
     }
 
     /// The unexpired members of a set that follow `after`, even if a string hides it.
@@ -308,7 +262,7 @@ impl<'a> View<'a> {
 
     /// The generation of an unexpired member.
     pub(crate) fn member(self, key: &[u8], name: &[u8]) -> Option<Generation> {
-        let cell = self.get(Space::Member, &member(key, name).name)?;
+        let cell = self.get(Space::Member, &member_name(key, name))?;
         self.generations(key).show(cell.member_generation(), cell.time)
     }
 
@@ -320,45 +274,53 @@ impl<'a> View<'a> {
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = Cell<'a>> + use<'a> {
         let cells = self.has_any(space).then(|| {
-            let prefix = member(key, b"").name;
-            let length = prefix.len();
-            let cells = self.range(space, prefix, after.map(|after| member(key, after).name));
+            let (prefix, after) = (member_name(key, b""), after.map(|it| member_name(key, it)));
+            let (cells, length) = (self.range(space, &prefix, after.as_deref()), prefix.len());
             cells.map(move |cell| Cell { name: &cell.name[length..], ..cell })
         });
         cells.into_iter().flatten().filter(|cell| cell.value.is_some())
     }
 
-    /// False only if a space has no live register. For [`Space::Value`], use [`get`](Self::get).
+    /// False only if a space has no live register.
+    #[inline]
     pub(crate) fn has_any(self, space: Space) -> bool {
-        durable_count(self, space) > 0 || !self.staged.by_name[space.number()].is_empty()
+        self.replica.table().live(space) > 0 || self.staged.has_space(space)
+    }
+
+    /// False only if there is no live register of a kind.
+    #[inline]
+    pub(crate) const fn has(self, kind: Kind) -> bool {
+        self.replica.table().has(kind) || self.staged.has_kind(kind)
     }
 
     /// A register, unless it is absent or deleted.
+    #[inline]
     pub(crate) fn get(self, space: Space, name: &[u8]) -> Option<Cell<'a>> {
-        let staged = self.staged.by_name[space.number()].get(name);
-        let durable = || self.replica.table().row(space, name).map(Cell::of_row);
-        let cell = staged.map(Cell::of).or_else(durable)?;
-        cell.value.is_some().then_some(cell)
+        self.has_any(space).then(|| self.cell(space, name))?.filter(|it| it.value.is_some())
     }
 
     /// Whether a key's value register is a tombstone.
     pub(crate) fn is_deleted(self, key: &[u8]) -> bool {
-        match self.staged.by_name[Space::Value.number()].get(key) {
-            Some(change) => change.entry.value.is_none(),
-            None => self.replica.row(key).is_some_and(|row| row.value.is_none()),
-        }
+        self.cell(Space::Value, key).is_some_and(|it| it.value.is_none())
     }
 
-    /// As [`range`](Self::range), for the prefix of a family, which needs no seek in the table.
-    pub(crate) fn family(self, space: Space, prefix: &[u8]) -> Vec<Cell<'a>> {
-        let staged = &self.staged.by_name[space.number()];
-        let staged = staged.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
-        let staged = staged.take_while(|(name, _)| name.starts_with(prefix));
-        let mut cells: Vec<_> = staged.map(|(_, change)| Cell::of(change)).collect();
-        self.replica.table().visit_family(space, prefix, |row| cells.push(Cell::of_row(row)));
-        // The sort is stable, so a staged register hides the durable one.
-        cells.sort_by_key(|cell| cell.name);
-        cells.dedup_by_key(|cell| cell.name);
+    /// The live registers of a family, in order, named by what follows its prefix. Unlike
+    /// [`range`](Self::range), this needs no seek.
+    pub(crate) fn family(self, space: Space, prefix: &[u8]) -> Cells<'a> {
+        let cell_of = |row: Row<'a>| Cell { name: &row.name[prefix.len()..], ..Cell::of(row) };
+        let mut cells = Cells::new();
+        self.staged.visit_family(space, prefix, |row| cells.push(cell_of(row)));
+        let staged = cells.len();
+        self.replica.table().visit_family(space, prefix, |row| {
+            let cell = cell_of(row);
+            if cell.value.is_some() && cells[..staged].iter().all(|it| it.name != cell.name) {
+                cells.push(cell);
+            }
+        });
+        if staged > 0 {
+            cells.retain(|cell| cell.value.is_some());
+        }
+        cells.sort_unstable_by_key(|cell| cell.name);
         cells
     }
 
@@ -366,34 +328,28 @@ impl<'a> View<'a> {
     pub(crate) fn range(
         self,
         space: Space,
-        prefix: Bytes,
-        after: Option<Bytes>,
+        prefix: &[u8],
+        after: Option<&[u8]>,
     ) -> impl Iterator<Item = Cell<'a>> + use<'a> {
         let after = after.filter(|after| *after >= prefix);
-        let start = after.as_deref().map_or(Bound::Included(&*prefix), Bound::Excluded);
-        let staged = &self.staged.by_name[space.number()];
-        let staged = staged.range::<[u8], _>((start, Bound::Unbounded));
-        let mut staged = staged.map(|(_, change)| Cell::of(change)).peekable();
-        let durable = self.replica.table().starting_at(space, start);
-        let mut durable = durable.map(Cell::of_row).peekable();
-        let merged = iter::from_fn(move || {
-            let Some(first) = staged.peek().map(|cell| cell.name) else {
-                return durable.next();
-            };
-            durable.next_if(|cell| cell.name < first).or_else(|| {
-                durable.next_if(|cell| cell.name == first);
-                staged.next()
-            })
-        });
-        merged.take_while(move |cell| cell.name.starts_with(&prefix))
+        let start = after.map_or(Bound::Included(prefix), Bound::Excluded);
+        let rows = self.staged.starting_at(self.replica.table(), space, start);
+        let prefix = Name::from_slice(prefix);
+        rows.take_while(move |row| row.name.starts_with(&prefix)).map(Cell::of)
+    }
+
+    fn cell(self, space: Space, name: &[u8]) -> Option<Cell<'a>> {
+        let row = self.staged.row(space, name);
+        row.or_else(|| self.replica.table().row(space, name)).map(Cell::of)
     }
 }
 
 impl Head<'_> {
-    /// The deadline in the expiry record, which claims may extend. A later value cancels it.
+    /// The deadline in the expiry record, which claims may extend. A later value cancels it,
+    /// unless that stores a deadline of its own.
     pub(crate) fn recorded_deadline(self) -> Option<i64> {
         let expiry = self.expiry?;
-        if self.value.is_some_and(|value| value.time > expiry.time) {
+        if self.stored_ms.is_none() && self.value.is_some_and(|value| value.time > expiry.time) {
             return None;
         }
         Some(i64::from_le_bytes(expiry.value?.try_into().ok()?))
@@ -401,16 +357,9 @@ impl Head<'_> {
 }
 
 impl<'a> Cell<'a> {
-    const fn of_row(row: Row<'a>) -> Self {
+    #[inline]
+    const fn of(row: Row<'a>) -> Self {
         Self { name: row.name, time: row.stamp.time, value: row.value }
-    }
-
-    fn of(change: &'a Change) -> Self {
-        Self {
-            name: &change.key.name,
-            time: change.entry.stamp.time,
-            value: change.entry.value.as_deref(),
-        }
     }
 }
 
@@ -421,18 +370,14 @@ pub fn is_expiry_record(key: &Key) -> bool {
     key.space == Space::Wish && prefixes.iter().any(|it| key.name.starts_with(it))
 }
 
-pub(crate) fn expiry_name(key: &[u8]) -> Vec<u8> {
-    [EXPIRY_PREFIX, key].concat()
-}
-
-fn durable_count(view: View<'_>, space: Space) -> usize {
-    view.replica.table().live(space)
+#[inline]
+pub(crate) fn expiry_name(key: &[u8]) -> Name {
+    concat(EXPIRY_PREFIX, key)
 }
 
 /// Whether the keyspace has no counter, set, hash or expiry.
 pub(crate) fn has_only_values(view: View<'_>) -> bool {
     ![Space::Count, Space::Member].into_iter().any(|it| view.has_any(it))
-        && [EXPIRY_PREFIX, RENEWAL_PREFIX, HASH_PREFIX]
-            .into_iter()
-            .all(|it| view.range(Space::Wish, it.into(), None).next().is_none())
+        && !view.has(Kind::Field)
+        && !view.has_expiries()
 }

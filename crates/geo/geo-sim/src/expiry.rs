@@ -49,13 +49,14 @@ impl Run<'_> {
         if prng.chance(2, 5) {
             return self.check_guarantees(&mut prng, &all);
         }
-        match prng.below(if all.len() > 1 { 7 } else { 1 }) {
+        match prng.below(if all.len() > 1 { 8 } else { 1 }) {
             0 => self.join_with_wrong_clock(&mut prng, all),
             1 => self.step_clock(&mut prng, &all),
             2 => self.lose_region(&all),
             3 => self.restart_in_isolation(&mut prng, &all),
             4 => self.interrupt_transfer(&mut prng, &all),
             5 => self.overload_link(&all),
+            6 => self.delete_in_outage(&all),
             _ => self.race(&mut prng, &all),
         }
     }
@@ -134,7 +135,8 @@ impl Run<'_> {
         self.redis(all[1], "PEXPIRE extended 1")?;
         self.pass(10 * SECOND)?;
         for (number, region) in all[1..].iter().cycle().take(6).enumerate() {
-            self.redis(*region, &format!("SET brief{number} v PX 500"))?;
+            let strings = "SET brief# v PX 500; SET briefer# v; PEXPIRE briefer# 500";
+            self.redis(*region, &strings.replace('#', &number.to_string()))?;
             let writes = "HSET hash# f v; HINCRBY hash# n 1; SADD set# 1 2 3 4 5 6; INCR hit#";
             let expiries = "PEXPIRE hash# 500; PEXPIRE set# 500; PEXPIRE hit# 500";
             let commands = format!("{writes}; {expiries}").replace('#', &number.to_string());
@@ -150,7 +152,7 @@ impl Run<'_> {
         for (space, prefix) in [
             (Space::Wish, &b"\0\xfa"[..]),
             (Space::Wish, b"\0\xfb\x04h"),
-            (Space::Wish, b"\0\xfebrief"),
+            (Space::Wish, b"\0\xfb\x08briefer"),
             (Space::Member, b"\x04set"),
             (Space::Count, b"\x04hit"),
         ] {
@@ -162,6 +164,35 @@ impl Run<'_> {
         self.wait_until(RECLAIMED, |run| Ok(holds_none(run, all, Space::Wish, b"\0\xfe")))?;
         self.expect(all, "SCARD old; SCARD set0; EXISTS hash0 set5 hit3", &[2..=2, 1..=1, 0..=0])?;
         self.expect(all, "TTL extended; EXISTS brief0 brief5", &[-1..=-1, 0..=0])
+    }
+
+    /// While a region is away, the others delete so much that they collect the tombstones without it.
+    fn delete_in_outage(&mut self, all: &[NodeId]) -> Result<(), Violation> {
+        let commands = "SET shared v; INCRBY hits 5; SADD tags a b; SET stays v";
+        self.redis(all[0], commands)?;
+        self.expect(all, "EXISTS shared hits tags stays", &[4..=4])?;
+        self.pass(3 * SECOND)?;
+        self.isolate(all);
+        self.redis(all[0], "SET unseen v; INCR hits; SADD tags c")?;
+        self.pass(6 * SECOND)?;
+        self.redis(all[1], "DEL shared hits tags")?;
+        for (number, region) in all[1..].iter().cycle().take(6).enumerate() {
+            let keys: Vec<_> = (0..10).map(|it| format!("brief{number}.{it}")).collect();
+            let (pairs, keys) = (keys.join(" v "), keys.join(" "));
+            self.redis(*region, &format!("MSET {pairs} v; INCR n{number}; DEL {keys} n{number}"))?;
+        }
+        self.pass(5 * SECOND)?;
+        self.wait_until("tombstones are collected in an outage", |run| {
+            let tables = all[1..].iter().filter_map(|it| run.world.act(*it, Node::tables));
+            Ok(tables.flatten().all(|it| it.rows(Space::Value, b"brief", None).count() < 40))
+        })?;
+        self.world.network_mut().heal();
+        let query = "EXISTS shared brief0.0 n0; EXISTS stays unseen; GET hits; SCARD tags";
+        for _ in 0..2 {
+            self.expect(all, query, &[0..=0, 2..=2, 1..=1, 1..=1])?;
+            self.pass(10 * SECOND)?;
+        }
+        Ok(())
     }
 
     /// Two regions' overlapping transactions take many packets, while links and regions fail.

@@ -7,12 +7,14 @@ use core::time::Duration;
 
 use geo_core::{CLAIM_PREFIX, Change, EXPIRY_PREFIX, HASH_PREFIX, Space, Table, Warning};
 use sim::Violation;
+use sim::scenario::catch;
 use stdx::{Instant, NodeId, Prng};
 
 use crate::disasters::{HOUR_MS, set_clock};
 use crate::expiry::SECOND;
-use crate::node::{Node, true_ms};
-use crate::run::Run;
+use crate::node::{Node, members, true_ms};
+use crate::run::{Run, end_trouble};
+use crate::scenario::Scenario;
 
 const SHOWN: &str = "a right clock shows every write until its deadline";
 const NOT_EARLY: &str = "a region that has heard a peer sets no early deadline";
@@ -46,6 +48,23 @@ struct Model {
     has_late_deadlines: bool,
 }
 
+/// Runs only the history of this module, in the store of a scenario. Internal.
+///
+/// # Errors
+///
+/// Returns the violated guarantee.
+#[doc(hidden)]
+pub fn run_guarantees(scenario: &Scenario) -> Result<(), Violation> {
+    let mut run = Run::new(scenario);
+    catch(|| {
+        run.add_regions();
+        end_trouble(&mut run.world, scenario.disk);
+        run.pass(15 * SECOND)?;
+        let all = members(&mut run.world);
+        run.check_guarantees(&mut Prng::from_seed(!scenario.seed), &all)
+    })
+}
+
 impl Run<'_> {
     pub(crate) fn check_guarantees(
         &mut self,
@@ -63,12 +82,7 @@ impl Run<'_> {
                     others.for_each(|other| self.world.network_mut().cut(region, *other));
                 }
                 1 => self.world.network_mut().heal(),
-                // A slow clock cannot tell a suspension from its own correction.
-                2 if model.error_ms >= 0 || region != all[0] => {
-                    let duration = prng.duration(4 * SECOND..40 * SECOND);
-                    self.world.act(region, |node, context| node.suspend(context, duration));
-                    self.pass(duration + SECOND)?;
-                }
+                2 => self.suspend(prng, &model, region)?,
                 // A slow clock that hears no peer after a start sets early deadlines.
                 3 if model.error_ms >= 0 && !(may_be_wrong && region == all[0]) => {
                     self.restart(prng, region)?;
@@ -156,6 +170,18 @@ impl Run<'_> {
             }
         }
         Ok(())
+    }
+
+    fn suspend(&mut self, prng: &mut Prng, model: &Model, region: NodeId) -> Result<(), Violation> {
+        // No region can notice a step back that a suspension undoes within one tick. Nor can it tell
+        // a suspension as long as its clock's error from the correction of that clock.
+        self.pass(SECOND)?;
+        let mut duration = prng.duration(4 * SECOND..40 * SECOND);
+        if duration.abs_diff(Duration::from_millis(model.error_ms.unsigned_abs())) < MARGIN {
+            duration += 2 * MARGIN;
+        }
+        self.world.act(region, |node, context| node.suspend(context, duration));
+        self.pass(duration + SECOND)
     }
 
     fn restart(&mut self, prng: &mut Prng, region: NodeId) -> Result<(), Violation> {

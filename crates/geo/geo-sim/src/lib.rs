@@ -27,6 +27,8 @@ mod sandbox;
 mod scenario;
 mod swarm;
 
+#[doc(hidden)]
+pub use guarantees::run_guarantees;
 pub use resurrection::{Tombstones, delete_during_partition};
 pub use run::{Summary, run, run_with};
 pub use scenario::{Plant, Scenario};

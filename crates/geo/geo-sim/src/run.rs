@@ -215,7 +215,7 @@ fn start(world: &mut World<Node, Task>, node: NodeId) -> Result<(), Violation> {
 }
 
 /// Ends all faults: every node runs, is connected, and has a correct clock and a fast disk.
-fn end_trouble(world: &mut World<Node, Task>, disk_options: DiskOptions) {
+pub(crate) fn end_trouble(world: &mut World<Node, Task>, disk_options: DiskOptions) {
     let text = "Fault injection ends and clients stop. All regions must now converge.";
     world.narrate(Topic::Story, None, || text.to_owned());
     world.network_mut().heal();

@@ -24,8 +24,8 @@ use crate::data_dir::{DataDir, PlaceError};
 use crate::journal::JournalError;
 use crate::proto as pb;
 
-/// The last byte is the version.
-const MAGIC: &[u8; 8] = b"KTGEOBK\x01";
+/// The last byte is the version. Version 1 has the same layout, but no generations of keys.
+const MAGIC: &[u8; 8] = b"KTGEOBK\x02";
 
 /// The records after the first are the body of a checkpoint file of this version.
 const CHECKPOINT_MAGIC: &[u8; 8] = b"KTGEO\0\0\x01";
@@ -196,7 +196,7 @@ fn verify(source: impl Read, body: &mut impl Write) -> Result<Summary, BackupErr
     };
     match read(8)?.split_last() {
         Some((_, name)) if name != &MAGIC[..7] => return Err(BackupError::Foreign),
-        Some((version, _)) if *version != MAGIC[7] => return Err(BackupError::Newer),
+        Some((version, _)) if !(1..=MAGIC[7]).contains(version) => return Err(BackupError::Newer),
         Some(_) => {}
         None => return Err(BackupError::Foreign),
     }

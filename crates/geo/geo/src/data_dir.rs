@@ -15,10 +15,10 @@ use crate::journal::JournalError;
 
 const NAME: &str = "GEO";
 const PROOF_NAME: &str = "place";
-/// A program that wrote version 1 would miss spending that is recorded in per-writer parts of
-/// accounts, so opening a directory raises its version.
-const FIRST_LINE: &str = "kontiki geo 2";
-const FIRST_LINE_1: &str = "kontiki geo 1";
+/// Opening a directory raises its version, so that no earlier program misreads it. One that wrote
+/// version 1 would miss the per-writer parts of accounts, and one that wrote 2 the generations.
+const FIRST_LINE: &str = "kontiki geo 3";
+const EARLIER_FIRST_LINES: [&str; 2] = ["kontiki geo 1", "kontiki geo 2"];
 
 /// The reason why a directory cannot be used.
 #[derive(Debug, Error)]
@@ -76,7 +76,8 @@ impl DataDir {
         };
         let mut lines = text.lines();
         let version = lines.next();
-        let is_known = matches!(version, Some(FIRST_LINE | FIRST_LINE_1));
+        let is_known =
+            version.is_some_and(|it| it == FIRST_LINE || EARLIER_FIRST_LINES.contains(&it));
         let mut field = |name| lines.next().and_then(|line| line.strip_prefix(name));
         let (Some(found), Some(writer), Some(proof)) =
             (field("region "), field("writer "), field("place "))
@@ -153,9 +154,11 @@ mod tests {
         assert_eq!((again.is_proven, again.writer), (true, 3));
 
         let text = fs::read_to_string(one.join(NAME)).unwrap();
-        fs::write(one.join(NAME), text.replace(FIRST_LINE, FIRST_LINE_1)).unwrap();
-        assert!(open(&one, "eu", 4).is_proven, "an upgrade keeps the proof");
-        assert_eq!(fs::read_to_string(one.join(NAME)).unwrap(), text);
+        for earlier in EARLIER_FIRST_LINES {
+            fs::write(one.join(NAME), text.replace(FIRST_LINE, earlier)).unwrap();
+            assert!(open(&one, "eu", 4).is_proven, "an upgrade keeps the proof");
+            assert_eq!(fs::read_to_string(one.join(NAME)).unwrap(), text);
+        }
 
         fs::create_dir(&two).unwrap();
         for name in [NAME, PROOF_NAME] {

@@ -5,7 +5,7 @@ use core::time::Duration;
 use actors::{ActorRef, AskError, Reply};
 use bytes::Bytes;
 use geo_core::{AccountError, CONTACT_WAIT, Session};
-use geo_redis::Keyspace;
+use geo_redis::{KeyCount, Keyspace};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -97,6 +97,22 @@ impl Local {
         let ran = self.transact_with(mode, None, |result, keys| *result = Some(run(keys)));
         let (result, outcome) = ran.await.ok_or(Refusal::Unknown)?;
         outcome.and_then(|()| result.ok_or(Refusal::Unknown))
+    }
+
+    /// The number of Redis keys, and of those that have an expiry: from the last count, or from a
+    /// new one, between whose steps the actor serves other clients.
+    pub(crate) async fn key_counts(&self, is_exact: bool) -> Result<(usize, usize), Refusal> {
+        let mut count = KeyCount::default();
+        loop {
+            let step = self.transact(Mode::Read, move |keys| match is_exact {
+                true => (keys.view().count_more(&mut count), count),
+                false => (Some(keys.recent_key_counts()), count),
+            });
+            match step.await? {
+                (Some(counts), _) => return Ok(counts),
+                (None, next) => count = next,
+            }
+        }
     }
 
     /// The approximate memory of the region's tombstones; 0 while its first actor starts.

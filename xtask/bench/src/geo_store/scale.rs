@@ -13,7 +13,7 @@ use anyhow::{Result, ensure};
 use xtask::sh;
 
 use crate::measure::{RedisLoad, Tools};
-use crate::process::{Server, resident_bytes};
+use crate::process::{Server, cpu_time, resident_bytes, wait_until_idle};
 use crate::report::{Row, Table, median, number};
 use crate::systems::{clean, free_ports};
 use crate::{BenchArgs, build_kontiki, version_of};
@@ -28,11 +28,16 @@ const STRIDE: u64 = 611_953;
 const REST: Duration = Duration::from_secs(10);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// The commands of session stores and rate limiters, by name. Each list runs on a new server.
-const APPLICATIONS: [&[(&str, &str)]; 3] = [
+const APPLICATIONS: [&[(&str, &str)]; 4] = [
+    &[("SET", "SET key:__rand_int__ VALUE")],
     &[("SET EX", "SET key:__rand_int__ VALUE EX 3600"), ("GET with a TTL", "GET key:__rand_int__")],
     &[("INCR", "INCR key:__rand_int__")],
     &[("HSET", "HSET key:__rand_int__ field VALUE")],
 ];
+/// The target for the CPU time of the first command of each list, relative to Valkey's.
+const CPU_RATIO_MAX: f64 = 1.3;
+/// The headline is a rate, because the summary takes a larger ratio for a better one.
+const HEADLINE: &str = "mean of SET, SET EX, INCR and HSET, operations per CPU second";
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum System {
@@ -74,8 +79,8 @@ pub(super) fn run(args: &BenchArgs, directory: &Path) -> Result<Table> {
             bench.restart(system)?;
             bench.load(system, true, with_memory)?;
             bench.load(system, false, false)?;
-            bench.applications(system)?;
         }
+        bench.applications()?;
     }
     for system in [4, 16, 64].map(System::Kontiki) {
         let server = bench.start_with_keys(system, true, bench.keys)?;
@@ -92,13 +97,14 @@ pub(super) fn run(args: &BenchArgs, directory: &Path) -> Result<Table> {
     })
 }
 
-/// The rows of the summary. Only throughput with fsync is measured.
+/// The rows of the summary. Only the loads with fsync are measured.
 pub(super) fn headlines(args: &BenchArgs, directory: &Path) -> Result<Vec<Row>> {
     let mut bench = Bench::new(args, directory)?;
     for _ in 0..args.rounds {
         for system in bench.systems.clone() {
             bench.load(system, true, false)?;
         }
+        bench.applications()?;
     }
     clean(&bench.directory)?;
     Ok(bench.rows())
@@ -227,8 +233,12 @@ impl Bench {
         Ok(())
     }
 
-    fn applications(&mut self, system: System) -> Result<()> {
-        for commands in APPLICATIONS {
+    /// The systems alternate, so that a change of the machine's speed affects both.
+    fn applications(&mut self) -> Result<()> {
+        let systems = self.systems.clone();
+        let runs =
+            APPLICATIONS.iter().flat_map(|it| systems.iter().map(move |system| (*it, *system)));
+        for (commands, system) in runs {
             let server = self.start_with_keys(system, true, 1)?;
             exchange(self.port, 1, ("*2\r\n$3\r\nDEL", ""), ":1\r\n")?;
             for &(command, line) in commands {
@@ -241,20 +251,43 @@ impl Bench {
                     value_bytes: VALUE_BYTES,
                 };
                 let line = line.replace("VALUE", &"v".repeat(VALUE_BYTES as usize));
-                let sample =
-                    self.tools.redis_benchmark_of(&server.pids(), self.port, &load, &line)?;
+                let pids = server.pids();
+                let before = cpu_time(&pids);
+                let sample = self.tools.redis_benchmark_of(&pids, self.port, &load, &line)?;
+                // The hub merges the last writes after their replies.
+                wait_until_idle(&pids);
+                let cpu_us = cpu_time(&pids).saturating_sub(before).as_secs_f64() * 1e6;
+                self.note(system, Figure::Cpu(command, true), cpu_us / load.requests as f64);
                 self.note(system, Figure::Rate(command, true), sample.per_second);
             }
         }
         Ok(())
     }
 
-    fn rows(&self) -> Vec<Row> {
-        let pair = |actors, figure| {
-            let of = |system| median(self.samples.get(&(system, figure))?.clone());
-            (of(System::Kontiki(actors)), of(System::Valkey))
+    /// The medians of Kontiki with this many actors, and of Valkey.
+    fn pair(&self, actors: u8, figure: Figure) -> (Option<f64>, Option<f64>) {
+        let of = |system| median(self.samples.get(&(system, figure))?.clone());
+        (of(System::Kontiki(actors)), of(System::Valkey))
+    }
+
+    /// The geometric mean of the writes of [`APPLICATIONS`], and then the CPU time of each.
+    fn cpu_rows(&self) -> Vec<Row> {
+        let writes = APPLICATIONS.map(|it| (it[0].0, self.pair(1, Figure::Cpu(it[0].0, true))));
+        let rate = |times_us: [Option<f64>; 4]| {
+            Some(1e6 / times_us.into_iter().product::<Option<f64>>()?.powf(0.25))
         };
-        let mut rows = Vec::new();
+        let rates = (rate(writes.map(|it| it.1.0)), rate(writes.map(|it| it.1.1)));
+        let aim = (100.0 / CPU_RATIO_MAX).round() / 100.0;
+        let each = writes.map(|(command, pair)| {
+            let what = format!("CPU time of {command}, pipelines of 16, fsync");
+            Row::at_most(&what, pair, "Valkey", "us").with_ratio_at_most(CPU_RATIO_MAX)
+        });
+        core::iter::once(Row::at_least(HEADLINE, rates, "Valkey", aim)).chain(each).collect()
+    }
+
+    fn rows(&self) -> Vec<Row> {
+        let pair = |actors, figure| self.pair(actors, figure);
+        let mut rows = self.cpu_rows();
         for (what, actors, figure) in [
             ("memory, 1 actor", 1, Figure::Memory),
             ("memory, 4 actors", 4, Figure::Memory),
@@ -300,7 +333,8 @@ impl Bench {
              acknowledge it (`--data-dir`; `--appendfsync always`), or have no persistence.\n\
              The load is redis-benchmark with 50 connections and pipelines of 64. Memory\n\
              is the resident set {} s after the last request, measured once. A restart\n\
-             follows `kill -9` and ends with the first successful read.",
+             follows `kill -9` and ends with the first successful read. The loads with\n\
+             pipelines of 16 have a tenth of the keys, and their mean is geometric.",
             version.unwrap_or("(not installed)"),
             number(Some(self.keys as f64)),
             REST.as_secs(),

@@ -44,6 +44,8 @@ pub(super) enum Ignored {
     Namesake,
     /// It treats this region as a member, but has not sent its address.
     Unintroduced,
+    /// It runs a release that cannot read the store's data.
+    Outdated,
 }
 
 impl Peer {
@@ -80,6 +82,11 @@ impl Membership {
             ignored.insert(key, moment.now);
         }
     }
+
+    /// Whether a region has recently been refused for its release.
+    pub(super) fn is_outdated(&self, region: &str) -> bool {
+        self.ignored.keys().any(|(name, why)| **name == *region && *why == Ignored::Outdated)
+    }
 }
 
 impl Region {
@@ -103,6 +110,11 @@ pub(super) fn admit(
     }
     if packet.from == hub.config.region {
         on_own_name(hub, moment, packet, marks);
+        return false;
+    }
+    if !marks.is_some_and(|it| it.reads_generations) && hub.may_have_generations() {
+        // It knows no rejection for this reason. Without an answer, it waits as in a partition.
+        hub.membership.ignore(moment, &packet.from, Ignored::Outdated);
         return false;
     }
     let peer = hub.peers.get(&packet.from);

@@ -2,8 +2,10 @@
 //!
 //! Reads use the system clock. The write clock is the system clock or, if that is later, the lower
 //! median of the reachable peers' system clocks and its own previous value, all advanced by the
-//! monotonic clock. It is never behind the system clock, so a suspension cannot hold it back, and a
-//! step back cannot make a deadline early. Packets carry an echo, which yields each peer's offset.
+//! monotonic clock. A step back of the system clock does not move it, and a step forward does, since
+//! that may be a suspension. So neither makes a deadline early.
+//!
+//! Packets carry an echo, which yields each peer's offset.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -16,6 +16,7 @@ use crate::region::peer::Peer;
 use crate::region::{Access, Region, Warning};
 use crate::share::Horizon;
 use crate::stamp::Incarnation;
+use crate::table::Kind;
 use crate::vector::Vector;
 
 /// Exceeds the time in which a silent region is noticed, plus [`LAG_MS_MAX`].
@@ -52,8 +53,8 @@ pub(super) fn advance(hub: &mut Region, moment: Moment) {
     if sample_horizon(hub, moment, time_ms).is_none() {
         hub.reset_horizon();
     }
-    let may_reclaim =
-        [Space::Wish, Space::Count, Space::Member].iter().any(|it| hub.table.live(*it) > 0);
+    let may_reclaim = hub.table.has(Kind::Timed)
+        || [Space::Wish, Space::Count, Space::Member].iter().any(|it| hub.table.live(*it) > 0);
     if let Some(first) = hub.actors.first_mut() {
         first.asked |= may_reclaim && hub.horizons.current != before;
     }
@@ -98,7 +99,9 @@ fn sample_horizon(hub: &mut Region, moment: Moment, time_ms: u64) -> Option<()> 
     let mut held = reachable().filter_map(|(name, _)| hub.transfers.get(name));
     held.all(|it| moment.now.since(it.since) <= Duration::from_millis(LAG_MS_MAX)).then_some(())?;
     // Any other warning is about a region whose writes may be missing.
-    let is_harmless = |it: &Warning| matches!(it, Warning::OtherStore(_) | Warning::ClockOff(_));
+    let is_harmless = |it: &Warning| {
+        matches!(it, Warning::OtherStore(_) | Warning::Outdated(_) | Warning::ClockOff(_))
+    };
     let is_whole = hub.warnings(moment).iter().all(is_harmless);
     let sample = Horizon {
         time_ms,

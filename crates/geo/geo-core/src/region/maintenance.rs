@@ -4,13 +4,11 @@ use core::time::Duration;
 
 use stdx::Instant;
 
-use crate::change::Key;
 use crate::codec::Record;
 use crate::moment::Moment;
 use crate::planted::planted;
 use crate::region::peer::{Peer, Seed};
-use crate::region::{Region, horizon, members, packets, repair, sessions};
-use crate::share::BACKLOG_DIVISOR;
+use crate::region::{Region, horizon, members, outage, packets, repair, sessions};
 use crate::stamp::Stamp;
 use crate::vector::Vector;
 
@@ -18,7 +16,7 @@ use crate::vector::Vector;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Tombstones collected in one round.
-const COLLECTED_MAX: usize = 100_000;
+pub(super) const COLLECTED_MAX: usize = 100_000;
 /// Overwritten tombstones that may stay in the queue, besides one for each current tombstone.
 const SUPERSEDED_MAX: usize = 1_024;
 
@@ -124,7 +122,7 @@ fn collect(hub: &mut Region, now: Instant) {
     if !hub.pending_records.is_empty() || !hub.seeds.iter().all(|seed| is_tracked(hub, seed)) {
         return;
     }
-    let (mut dropped, mut orphans) = (collect_evictions(hub, now), Vec::new());
+    let (mut dropped, mut orphans) = (outage::collectable(hub, now), Vec::new());
     while dropped.len() + orphans.len() < COLLECTED_MAX
         && let Some(tombstone) = hub.tombstones.front()
     {
@@ -169,48 +167,6 @@ fn collect(hub: &mut Region, now: Instant) {
     hub.records.push_back((hub.tickets, record));
 }
 
-/// The evictions to collect without the unreachable regions. Those then need a full resync, so
-/// this starts only once the evictions are a good part of the table.
-fn collect_evictions(hub: &mut Region, now: Instant) -> Vec<(Key, Stamp)> {
-    let mut dropped = Vec::new();
-    if hub.peers.values().all(|it| it.is_reachable(now)) {
-        hub.tombstones.append(&mut hub.evictions);
-    }
-    let absent = hub.horizons.current.as_ref().and_then(|it| it.absent.as_ref());
-    let is_due = hub.evictions.len() > hub.table.len() / BACKLOG_DIVISOR;
-    let Some(absent) = absent.filter(|_| is_due) else {
-        return dropped;
-    };
-    while dropped.len() < COLLECTED_MAX
-        && let Some(eviction) = hub.evictions.front()
-    {
-        let (key, stamp) = (&eviction.key, eviction.entry.stamp);
-        if absent.covers(stamp) || !hub.known.covers(stamp) {
-            hub.tombstones.push_back(eviction.clone());
-        } else if hub.table.row(key.space, &key.name).is_some_and(|it| it.stamp == stamp)
-            && let Some(position) = hub.table.position_of(key)
-        {
-            let is_settled = |peer: &Peer| {
-                if peer.known.covers(stamp) {
-                    peer.out.confirmed >= position
-                } else {
-                    !peer.is_reachable(now)
-                }
-            };
-            if !is_at_actors(hub, stamp, position) || !hub.peers.values().all(is_settled) {
-                break;
-            }
-            dropped.push((key.clone(), stamp));
-        }
-        hub.evictions.pop_front();
-    }
-    // Only a new session can be a full resync.
-    for peer in hub.peers.values_mut().filter(|it| !it.is_reachable(now)) {
-        peer.out.restart_from(peer.out.confirmed);
-    }
-    dropped
-}
-
 /// Whether collection already waits for the region at a `--join` address.
 fn is_tracked(hub: &Region, seed: &Seed) -> bool {
     let address = Some(&seed.address);
@@ -223,7 +179,7 @@ fn is_everywhere(hub: &Region, stamp: Stamp, position: u64) -> bool {
         && (planted!(hub.config, EarlyCollection) || hub.peers.values().all(has))
 }
 
-fn is_at_actors(hub: &Region, stamp: Stamp, position: u64) -> bool {
+pub(super) fn is_at_actors(hub: &Region, stamp: Stamp, position: u64) -> bool {
     hub.actors.iter().all(|actor| {
         actor.has_joined && actor.taken_through >= position && actor.clear >= stamp.time
     })

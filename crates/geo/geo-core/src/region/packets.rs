@@ -226,6 +226,10 @@ fn deleted_at_sender(
         }
         // A tombstone with the write's own stamp beats that write, and no newer one.
         entry.value = None;
+        if entry.stamp.origin.life() == hub.config.life {
+            // The actor that made the write hears of its end only as an eviction.
+            entry.seen = entry.stamp.time;
+        }
         Some(Change::new(key, entry))
     });
     gone.collect()
@@ -236,7 +240,8 @@ pub(super) fn send(hub: &mut Region, moment: Moment) {
     dial(hub, moment);
     let reachable = hub.peers.values().filter(|peer| peer.is_reachable(moment.now));
     let hears: Vec<Incarnation> = reachable.filter_map(|peer| peer.incarnation).collect();
-    for name in hub.peers.keys().cloned().collect::<Vec<_>>() {
+    let names = hub.peers.keys().filter(|name| !hub.membership.is_outdated(name));
+    for name in names.cloned().collect::<Vec<_>>() {
         if let Some((address, packet)) = compose(hub, &name, moment, &hears) {
             let peer = &hub.peers[&name];
             // A silent peer may have been replaced by an earlier release.
@@ -284,6 +289,7 @@ fn marks(hub: &Region, moment: Moment) -> Marks {
         is_clock_suspect: hub.clocks.is_behind(moment.wall_ms),
         reads_time: true,
         reads_generations: true,
+        has_generations: hub.may_have_generations(),
         has_transactions: has_transactions(&hub.table),
         ..Marks::default()
     }
@@ -300,7 +306,8 @@ fn compose(
     moment: Moment,
     hears: &[Incarnation],
 ) -> Option<(Box<str>, Packet)> {
-    let data = if hub.is_torn() { None } else { fill(hub, name, moment) };
+    let can_read = hub.peers.get(name)?.reads_generations || !hub.may_have_generations();
+    let data = if can_read && !hub.is_torn() { fill(hub, name, moment) } else { None };
     let peer = hub.peers.get(name)?;
     let address = peer.address.clone()?;
     let is_quiet = |at| moment.now.since(at) >= HEARTBEAT;

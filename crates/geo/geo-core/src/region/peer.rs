@@ -73,6 +73,8 @@ pub(super) struct Peer {
     pub(super) reads_time: bool,
     /// Its release is later than `76200ece`.
     pub(super) reads_generations: bool,
+    /// It has said that the store has generations, which may precede the key that says so.
+    pub(super) has_generations: bool,
     /// The incarnations from which it receives directly.
     pub(super) hears: Vec<Incarnation>,
     pub(super) last_packet_at: Option<Instant>,
@@ -247,6 +249,7 @@ impl Peer {
         }
         self.contests_us = marks.is_contested;
         (self.reads_time, self.reads_generations) = (marks.reads_time, marks.reads_generations);
+        self.has_generations = marks.has_generations;
         let Some(hello) = &packet.hello else {
             return;
         };

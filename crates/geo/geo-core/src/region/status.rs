@@ -87,6 +87,8 @@ pub enum Warning {
     DiskStalled,
     /// The named region's wall clock is more than 10 s from the others, or from the write clock.
     ClockOff(Box<str>),
+    /// The named region runs a release that cannot read this store's data.
+    Outdated(Box<str>),
 }
 
 impl fmt::Display for Warning {
@@ -112,6 +114,11 @@ impl fmt::Display for Warning {
                 f,
                 "region {name} lists this one as a member but has not sent its address: \
                  if this persists, restart this region with --join"
+            ),
+            Self::Outdated(name) => write!(
+                f,
+                "region {name} runs an earlier release, which cannot read this store's data, so \
+                 nothing is replicated with it: upgrade it"
             ),
             Self::DiskStalled => f.write_str(
                 "the disk has not answered for 3 s: writes wait, and other regions see this one \
@@ -147,6 +154,7 @@ impl Region {
             Ignored::OtherStore => Warning::OtherStore(name.clone()),
             Ignored::Namesake => Warning::Namesake(name.clone()),
             Ignored::Unintroduced => Warning::Unintroduced(name.clone()),
+            Ignored::Outdated => Warning::Outdated(name.clone()),
         }));
         let mut distant = Vec::new();
         for (name, peer) in &self.peers {

@@ -1,6 +1,7 @@
-//! Records in the store whether every region can read the generations of keys.
+//! Records in the store that every region can read the generations of keys.
 //!
-//! The answer is durable, so a region that restarts during a partition still knows it.
+//! The answer is durable, so a region that restarts during a partition still knows it. It is also
+//! final: a region of an earlier release would misread the data, and is refused until it is upgraded.
 
 use bytes::Bytes;
 
@@ -9,27 +10,26 @@ use crate::moment::Moment;
 use crate::region::standing::Standing;
 use crate::region::{Access, Region};
 
-/// Enables generations once every region has announced them, and disables them if one does not.
+impl Region {
+    /// Whether its feed may contain generations.
+    pub(super) fn may_have_generations(&self) -> bool {
+        has_generations(&self.table) || self.peers.values().any(|it| it.has_generations)
+    }
+}
+
+/// Enables generations once every region has announced them.
 pub(super) fn announce(hub: &mut Region, moment: Moment) {
-    let mut reachable = hub.peers.values().filter(|it| it.is_reachable(moment.now));
-    let value: &[u8] = if has_generations(&hub.table) {
-        if reachable.all(|it| it.reads_generations) {
-            return;
-        }
-        &[0]
-    } else {
-        let is_unanimous = reachable.filter(|it| it.reads_generations).count() == hub.peers.len();
-        let knows_all = hub.membership.standing != Standing::Joining
-            && !hub.seeds.iter().any(|it| hub.awaits(it));
-        if !is_unanimous || !knows_all {
-            return;
-        }
-        &[1]
-    };
+    let is_unanimous =
+        hub.peers.values().all(|it| it.is_reachable(moment.now) && it.reads_generations);
+    let knows_all =
+        hub.membership.standing != Standing::Joining && !hub.seeds.iter().any(|it| hub.awaits(it));
+    if has_generations(&hub.table) || !is_unanimous || !knows_all {
+        return;
+    }
     let key = generations_key();
     let mut pending = hub.pending_records.iter().filter_map(|it| it.changes.first());
     if hub.access() != Access::NameTaken && !pending.any(|it| it.row().name == key.name) {
-        let change = hub.write(moment, key, Some(Bytes::from_static(value)));
+        let change = hub.write(moment, key, Some(Bytes::from_static(&[1])));
         hub.log_changes(vec![change], None);
     }
 }

@@ -53,6 +53,7 @@ pub(super) fn take_table(
 /// Merges a table by comparing every row.
 fn load(replica: &mut Replica, table: Table, seen: &mut impl FnMut(&Key, &Entry)) {
     let former = core::mem::replace(&mut replica.table, table);
+    replica.table.succeed(&former);
     let (mut own, mut kept) = (former.all().peekable(), Vec::new());
     for row in replica.table.all() {
         let key = (row.space, row.name);

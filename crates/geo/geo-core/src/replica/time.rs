@@ -1,6 +1,7 @@
 //! A replica's view of the write clock, and the pace of its hybrid logical clock.
 
-use crate::moment::{AHEAD_MAX_MS, Moment};
+use crate::moment::{AHEAD_MAX_MS, Moment, monotonic_ms, signed};
+use crate::planted::planted;
 use crate::replica::Replica;
 use crate::share::Horizon;
 use crate::stamp::{Stamp, Time};
@@ -19,10 +20,15 @@ impl Replica {
         self.correction_ms = self.correction.at(moment);
         let mut time_ms = self.reference_ms(moment.wall_ms);
         if let Some((then, before_ms)) = self.timed {
-            if let Some(back_ms @ 1..=SLACK_MS) = before_ms.checked_sub(time_ms) {
-                self.correction_ms += back_ms.cast_signed();
-                time_ms = before_ms;
+            let never_goes_back = planted!(self.identity, TimeNeverGoesBack);
+            if never_goes_back || before_ms.saturating_sub(time_ms) <= SLACK_MS {
+                time_ms = time_ms.max(before_ms);
             }
+            if planted!(self.identity, SuspensionIgnored) {
+                let elapsed_ms = monotonic_ms(moment.now) - monotonic_ms(then);
+                time_ms = before_ms.saturating_add_signed(elapsed_ms);
+            }
+            self.correction_ms = signed(time_ms) - signed(moment.wall_ms);
             // After stamps from a clock that was ahead, a plain hybrid logical clock would only
             // count, and the busier region would win every conflict until real time caught up.
             let last = self.clock.last();
@@ -39,6 +45,18 @@ impl Replica {
     #[must_use]
     pub const fn reference_ms(&self, wall_ms: u64) -> u64 {
         wall_ms.saturating_add_signed(self.correction_ms)
+    }
+
+    /// The time by which keys expire at a reading of the wall clock: that reading. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn expiry_ms(&self, wall_ms: u64) -> u64 {
+        if planted!(self.identity, TimeNeverGoesBack) {
+            self.reference_ms(wall_ms)
+        } else {
+            wall_ms
+        }
     }
 
     /// The earliest time of its next write. Internal.

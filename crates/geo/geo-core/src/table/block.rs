@@ -12,8 +12,8 @@ use crate::table::row::{Row, Source};
 
 const BLOCK_BYTES_MAX: usize = 16 << 10;
 
-/// Fewer rows become changes of their own: they are usually followed by a read, which unpacks them.
-const BLOCK_ROWS_MIN: u16 = 4;
+/// Fewer rows become changes of their own, which native operations dereference without unpacking.
+const BLOCK_ROWS_MIN: usize = 4;
 
 /// Collects changes in order, and packs runs of small ones into shared blocks.
 ///
@@ -22,15 +22,15 @@ const BLOCK_ROWS_MIN: u16 = 4;
 #[derive(Debug, Default)]
 pub struct WriteBuffer {
     changes: Vec<Change>,
-    /// The rows that follow `changes`.
-    open: Option<Block>,
+    /// The records and positions of the rows that follow `changes`.
+    records: Vec<u8>,
+    positions: Vec<Position>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Block {
-    space: Space,
-    records: Vec<u8>,
-    rows: u16,
+    records: Box<[u8]>,
+    positions: Box<[Position]>,
     unpacked: OnceLock<Box<[Write]>>,
 }
 
@@ -39,13 +39,14 @@ pub(crate) struct Block {
 pub(crate) struct Position {
     number: u16,
     offset: u16,
+    space: Space,
 }
 
 impl WriteBuffer {
     /// An empty buffer.
     #[must_use]
     pub const fn new() -> Self {
-        Self { changes: Vec::new(), open: None }
+        Self { changes: Vec::new(), records: Vec::new(), positions: Vec::new() }
     }
 
     /// Appends a change as it is.
@@ -60,20 +61,12 @@ impl WriteBuffer {
         if !record::is_inline(row) {
             return self.push(row.to_change());
         }
-        let fits = |block: &Block| {
-            block.space == row.space && block.records.len() + record_bytes(row) <= BLOCK_BYTES_MAX
-        };
-        if !self.open.as_ref().is_none_or(fits) {
+        if self.records.len() + record_bytes(row) > BLOCK_BYTES_MAX {
             self.seal();
         }
-        let block = self.open.get_or_insert_with(|| Block {
-            space: row.space,
-            records: Vec::with_capacity(BLOCK_BYTES_MAX),
-            rows: 0,
-            unpacked: OnceLock::new(),
-        });
-        record::append(&mut block.records, row);
-        block.rows += 1;
+        let (number, offset) = (short(self.positions.len()), short(self.records.len()));
+        self.positions.push(Position { number, offset, space: row.space });
+        record::append(&mut self.records, row);
     }
 
     /// The changes so far. Later rows start a new block.
@@ -85,23 +78,46 @@ impl WriteBuffer {
     /// All changes.
     #[must_use]
     pub fn into_changes(mut self) -> Vec<Change> {
+        self.take()
+    }
+
+    /// Removes all changes, and keeps the memory in which it builds blocks.
+    pub(super) fn take(&mut self) -> Vec<Change> {
         self.seal();
-        self.changes
+        core::mem::take(&mut self.changes)
+    }
+
+    pub(super) const fn len(&self) -> usize {
+        self.changes.len() + self.positions.len()
     }
 
     #[inline]
-    fn seal(&mut self) {
-        let Some(mut block) = self.open.take() else {
-            return;
-        };
-        if block.rows < BLOCK_ROWS_MIN {
-            let rows = block.positions().map(|it| block.row(it, Source::Borrowed));
-            return self.changes.extend(rows.map(|row| row.to_change()));
+    pub(super) fn row(&self, at: usize) -> Row<'_> {
+        match self.changes.get(at) {
+            Some(change) => change.row(),
+            None => self.positions[at - self.changes.len()].row(&self.records, Source::Borrowed),
         }
-        block.records.shrink_to_fit();
-        let block = Arc::new(block);
-        let change = |position| Change::in_block(Arc::clone(&block), position);
-        self.changes.extend(block.positions().map(change));
+    }
+
+    pub(super) fn truncate(&mut self, count: usize) {
+        self.seal();
+        self.changes.truncate(count);
+    }
+
+    fn seal(&mut self) {
+        let (records, positions) = (&self.records[..], &self.positions[..]);
+        if positions.len() < BLOCK_ROWS_MIN {
+            let rows = positions.iter().map(|it| it.row(records, Source::Borrowed));
+            self.changes.extend(rows.map(|row| row.to_change()));
+        } else {
+            let unpacked = OnceLock::new();
+            let block =
+                Arc::new(Block { records: records.into(), positions: positions.into(), unpacked });
+            let change = |position: &Position| Change::in_block(Arc::clone(&block), *position);
+            self.changes.extend(positions.iter().map(change));
+        }
+        self.records.clear();
+        self.positions.clear();
     }
 }
 
@@ -109,7 +125,7 @@ impl Block {
     /// The row of one of its changes.
     #[inline(always)]
     pub(crate) fn row_of<'a>(&'a self, position: Position, change: &'a Change) -> Row<'a> {
-        self.row(position, Source::Block(change))
+        position.row(&self.records, Source::Block(change))
     }
 
     #[inline]
@@ -119,24 +135,21 @@ impl Block {
 
     #[cold]
     pub(crate) fn unpack(&self, position: Position) -> &Write {
-        let rows = self.positions().map(|it| self.row(it, Source::Borrowed));
+        let rows = self.positions.iter().map(|it| it.row(&self.records, Source::Borrowed));
         let writes = rows.map(|row| Write { key: row.to_key(), entry: row.to_entry() });
         &self.unpacked.get_or_init(|| writes.collect())[usize::from(position.number)]
     }
+}
 
+impl Position {
     #[inline(always)]
-    fn row<'a>(&'a self, position: Position, source: Source<'a>) -> Row<'a> {
-        let record = &self.records[position.offset.into()..];
+    fn row<'a>(self, records: &'a [u8], source: Source<'a>) -> Row<'a> {
+        let record = &records[self.offset.into()..];
         record::read(self.space, record, source).expect("a block has no placeholders")
     }
+}
 
-    fn positions(&self) -> impl Iterator<Item = Position> {
-        let mut end = 0;
-        (0..self.rows).map(move |number| {
-            let offset = u16::try_from(end).expect("a block is below 64 KiB");
-            let position = Position { number, offset };
-            end += record_bytes(&self.row(position, Source::Borrowed));
-            position
-        })
-    }
+#[inline]
+fn short(count: usize) -> u16 {
+    u16::try_from(count).expect("a block is below 64 KiB")
 }

@@ -92,6 +92,7 @@ impl Table {
         is_kept: impl Fn(&Row<'_>) -> bool,
     ) {
         assert!(self.has_seed_of(hub));
+        self.removals += 1;
         let keys = core::mem::replace(&mut hub.spaces[space.number()], Keys::new(space));
         let former = core::mem::replace(&mut self.spaces[space.number()], keys);
         let own = former.partitions.iter().filter_map(CowPartition::own);

@@ -40,22 +40,14 @@ pub(super) enum Source<'a> {
 }
 
 impl<'a> Row<'a> {
-    /// The row of a value that is being written.
+    /// A row that is being written.
     #[inline]
-    pub(crate) const fn of_value(
-        name: &'a [u8],
-        stamp: Stamp,
-        seen: Time,
-        value: &'a [u8],
+    pub(crate) const fn borrowed(
+        (space, name): (Space, &'a [u8]),
+        (stamp, seen): (Stamp, Time),
+        value: Option<&'a [u8]>,
     ) -> Self {
-        Self {
-            space: Space::Value,
-            name,
-            stamp,
-            seen,
-            value: Some(value),
-            source: Source::Borrowed,
-        }
+        Self { space, name, stamp, seen, value, source: Source::Borrowed }
     }
 
     /// The row of a change that has an allocation of its own.

@@ -12,6 +12,7 @@ mod idempotency;
 mod laws;
 mod membership;
 mod messages;
+mod outages;
 mod regions;
 mod repairs;
 mod replicas;

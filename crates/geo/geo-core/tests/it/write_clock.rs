@@ -87,6 +87,21 @@ fn a_suspension_counts_at_once() {
     }
 }
 
+#[test]
+fn a_suspension_counts_in_a_region_whose_clock_is_slow() {
+    for suspended_ms in [30_000, 2 * HOUR_MS] {
+        let mut world = store(&["a", "b"]);
+        world.is_cut = true;
+        set_clock(&mut world, "a", -HOUR_MS);
+        assert_time(&mut world, 5, 0);
+        set_clock(&mut world, "a", suspended_ms - HOUR_MS);
+        set_clock(&mut world, "b", suspended_ms);
+        assert_time(&mut world, 5, suspended_ms);
+        set_clock(&mut world, "a", suspended_ms);
+        assert_time(&mut world, 5, suspended_ms);
+    }
+}
+
 fn confirm(world: &mut World, region: &str) -> Result<i64, &'static str> {
     let moment = world.moment_of(region);
     world.pairs.get_mut(region).unwrap().region.confirm_clock(moment)

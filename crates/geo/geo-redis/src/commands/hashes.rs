@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use geo_core::Space;
 use resp::{Encoder, parse_i64};
 
 use super::keys::{Scan, scan_reply};
@@ -13,7 +14,7 @@ use crate::generation::Generation;
 use crate::hash::field_counter;
 use crate::queue::Arguments;
 use crate::scan::Position;
-use crate::view::{Content, View};
+use crate::view::View;
 
 /// What is listed of each field.
 #[derive(Clone, Copy, PartialEq)]
@@ -46,9 +47,16 @@ fn set_fields(
         return Err(wrong_arity(name).into());
     }
     check_size(key, arguments.rest(1).step_by(2), "field")?;
-    let generation = prepare(call, key)?;
-    let mut added = 0;
-    for (field, value) in arguments.rest(1).step_by(2).zip(arguments.rest(2).step_by(2)) {
+    check_type(call.keys.view(), key)?;
+    let (mut added, mut joined) = (0, None);
+    for at in (1..arguments.len()).step_by(2) {
+        let (field, value) = (&arguments[at], &arguments[at + 1]);
+        if replaces && let Some(generation) = call.keys.replace_field(key, field, value) {
+            joined = joined.or(Some(generation));
+            continue;
+        }
+        let generation = joined.map_or_else(|| join(call, key), Ok)?;
+        joined = Some(generation);
         let is_new = call.keys.view().field(key, field).is_none();
         if is_new || replaces {
             call.keys.set_field(key, field, Some((generation, value)));
@@ -61,11 +69,11 @@ fn set_fields(
 pub(super) fn hincrby(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
     let (key, field, by) = (&arguments[0], &arguments[1], integer(&arguments[2])?);
     check_size(key, core::iter::once(field), "field")?;
-    let generation = prepare(call, key)?;
+    check_type(call.keys.view(), key)?;
+    let generation = join(call, key)?;
     let before = call.keys.view().field(key, field).map_or(Some(0), |it| parse_i64(&it.0));
     let before = before.ok_or("ERR hash value is not an integer")?;
     let after = before.checked_add(by).ok_or(OVERFLOW)?;
-    call.keys.has_hashes = true;
     call.keys.add_to(key, &field_counter(key, field), generation, by).ok_or(OVERFLOW)?;
     call.out.integer(after);
     Ok(())
@@ -157,8 +165,7 @@ pub(super) fn hscan(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcom
 }
 
 /// Returns the generation for a new field.
-fn prepare(call: &mut Call<'_, '_>, key: &[u8]) -> Result<Generation, Stop> {
-    check_type(call.keys.view(), key)?;
+fn join(call: &mut Call<'_, '_>, key: &[u8]) -> Result<Generation, Stop> {
     // Its reclaimer would delete an expired hash's expiry, and leave the fields.
     if call.keys.replica.has_old_peer() && !call.keys.exists(key) {
         return Err("ERR hashes need the same release in every region: upgrade the others".into());
@@ -168,12 +175,12 @@ fn prepare(call: &mut Call<'_, '_>, key: &[u8]) -> Result<Generation, Stop> {
 
 /// Fails if a key has another type. A hash may be empty: finding a field passes all removed ones.
 fn check_type(view: View<'_>, key: &[u8]) -> Outcome {
-    let has_members = view.members(key, None).next().is_some();
-    match (View { has_hashes: has_members, ..view }).content_or_set(key) {
-        Content::Set if !has_members => Ok(()),
-        Content::Missing | Content::Hash => Ok(()),
-        Content::Text(_) | Content::Number(_) | Content::Set => Err(WRONG_TYPE.into()),
-    }
+    let is_set = || {
+        view.has_any(Space::Member)
+            && view.members(key, None).next().is_some()
+            && view.fields(key, None).next().is_none()
+    };
+    if view.string(key).is_some() || is_set() { Err(WRONG_TYPE.into()) } else { Ok(()) }
 }
 
 fn fields<'a>(

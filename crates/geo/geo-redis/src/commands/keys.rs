@@ -213,7 +213,8 @@ pub(super) fn keys(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
 }
 
 pub(super) fn dbsize(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Outcome {
-    call.out.count(call.keys.view().key_counts().0);
+    let (keys, _) = call.keys.view().count_more(&mut call.carry.keys).ok_or(Stop::Again)?;
+    call.out.count(keys);
     Ok(())
 }
 

@@ -74,6 +74,10 @@ pub(super) fn set(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome 
     if arguments.len() == 2 {
         return store(call, key, value, None);
     }
+    if arguments.len() == 4 && ["EX", "PX"].iter().any(|it| is(&arguments[2], it)) {
+        let deadline = deadline(call, &arguments[2], &arguments[3])?;
+        return store(call, key, value, Some(deadline));
+    }
     let conditions = ["NX", "XX", "GET"];
     let [nx, xx, get] = conditions.map(|option| arguments.rest(2).any(|word| is(word, option)));
     if nx && xx {
@@ -87,7 +91,7 @@ pub(super) fn set(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome 
     };
     let old = if get { owned_text(call, key)? } else { None };
     let applies = !(nx || xx) || call.keys.view().exists(key) == xx;
-    if applies && nx && value == b"0" && call.keys.replica.has_generations() {
+    if applies && nx && value == b"0" && call.keys.has_generations {
         // Rate limiters open a window like this. A string would overwrite another region's block.
         let generation = call.keys.start(key, deadline.unwrap_or(FOREVER))?;
         call.keys.add_to(key, &Counter::of(key), generation, 0).ok_or(OVERFLOW)?;
@@ -180,8 +184,8 @@ pub(super) fn incr(call: &mut Call<'_, '_>, arguments: Arguments<'_>, sign: i64)
         Content::Missing => None,
     };
     let after = before.unwrap_or(0).checked_add(by).ok_or(OVERFLOW)?;
-    let generation = match before {
-        Some(_) => call.keys.join_counter(key),
+    let generation = match before.and_then(|_| call.keys.join_counter(key)) {
+        Some(generation) => generation,
         None => call.keys.start(key, FOREVER)?,
     };
     call.keys.add_to(key, &Counter::of(key), generation, by).ok_or(OVERFLOW)?;

@@ -8,7 +8,9 @@ use crate::region::{Region, heal};
 const STATE: &str = "KEYS *; DBSIZE; GET a; SMEMBERS a; HGETALL a; PTTL a; GET b; SMEMBERS b; \
                      HGETALL b; PTTL b";
 
-const WRITES: [&str; 17] = [
+const WRITES: [&str; 19] = [
+    "SET _ 3 KEEPTTL",
+    "GETEX _ PX 70",
     "SET _ 0 PX 50 NX",
     "SET _ 1 PX 60",
     "HSET _ f 1 g text",

@@ -45,6 +45,49 @@ fn a_missed_extension_erases_nothing() {
 }
 
 #[test]
+fn a_native_write_to_an_expired_key_erases_nothing() {
+    check(&[
+        "INCRBY k 7; PEXPIRE k 10 | eu 5 EXPIRE k 60 | us 20 geo incr k 1 | 30 GET k | 8",
+        "SET k 7 PX 10 | eu 5 EXPIRE k 60 | us 20 geo incr k 1 | 30 GET k | 8",
+        "SET k 7; PEXPIRE k 10 | eu 5 PERSIST k | us 20 geo incr k 1 | 30 GET k | 8",
+        "INCRBY k 7; PEXPIRE k 10 | eu 5 EXPIRE k 60 | us 20 geo put k 10 | 30 GET k | 17",
+        "geo incr k 7 | eu 1 PEXPIRE k 10 | us 5 geo incr k 1 | 30 DBSIZE | 0",
+        "INCRBY k 7; PEXPIRE k 10 | eu 5 geo incr k 1 | us 20 geo incr k 1 | 30 GET k; TTL k | 1; -1",
+        "INCRBY k 7; PEXPIRE k 10 | us 20 geo put k 10 | 30 GET k; TTL k | 10; -1",
+    ]);
+}
+
+#[test]
+fn a_native_write_to_an_expired_key_of_an_earlier_release_erases_and_revives_nothing() {
+    for (write, alone, merged) in [("geo incr k 1", "1", "8"), ("geo put k 10", "10", "17")] {
+        for is_extended in [false, true] {
+            let (mut eu, mut us) = (Region::without_generations(0), Region::without_generations(1));
+            eu.run(0, "INCRBY k 7; PEXPIRE k 10");
+            heal(&mut [&mut eu, &mut us]);
+            eu.enable_generations();
+            us.enable_generations();
+            eu.run(5, if is_extended { "EXPIRE k 60" } else { "PING" });
+            us.run(20, write);
+            assert_eq!(us.run(20, "GET k"), alone);
+            for ms in [30, 2_000, 4_000] {
+                heal(&mut [&mut eu, &mut us]);
+                let expected = if is_extended { merged } else { alone };
+                assert_eq!([eu.run(ms, "GET k"), us.run(ms, "GET k")], [expected; 2], "{write}");
+                us.reclaim(ms, ms - 1);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_string_with_an_expiry_is_one_register() {
+    let mut eu = Region::new(0);
+    eu.run(0, "SET k old EX 9; SETEX k 60 new");
+    assert_eq!((eu.log.len(), eu.live_registers()), (2, 1));
+    assert_eq!(eu.run(0, "GET k; STRLEN k; TTL k"), "new; 3; 60");
+}
+
+#[test]
 fn a_new_window_has_no_writes_of_an_expired_one() {
     check(&[
         "PING | eu 1 INCRBY k 5; PEXPIRE k 10 | us 20 INCR k; EXPIRE k 60 | 30 GET k; TTL k | 1; 60",
@@ -100,6 +143,7 @@ fn a_key_that_is_created_again_and_again_takes_no_more_registers() {
         "SADD k a; EXPIRE k 60; SREM k a",
         "HINCRBY k n 1; EXPIRE k 60; HDEL k n",
         "SET k 1 EX 60; INCR k",
+        "SET k v; EXPIRE k 60",
     ] {
         let mut eu = Region::new(0);
         let rows = |ms| {
@@ -117,6 +161,7 @@ fn keys_of_earlier_releases_keep_their_meaning_and_lose_no_extension() {
         ("SADD k a", "SADD k b", "SMEMBERS k", "[a b]"),
         ("HSET k a 1", "HSET k b 2", "HGETALL k", "[a 1 b 2]"),
         ("INCRBY k 7", "INCR k", "GET k", "8"),
+        ("SET k 7", "INCR k", "GET k", "8"),
     ] {
         let (mut eu, mut us) = (Region::without_generations(0), Region::without_generations(1));
         eu.run(0, &format!("{create}; PEXPIRE k 5"));
@@ -142,7 +187,11 @@ fn an_outage_retains_only_the_keys_from_before_it() {
     for ms in 10..40 {
         let writes = "INCR c#; SADD s# a; HSET h# a 1; HINCRBY h# n 1; SET v# 1 PX 9; INCR v#";
         let expiries = "PEXPIRE c# 9; PEXPIRE s# 9; PEXPIRE h# 9; SET z# 0 PX 9 NX; INCR old";
-        eu.run(ms, &format!("{writes}; {expiries}").replace('#', &ms.to_string()));
+        let others =
+            "SET e# v; PEXPIRE e# 9; INCR d#; EXPIRE d# 60; DEL d#; HINCRBY g# n 1; DEL g#";
+        for commands in [writes, "geo incr n# 1", expiries, "PEXPIRE n# 9", others] {
+            eu.run(ms, &commands.replace('#', &ms.to_string()));
+        }
     }
     eu.reclaim_without(2_000, 1_000, Some(absent));
     assert_eq!(eu.live_registers(), before);
@@ -174,4 +223,6 @@ fn a_large_store_is_counted_in_steps() {
     (0..2).for_each(|_| eu.batch(0, |keys| keys.continue_count()));
     assert_eq!(eu.batch(0, |keys| keys.recent_key_counts()), (3_002, 3_001));
     assert_eq!(eu.batch(0, |keys| keys.view().key_counts()), (3_002, 3_001));
+    let batches = eu.batches;
+    assert_eq!((eu.run(0, "DBSIZE"), eu.batches - batches), ("3002".to_owned(), 3));
 }

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use geo_core::{
-    Change, Down, Horizon, Identity, Incarnation, Origin, Replica, Space, Time, Vector,
+    Change, Down, Horizon, Identity, Incarnation, Key, Origin, Replica, Space, Time, Vector,
     generations_key,
 };
 use geo_redis::{
     Cursors, DEFAULT_USER, Keyspace, Login, Pipeline, Proof, Reclaimer, Route, Session, Settings,
-    Staged,
+    Staged, View,
 };
 use resp::{Decoder, Encoder, Limits, Protocol, Value, ValueDecoder, encode_request};
 
@@ -19,6 +19,8 @@ pub(crate) struct Region {
     pub(crate) replica: Replica,
     /// Its own writes, in order.
     pub(crate) log: Vec<Change>,
+    /// The number of batches that it has run.
+    pub(crate) batches: usize,
     cursors: Cursors,
     reclaimer: Reclaimer,
     pub(crate) is_catching_up: bool,
@@ -42,6 +44,7 @@ impl Region {
         Self {
             replica: Replica::new(Identity::new("r", Origin::new(incarnation, 1), number + 1, 0)),
             log: Vec::new(),
+            batches: 0,
             cursors: Cursors::default(),
             reclaimer: Reclaimer::new(incarnation),
             is_catching_up: false,
@@ -64,6 +67,7 @@ impl Region {
         let (mut staged, wall_ms) = (Staged::new(), START_MS + ms);
         let mut keys = Keyspace::new(&mut self.replica, &mut staged, &mut self.cursors, wall_ms);
         keys.set_catching_up(self.is_catching_up);
+        self.batches += 1;
         let result = run(&mut keys);
         for change in keys.into_changes() {
             self.replica.commit(change.clone());
@@ -74,6 +78,9 @@ impl Region {
 
     /// Runs commands, separated by `;`, as one pipeline. Returns the replies in the same way.
     pub(crate) fn run(&mut self, ms: u64, commands: &str) -> String {
+        if let Some(words) = commands.trim().strip_prefix("geo ") {
+            return self.run_native(ms, &words.split(' ').collect::<Vec<_>>());
+        }
         let mut pipeline = Pipeline::default();
         for command in commands.split(';') {
             let mut input = BytesMut::new();
@@ -103,6 +110,27 @@ impl Region {
         let replies: Vec<String> = replies.map(|reply| show(&reply)).collect();
         assert_eq!(replies.len(), commands.split(';').count(), "{commands}");
         replies.join("; ")
+    }
+
+    /// Runs `incr` or `put` as a query actor does.
+    fn run_native(&mut self, ms: u64, words: &[&str]) -> String {
+        match *words {
+            ["incr", key, by] => {
+                let total = self.batch(ms, |keys| keys.add(key.as_bytes(), by.parse().unwrap()));
+                total.unwrap().to_string()
+            }
+            ["put", key, text] => {
+                let (wall_ms, name) = (START_MS + ms, Bytes::from(key.to_owned()));
+                let view = View::new(&self.replica, wall_ms);
+                let value = view.value_register(&name, text.to_owned().into());
+                let key = Key { space: Space::Value, name };
+                let change = self.replica.write(wall_ms, key, Some(value), Time::ZERO);
+                self.replica.commit(change.clone());
+                self.log.push(change);
+                "OK".to_owned()
+            }
+            _ => panic!("{words:?}"),
+        }
     }
 
     fn drain(&mut self, ms: u64, pipeline: &mut Pipeline) {

@@ -26,7 +26,7 @@ fn concurrent_writes_converge_as_documented() {
         ["PING", "INCR k", "SADD k a", "GET k; KEYS *", "1; [k]"],
         ["PING", "SET k v", "SADD k a", "DEL k; TYPE k", "1; none"],
         ["SET k a", "EXPIRE k 100", "SET k b", "TTL k", "-1"],
-        ["SET k a", "SET k b", "EXPIRE k 100", "TTL k; GET k", "100; b"],
+        ["SET k a", "SET k b", "EXPIRE k 100", "TTL k; GET k", "-1; b"],
         ["SET k a EX 50", "PERSIST k", "EXPIRE k 100", "TTL k", "-1"],
         ["SET k a EX 50", "SET k b", "EXPIRE k 3", "TTL k", "-1"],
         ["SET k a", "EXPIRE k 100", "EXPIRE k 3; EXPIRE k 4", "TTL k", "100"],
@@ -52,6 +52,31 @@ fn concurrent_writes_converge_as_documented() {
     }
 }
 
+/// Runs the rows of the manual's tables whose first heading is "Both have", at the stated seconds.
+#[test]
+fn the_examples_of_the_manual_have_their_results() {
+    let manual = include_str!("../../../../../docs/geo/geo-redis.md");
+    let tables = manual.split("\n\n").filter(|it| it.starts_with("| Both have |"));
+    let rows: Vec<_> = tables.flat_map(|table| table.lines().skip(2)).collect();
+    assert!(rows.len() > 25);
+    for row in rows {
+        let cells = row.split('|').skip(1).take(5).map(|cell| {
+            let quoted: Vec<_> = cell.split('`').skip(1).step_by(2).collect();
+            if quoted.is_empty() { "PING".to_owned() } else { quoted.join("; ") }
+        });
+        let [before, at_eu, at_us, query, expected] = &cells.collect::<Vec<_>>()[..] else {
+            panic!("{row}");
+        };
+        let (mut eu, mut us) = (Region::new(0), Region::new(1));
+        eu.run(0, before);
+        heal(&mut [&mut eu, &mut us]);
+        eu.run(10_000, at_eu);
+        us.run(20_000, at_us);
+        heal(&mut [&mut eu, &mut us]);
+        assert_eq!([&eu.run(30_000, query), &us.run(30_000, query)], [expected; 2], "{row}");
+    }
+}
+
 #[test]
 fn keys_of_every_type_expire_and_are_reclaimed_entirely() {
     let mut eu = Region::new(0);
@@ -62,7 +87,7 @@ fn keys_of_every_type_expire_and_are_reclaimed_entirely() {
     assert_eq!(gone, "1; [kept]; nil; nil; 0; -2; 0");
     eu.reclaim(1_000, 500);
     eu.reclaim(2_000, 1_500);
-    assert_eq!(eu.live_registers(), 2, "the value and expiry of `kept`");
+    assert_eq!(eu.live_registers(), 1, "the value of `kept`");
     assert_eq!(eu.run(2_000, "INCR c; SADD s a; TTL c"), "1; 1; -1");
 }
 
@@ -81,7 +106,7 @@ fn reclaiming_loses_no_concurrent_write() {
 
 #[test]
 fn the_longest_time_to_live_outlasts_the_reclaimer_and_leaves_no_record() {
-    for (longest, ttl, registers) in [("PERSIST k", "-1", 1), ("EXPIRE k 100", "90", 4)] {
+    for (longest, ttl) in [("PERSIST k", "-1"), ("EXPIRE k 100", "90")] {
         let (mut eu, mut us) = (Region::new(0), Region::new(1));
         eu.run(0, "SET k v EX 50");
         heal(&mut [&mut eu, &mut us]);
@@ -91,7 +116,7 @@ fn the_longest_time_to_live_outlasts_the_reclaimer_and_leaves_no_record() {
         us.reclaim(10_000, 9_000);
         heal(&mut [&mut eu, &mut us]);
         assert_eq!(eu.run(10_000, "GET k; TTL k"), format!("v; {ttl}"));
-        assert_eq!(eu.live_registers(), registers);
+        assert_eq!(eu.live_registers(), 3, "the value, and the claims of both regions");
         eu.run(10_000, "DEL k");
         eu.reclaim(12_000, 11_000);
         assert_eq!(eu.live_registers(), 0);

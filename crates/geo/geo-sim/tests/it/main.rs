@@ -5,7 +5,7 @@ mod unchanged;
 
 use core::time::Duration;
 
-use geo_sim::{Scenario, run, run_with};
+use geo_sim::{Scenario, run, run_guarantees, run_with};
 use sim::{Fault, PlanStep};
 
 /// The number of seeds in a normal test run. `cargo xtask sim geo` runs any number.
@@ -17,6 +17,14 @@ fn regions_converge_after_any_faults() {
         if let Err(failure) = run(seed) {
             panic!("{failure}");
         }
+    }
+}
+
+#[test]
+fn the_guarantees_for_expiry_hold_in_stores_of_one_two_and_three_regions() {
+    for seed in 0..30 {
+        let scenario = Scenario { regions: 1 + seed % 3, actors: 1, ..Scenario::draw(seed) };
+        run_guarantees(&scenario).unwrap_or_else(|it| panic!("seed {seed}: {it:?}"));
     }
 }
 

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use geo_core::PlantedBug;
-use geo_sim::{Plant, Scenario, run_with};
+use geo_sim::{Plant, Scenario, run_guarantees, run_with};
 
 #[track_caller]
 fn finds(bug: PlantedBug, plant: Plant, expected: &[&str], seeds: u64) {
@@ -80,4 +80,23 @@ fn sim_finds_coins_of_others_that_are_spent() {
 #[test]
 fn sim_finds_a_partial_feed_that_counts_as_complete() {
     finds(PlantedBug::HalfIsAll, plant!(HalfIsAll), &[AGREE, LAST, SESSION], 3_000);
+}
+
+/// These bugs are the behaviour of release `76200ece`. Each breaks one of the guarantees for expiry,
+/// and in some histories the others too.
+#[test]
+fn sim_finds_a_breach_of_each_guarantee_for_expiry() {
+    let cases: [(Plant, &str); 3] = [
+        (plant!(ExpiredKeysErased), "a right clock shows every write until its deadline"),
+        (plant!(SuspensionIgnored), "a region that has heard a peer sets no early deadline"),
+        (plant!(TimeNeverGoesBack), "correcting a clock makes the hidden keys visible again"),
+    ];
+    for (plant, guarantee) in cases {
+        let is_found = |seed: &u64| {
+            let scenario = Scenario { plant, regions: 2, actors: 1, ..Scenario::draw(*seed) };
+            run_guarantees(&scenario).is_err_and(|it| it.property == guarantee)
+        };
+        let seed = (0..300).find(is_found).unwrap_or_else(|| panic!("never broken: {guarantee}"));
+        run_guarantees(&Scenario { regions: 2, actors: 1, ..Scenario::draw(seed) }).unwrap();
+    }
 }

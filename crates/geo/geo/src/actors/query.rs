@@ -1,6 +1,7 @@
 //! The actors that answer clients, each from its own replica.
 
 mod idempotency;
+mod pending;
 mod read;
 mod reclaim;
 mod transaction;
@@ -14,7 +15,7 @@ use actors::{Actor, ActorRef, Context, Failure, Reply, TellError, Work};
 use bytes::Bytes;
 use geo_core::{
     Access, AccountError, Applied, Change, Down, GAP, Identity, Key, LostWrites, Moment, Record,
-    Replica, Session, Share, Space, Time, Up, member,
+    Replica, Session, Share, Space, Time, Up, member, text_of,
 };
 use geo_redis::View;
 use parking_lot::Mutex;
@@ -22,9 +23,10 @@ use stdx::Instant;
 use tokio::sync::mpsc;
 
 use crate::actors::{
-    Answer, Answers, Batch, Event, Gauges, HubMessage, Journal, Operation, Refusal, Sequence, Wall,
+    Answer, Batch, Event, Gauges, HubMessage, Journal, Operation, Refusal, Sequence, Wall,
 };
 use idempotency::outcome_of;
+use pending::{Pending, Step};
 use reclaim::Sweep;
 pub(crate) use transaction::Mode;
 pub use transaction::Transaction;
@@ -123,25 +125,6 @@ pub struct Query {
     served: usize,
 }
 
-/// A batch with writes, to be finished once they are durable.
-#[derive(Debug)]
-struct Pending {
-    steps: Vec<Step>,
-    session: Session,
-    reply: Option<Reply<Answers>>,
-    /// If set, the last step writes its idempotency record.
-    idempotency_key: Option<Bytes>,
-}
-
-#[derive(Debug)]
-enum Step {
-    /// One or two changes, and the answer once they are committed.
-    Write(Change, Option<Change>, Answer),
-    /// The changes of a transaction. They have no answers.
-    Transaction(Vec<Change>),
-    Read(Operation),
-}
-
 impl Query {
     /// Actor number `at` of its region. `start` grows with each restart.
     #[must_use]
@@ -201,19 +184,31 @@ impl Query {
         once: Option<(Bytes, Vec<u8>)>,
     ) {
         self.renew_expired(context, &batch.operations);
+        let before = self.transactions.staged.last();
         let mut steps = match self.steps(batch.operations, batch.session.latest()) {
             Ok(steps) => steps,
-            Err(refusal) => return batch.reply.send(Err(refusal)),
+            Err(refusal) => {
+                self.transactions.staged.roll_back(before);
+                return batch.reply.send(Err(refusal));
+            }
         };
         let mut idempotency_key = None;
-        if let (Some((key, request)), [Step::Write(_, _, answer)]) = (once, &steps[..]) {
+        if let (Some((key, request)), [Step::Write(_, answer) | Step::Writes(_, answer)]) =
+            (once, &steps[..])
+        {
             let record = self.replica.record(self.wall_ms, &key, &request, outcome_of(answer));
-            steps.push(Step::Write(record, None, Answer::Done));
+            steps.push(Step::Write(record, Answer::Done));
             self.keys_in_flight.insert(key.clone());
             idempotency_key = Some(key);
         }
-        let pending =
-            Pending { steps, session: batch.session, reply: Some(batch.reply), idempotency_key };
+        let last = self.transactions.staged.last();
+        let pending = Pending {
+            steps,
+            session: batch.session,
+            reply: Some(batch.reply),
+            idempotency_key,
+            staged_through: if last > before { last } else { 0 },
+        };
         self.enqueue(context, pending);
     }
 
@@ -272,32 +267,32 @@ impl Query {
 
     fn step(&mut self, operation: Operation, wall: u64, after: Time) -> Result<Step, Refusal> {
         let replica = &mut self.replica;
-        let overflow = |error: geo_core::Overflow| Refusal::Overflow(error.to_string().into());
         Ok(match operation {
-            Operation::Put(name, value) => {
-                let space = Space::Value;
-                let change = replica.write(wall, Key { space, name }, value, after);
-                Step::Write(change, None, Answer::Done)
+            Operation::Put(name, text) => {
+                let value = text.map(|it| View::new(replica, wall).value_register(&name, it));
+                let change = replica.write(wall, Key { space: Space::Value, name }, value, after);
+                Step::Write(change, Answer::Done)
             }
             Operation::Member(set, name, is_in) => {
                 let value = is_in.then(|| View::new(replica, wall).member_value(&set, wall));
                 let change = replica.write(wall, member(&set, &name), value, after);
-                Step::Write(change, None, Answer::Done)
+                Step::Write(change, Answer::Done)
             }
             Operation::Add(counter, by) => {
-                let (change, total) = replica.add(wall, &counter, by).map_err(overflow)?;
-                let total = total.saturating_sub(self.expired_count(&counter));
-                Step::Write(change, None, Answer::Number(total))
+                let added = self.add(&counter, by);
+                let (changes, total) =
+                    added.map_err(|it| Refusal::Overflow(it.to_string().into()))?;
+                Step::Writes(changes, Answer::Number(total))
             }
             Operation::Deposit(account, amount) => {
                 let change = replica.earn(wall, &account, amount)?;
                 let balance = replica.balance(&account);
-                Step::Write(change, None, Answer::Balance(balance))
+                Step::Write(change, Answer::Balance(balance))
             }
             Operation::Spend(account, amount, asks) => {
                 let change = self.spend(wall, &account, amount, asks)?;
                 let balance = self.replica.balance(&account);
-                Step::Write(change, None, Answer::Balance(balance))
+                Step::Write(change, Answer::Balance(balance))
             }
             Operation::Transfer(source, target, amount, asks) => {
                 // Nothing is spent unless the deposit can succeed.
@@ -305,7 +300,7 @@ impl Query {
                 let taken = self.spend(wall, &source, amount, asks)?;
                 let put = self.replica.earn(wall, &target, amount)?;
                 let balance = self.replica.balance(&source);
-                Step::Write(taken, Some(put), Answer::Balance(balance))
+                Step::Writes(vec![taken, put], Answer::Balance(balance))
             }
             read => Step::Read(read),
         })
@@ -332,33 +327,37 @@ impl Query {
 
     /// Commits a batch's writes and answers its operations, in order.
     fn finish(&mut self, pending: Pending) {
-        let Pending { steps, mut session, reply, idempotency_key } = pending;
-        self.unsent.lock().extend(steps.iter().flat_map(Step::changes).cloned());
+        let Pending { steps, mut session, reply, idempotency_key, staged_through } = pending;
+        let native = steps.iter().filter(|it| !matches!(it, Step::Transaction(_)));
+        self.unsent.lock().extend(native.flat_map(Step::changes).cloned());
         let mut answers = Vec::with_capacity(steps.len());
         let (mut steps, is_cold) = (steps.into_iter(), self.journal.is_some());
         while let Some(step) = steps.next() {
             // The keys have left the cache while their writes waited for the disk.
-            if is_cold && answers.len().is_multiple_of(Replica::TOGETHER) {
+            if is_cold && steps.len() > 0 && answers.len().is_multiple_of(Replica::TOGETHER) {
                 let next = steps.as_slice().iter().take(Replica::TOGETHER);
-                let changes = next.flat_map(Step::changes);
-                self.replica.fetch(changes.map(|it| it.row().name));
+                let rows = next.flat_map(Step::changes).map(Change::row);
+                self.replica.table().fetch(rows.map(|it| (it.space, it.name)));
             }
-            answers.push(match step {
-                Step::Write(change, other, answer) => {
-                    for change in core::iter::once(change).chain(other) {
-                        let stamp = change.entry.stamp;
-                        session.seen.raise(stamp.origin, stamp.time);
-                        self.commit(change);
-                    }
-                    answer
+            match step {
+                Step::Write(change, answer) => {
+                    self.commit_for(&mut session, change);
+                    answers.push(answer);
                 }
-                Step::Transaction(changes) => {
-                    self.commit_all(&changes, is_cold);
-                    continue;
+                Step::Writes(changes, answer) => {
+                    changes.into_iter().for_each(|it| self.commit_for(&mut session, it));
+                    answers.push(answer);
                 }
-                Step::Read(operation) => self.read_unexpired(operation, &mut session),
-            });
+                Step::Transaction(mut changes) => {
+                    let (unsent, count) = (Arc::clone(&self.unsent), changes.len());
+                    let mut unsent = unsent.lock();
+                    unsent.append(&mut changes);
+                    self.commit_all(&unsent[unsent.len() - count..], is_cold);
+                }
+                Step::Read(operation) => answers.push(self.read_unexpired(operation, &mut session)),
+            }
         }
+        self.transactions.staged.release(staged_through);
         if let Some(key) = idempotency_key {
             self.keys_in_flight.remove(&key);
             answers.pop();
@@ -368,10 +367,17 @@ impl Query {
         }
     }
 
+    fn commit_for(&mut self, session: &mut Session, change: Change) {
+        let stamp = change.row().stamp;
+        session.seen.raise(stamp.origin, stamp.time);
+        self.commit(change);
+    }
+
     fn commit_all(&mut self, changes: &[Change], is_cold: bool) {
         for changes in changes.chunks(Replica::TOGETHER) {
             if is_cold {
-                self.replica.fetch(changes.iter().map(|it| it.row().name));
+                let rows = changes.iter().map(Change::row);
+                self.replica.table().fetch(rows.map(|it| (it.space, it.name)));
             }
             if self.watchers.is_empty() {
                 self.replica.commit_all(changes);
@@ -408,21 +414,15 @@ impl Query {
         if !self.keys_in_flight.is_empty() && writing.any(|it| it.idempotency_key.is_some()) {
             return;
         }
-        let steps = self.queued.iter().flat_map(|pending| &pending.steps);
-        let changes: Vec<Change> = steps.flat_map(Step::changes).cloned().collect();
-        let stamps = changes.iter().map(|change| change.row().stamp);
-        let record = Record {
-            known: stamps.map(|stamp| (stamp.origin, stamp.time)).collect(),
-            changes,
-            ..Record::default()
-        };
         // If the mailbox or the log's queue is full, this is retried after the next message.
         let Ok(place) = context.myself().place() else {
             return;
         };
         let ticket = self.tickets + 1;
         let receipt = move |outcome| place.tell(QueryMessage::Written(ticket, outcome));
-        if journal.append_in(&self.sequence, record.encode(), Box::new(receipt)).is_ok() {
+        let steps = self.queued.iter().flat_map(|pending| &pending.steps);
+        let record = Record::encode_own(steps.flat_map(Step::changes));
+        if journal.append_in(&self.sequence, record, Box::new(receipt)).is_ok() {
             self.tickets = ticket;
             self.queued_bytes = 0;
             let batches = core::mem::take(&mut self.queued);
@@ -438,7 +438,7 @@ impl Query {
         for pending in batches {
             match outcome {
                 Ok(()) => self.finish(pending),
-                Err(error) => pending.refuse(&Refusal::Disk(Arc::clone(error))),
+                Err(error) => self.refuse(pending, Refusal::Disk(Arc::clone(error))),
             }
         }
         self.is_failing |= outcome.is_err();
@@ -447,13 +447,19 @@ impl Query {
             (self.is_failing, self.sweep.is_behind) = (false, false);
             self.sequence = Sequence::default();
             for pending in core::mem::take(&mut self.queued) {
-                pending.refuse(&Refusal::Busy);
+                self.refuse(pending, Refusal::Busy);
             }
             self.queued_bytes = 0;
             self.keys_in_flight.clear();
             self.replica.recount();
         }
-        self.restage();
+    }
+
+    fn refuse(&mut self, pending: Pending, refusal: Refusal) {
+        self.transactions.staged.release(pending.staged_through);
+        if let Some(reply) = pending.reply {
+            reply.send(Err(refusal));
+        }
     }
 
     /// Reports new writes and merge progress to the hub.
@@ -631,39 +637,6 @@ impl core::fmt::Debug for Query {
     }
 }
 
-impl Pending {
-    /// A write by the actor itself, with no waiting client.
-    fn own(change: Change) -> Self {
-        Self {
-            steps: vec![Step::Write(change, None, Answer::Done)],
-            session: Session::default(),
-            reply: None,
-            idempotency_key: None,
-        }
-    }
-
-    fn refuse(self, refusal: &Refusal) {
-        if let Some(reply) = self.reply {
-            reply.send(Err(refusal.clone()));
-        }
-    }
-}
-
-impl Step {
-    fn changes(&self) -> impl Iterator<Item = &Change> {
-        let (changes, other) = match self {
-            Self::Write(change, other, _) => (core::slice::from_ref(change), other.as_ref()),
-            Self::Transaction(changes) => (&changes[..], None),
-            Self::Read(_) => (&[][..], None),
-        };
-        changes.iter().chain(other)
-    }
-
-    fn bytes(&self) -> usize {
-        self.changes().map(Change::bytes).sum()
-    }
-}
-
 /// Notifies a key's watchers. One that is too slow is dropped, which ends its watch.
 fn notify_watchers(
     watchers: &mut Vec<(Bytes, mpsc::Sender<Event>)>,
@@ -675,9 +648,8 @@ fn notify_watchers(
         return;
     }
     watchers.retain(|(prefix, to)| {
-        !key.name.starts_with(prefix)
-            || to
-                .try_send(Event { key: key.name.clone(), value: value.cloned(), is_own, is_news })
-                .is_ok()
+        let event =
+            || Event { key: key.name.clone(), value: value.cloned().map(text_of), is_own, is_news };
+        !key.name.starts_with(prefix) || to.try_send(event()).is_ok()
     });
 }

@@ -49,7 +49,7 @@ fn encode(state: &State) -> Vec<u8> {
 fn load(file: &[u8]) -> Option<State> {
     let mut checkpoint = Vec::new();
     let summary = verify(file, &mut checkpoint).ok()?;
-    assert!(file.starts_with(MAGIC) && summary.bytes == file.len() as u64);
+    assert!(file.starts_with(&MAGIC[..7]) && summary.bytes == file.len() as u64);
     let (mut state, mut rest) = (State::new(0), &checkpoint[..]);
     while rest != [0; 4] {
         let (length, tail) = rest.split_first_chunk().expect("a length");

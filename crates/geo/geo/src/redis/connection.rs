@@ -257,9 +257,10 @@ impl Connection {
         let health = health.map_err(io::Error::other)?;
         // Clients send a plain `INFO` on every connection, so only the named section is exact.
         let is_exact = request.iter().skip(1).any(|it| it.eq_ignore_ascii_case(b"keyspace"));
-        let keys = frontend.local.transact(Mode::Read, move |keys| {
-            if is_exact { keys.view().key_counts() } else { keys.recent_key_counts() }
-        });
+        let keys = match Info::wants(request, "keyspace") {
+            true => frontend.local.key_counts(is_exact).await.ok(),
+            false => None,
+        };
         let tombstone_bytes = frontend.local.tombstone_bytes().await;
         let peers = &health.status.peers;
         let info = Info {
@@ -269,7 +270,7 @@ impl Connection {
             clients: frontend.statistics.clients.load(Ordering::Relaxed),
             commands: frontend.statistics.commands.load(Ordering::Relaxed),
             expired: frontend.expired.load(Ordering::Relaxed),
-            keys: if Info::wants(request, "keyspace") { keys.await.ok() } else { None },
+            keys,
             is_loading: health.access == Access::Loading,
             is_durable: frontend.is_durable,
             peers: (peers.iter().filter(|it| it.is_heard).count(), peers.len()),

@@ -20,6 +20,7 @@ mod redis_differential;
 mod redis_pipelines;
 mod redis_scripts;
 mod regions;
+mod released;
 mod remote_sync;
 mod requests;
 mod startup;

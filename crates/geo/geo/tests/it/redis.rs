@@ -417,3 +417,50 @@ async fn native_writes_share_the_deadline_of_a_redis_key() {
         sleep(Duration::from_secs(6)).await;
     }
 }
+
+#[tokio::test]
+async fn native_writes_to_an_expired_key_keep_what_another_region_has_extended() {
+    go_virtual();
+    let regions = pair().await;
+    let (mut eu, mut us) = (Redis::of(&regions[0]).await, Redis::of(&regions[1]).await);
+    let client = regions[1].client(0);
+    let add = async |counter: &'static str, amount| {
+        let request = pb::AddRequest { counter: counter.into(), amount };
+        client.stub().unwrap().add(request).await.unwrap().into_inner().total
+    };
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!([add("n", 5).await, add("m", 5).await], [5, 5]);
+    us.ask("EXPIRE n 10; EXPIRE m 10; SET v 7 EX 10").await;
+    eu.await_replies("GET v", "7").await;
+    partition(&regions, true);
+    assert_eq!(eu.ask("EXPIRE n 600; EXPIRE m 600; EXPIRE v 600").await, "1; 1; 1");
+    sleep(Duration::from_secs(15)).await;
+    assert_eq!([add("n", 1).await, add("v", 1).await], [1, 1]);
+    client.put("m", "10").await.unwrap();
+    partition(&regions, false);
+    for redis in [&mut eu, &mut us] {
+        redis.await_replies("MGET n m v", "[6 15 8]").await;
+    }
+}
+
+#[tokio::test]
+async fn native_clients_see_a_value_without_its_deadline() {
+    go_virtual();
+    let regions = pair().await;
+    sleep(Duration::from_secs(3)).await;
+    let mut events = regions[0].server.local().watch("", 8).await.unwrap();
+    partition(&regions, true);
+    Redis::of(&regions[0]).await.ask("SET k first EX 600").await;
+    assert_eq!(events.recv().await.unwrap().value.unwrap(), "first");
+    sleep(Duration::from_secs(1)).await;
+    let large = "v".repeat(1 << 20);
+    Redis::of(&regions[1]).await.ask(&format!("SET k {large} EX 600")).await;
+    partition(&regions, false);
+    assert!(events.recv().await.unwrap().value.unwrap() == large);
+    let client = regions[0].client(0);
+    assert!(client.get("k").await.unwrap().unwrap() == large);
+    assert!(everything(&client).await == [("k".to_owned(), large)]);
+    let conflicts = client.stub().unwrap().conflicts(pb::ConflictsRequest::default()).await;
+    let conflicts = format!("{:?}", conflicts.unwrap().into_inner());
+    assert!(conflicts.contains("b\"first\""));
+}

@@ -1,7 +1,7 @@
 //! Reads of the native protocol.
 
 use bytes::Bytes;
-use geo_core::{Row, Session, Space};
+use geo_core::{Row, Session, Space, text_of};
 
 use crate::actors::{Answer, Collection, Operation, Query};
 
@@ -24,7 +24,7 @@ impl Query {
         match operation {
             Operation::Get(key) => {
                 let row = replica.row(&key).inspect(&mut see);
-                Answer::Value(row.and_then(|row| row.to_value()))
+                Answer::Value(row.and_then(|row| row.to_value()).map(text_of))
             }
             Operation::List(prefix, after, limit) => {
                 let rows = replica.table().rows(Space::Value, &prefix, after.as_deref());
@@ -36,7 +36,7 @@ impl Query {
                         return Answer::Entries(page, true);
                     }
                     bytes += row.name.len() + value.len();
-                    page.push((row.to_name(), value));
+                    page.push((row.to_name(), text_of(value)));
                 }
                 Answer::Entries(page, false)
             }

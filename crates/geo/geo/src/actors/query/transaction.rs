@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use actors::{Context, Reply};
 use bytes::Bytes;
-use geo_core::{Access, Change, Session};
+use geo_core::{Access, Change, Overflow, Session};
 use geo_redis::{Cursors, Keyspace, Staged, View};
 use tokio::sync::mpsc;
 
@@ -48,7 +48,7 @@ pub(crate) enum Mode {
 /// The state that transactions share.
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
-    /// While it is not empty, it has the writes of all transactions that are not durable yet.
+    /// The writes of transactions and the native increments that are not durable yet.
     pub(super) staged: Staged,
     pub(super) cursors: Cursors,
     /// Notified when users or the region's access may have changed.
@@ -129,56 +129,47 @@ impl Query {
             session: Session::default(),
             reply,
             idempotency_key: None,
+            staged_through: self.transactions.staged.last(),
         };
         if !has_writes {
             // It may have read staged writes, so it waits behind them.
             return self.queued.push(pending);
         }
         self.enqueue(context, pending);
-        if self.journal.is_none() {
-            self.transactions.staged.clear();
-        }
     }
 
-    /// Drops the staged writes that have been committed or have failed.
-    pub(super) fn restage(&mut self) {
-        let staged = &mut self.transactions.staged;
-        if staged.is_empty() {
-            return;
+    /// Stamps a native increment. Returns its changes, and the counter's new total.
+    pub(super) fn add(&mut self, counter: &[u8], by: i64) -> Result<(Vec<Change>, i64), Overflow> {
+        let Transactions { staged, cursors, .. } = &mut self.transactions;
+        if self.replica.has_generations() {
+            let mut keys = Keyspace::new(&mut self.replica, staged, cursors, self.wall_ms);
+            let total = keys.add(counter, by);
+            return Ok((keys.into_changes(), total.ok_or(Overflow)?));
         }
-        staged.clear();
-        let writing = self.writing.iter().flat_map(|(_, batches)| batches);
-        let steps = writing.chain(&self.queued).flat_map(|it| &it.steps);
-        steps.flat_map(Step::changes).for_each(|change| staged.push(change.clone()));
+        let (change, total) = self.replica.add(self.wall_ms, counter, by)?;
+        staged.push(change.clone());
+        Ok((vec![change], total.saturating_sub(self.expired_count(counter))))
     }
 
-    /// Drops the stale deadlines of the keys that native operations are about to write. A counter or
-    /// set would inherit one, and a value would cancel it and so bring back what has expired.
+    /// Until the store has generations, drops the stale deadlines of the keys that native operations
+    /// are about to write. A counter or set would inherit one, and a value would cancel it and so
+    /// bring back what has expired.
     pub(super) fn renew_expired(
         &mut self,
         context: &Context<'_, QueryMessage>,
         operations: &[Operation],
     ) {
-        if !self.has_expiries() {
+        if self.replica.has_generations() || !self.has_expiries() {
             return;
         }
-        let wall = self.wall_ms;
-        for operation in operations {
-            let is_due = |view: View<'_>, key| {
-                let is_counter = matches!(operation, Operation::Add(..));
-                view.has_stale_deadline(key) || is_counter && view.has_deadline_beyond_zero(key)
-            };
-            if let Some(key) = self.renews(operation)
-                && is_due(View::new(&self.replica, wall), key)
+        for key in operations.iter().filter_map(Operation::creates) {
+            if View::new(&self.replica, self.wall_ms).has_stale_deadline(key)
                 && self.refusal(Mode::Write).is_none()
             {
                 let Transactions { staged, cursors, .. } = &mut self.transactions;
-                let mut keys = Keyspace::new(&mut self.replica, staged, cursors, wall);
+                let mut keys = Keyspace::new(&mut self.replica, staged, cursors, self.wall_ms);
                 if keys.view().has_stale_deadline(key) {
                     keys.vacate(key);
-                }
-                if matches!(operation, Operation::Add(..)) {
-                    keys.share_deadline(key);
                 }
                 let changes = keys.into_changes();
                 if !changes.is_empty() {
@@ -186,12 +177,6 @@ impl Query {
                 }
             }
         }
-    }
-
-    /// The key to whose generation zero an operation adds.
-    pub(super) fn renews<'a>(&self, operation: &'a Operation) -> Option<&'a [u8]> {
-        let joins = matches!(operation, Operation::Member(..)) && self.replica.has_generations();
-        operation.creates().filter(|_| !joins)
     }
 
     /// Advances the count of keys that `INFO` has started, if there is one.
@@ -204,20 +189,20 @@ impl Query {
     }
 
     /// The part of a counter's durable total that has expired.
-    pub(super) fn expired_count(&self, counter: &[u8]) -> i64 {
+    fn expired_count(&self, counter: &[u8]) -> i64 {
         let visible = View::new(&self.replica, self.wall_ms).count(counter);
         self.replica.count(counter).saturating_sub(visible)
     }
 
     /// Runs a native read, without the keys that have expired.
     pub(super) fn read_unexpired(&self, operation: Operation, session: &mut Session) -> Answer {
-        // The registers of a counter or set have their own deadlines, and a deleted counter keeps
-        // its parts.
-        if !self.has_expiries() && matches!(operation, Operation::Get(_) | Operation::List(..)) {
-            return self.read(operation, session);
-        }
         let view = View::new(&self.replica, self.wall_ms);
         match operation {
+            // The registers of a counter or set have their own deadlines, and a deleted counter
+            // keeps its parts.
+            Operation::Get(_) | Operation::List(..) if !view.has_expiries() => {
+                self.read(operation, session)
+            }
             Operation::Get(key) if view.hides_value(&key) => {
                 // The session must still see a deletion.
                 self.read(Operation::Get(key), session);
@@ -249,8 +234,9 @@ impl Query {
         View::new(&self.replica, 0).has_expiries()
     }
 
-    pub(super) fn is_expired(&self, key: &[u8]) -> bool {
-        self.has_expiries() && View::new(&self.replica, self.wall_ms).is_expired(key)
+    /// Whether a write to a key would first renew it.
+    pub(super) fn renews(&self, key: &[u8]) -> bool {
+        !self.replica.has_generations() && View::new(&self.replica, self.wall_ms).is_expired(key)
     }
 }
 

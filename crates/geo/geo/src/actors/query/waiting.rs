@@ -92,7 +92,7 @@ impl Query {
             });
         }
         if self.access == Access::CatchingUp
-            && operations.iter().filter_map(|it| self.renews(it)).any(|key| self.is_expired(key))
+            && operations.iter().filter_map(Operation::creates).any(|key| self.renews(key))
         {
             return Some((Refusal::Loading, WAIT_TIMEOUT));
         }
