@@ -23,7 +23,7 @@ pub use self::entries::plan;
 #[doc(hidden)]
 pub use self::entries::plan_update;
 #[doc(hidden)]
-pub use self::identity::{Handle, Known};
+pub use self::identity::{Handle, Known, NameOwner};
 pub use self::table::Row;
 #[doc(hidden)]
 pub use self::table::check_file_type;

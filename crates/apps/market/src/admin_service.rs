@@ -2,23 +2,22 @@
 
 use core::pin::Pin;
 use std::collections::HashMap;
-use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
 use kv::accounts::PeopleError;
 use listen::grpc::Peer;
 use market_core::edit::fields_of;
 use market_core::goods::{Catalogue as Count, Goods, Shelf};
-use market_core::import::{self, Column, Fault, Handle};
+use market_core::import::{self, Column, Fault, Handle, NameOwner};
 use market_core::journal::Entry;
-use market_core::limits::NOTE_CHARS_MAX;
+use market_core::limits::{NAME_CHARS_MAX, NOTE_CHARS_MAX};
 use market_core::listing::Listing;
 use market_core::report::{Filter, HEADER};
 use market_core::settings::Settings;
 use market_core::{Entity as _, Party, Refusal, Transaction};
 use market_proto::v1 as pb;
 use pb::office_server::Office as Service;
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::mpsc;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
@@ -102,10 +101,6 @@ fn as_entry(asked: pb::ImportRequest) -> import::Entry {
 #[derive(Clone, Debug)]
 pub(crate) struct AdminService {
     site: Arc<Site>,
-    /// By the hash of an item's name: held from looking the name up until the item is stored, so
-    /// that overlapping imports list it once.
-    naming: Arc<[Mutex<()>]>,
-    hasher: RandomState,
 }
 
 fn is_from_here<T>(request: &Request<T>) -> Result<(), Status> {
@@ -120,11 +115,7 @@ fn is_from_here<T>(request: &Request<T>) -> Result<(), Status> {
 
 impl AdminService {
     pub(crate) fn new(site: Arc<Site>) -> Self {
-        Self {
-            site,
-            naming: (0..=u8::MAX).map(|_| Mutex::new(())).collect(),
-            hasher: RandomState::new(),
-        }
+        Self { site }
     }
 
     /// Finds an account, and returns whether it has the seller role.
@@ -164,11 +155,6 @@ impl AdminService {
             return Err(Fault::invalid(Column::Handle, why));
         }
         let entry = as_entry(asked);
-        let [lock, ..] = self.hasher.hash_one(entry.stored_name()).to_le_bytes();
-        let naming = match entry.name.is_empty() {
-            true => None,
-            false => Some(self.naming[usize::from(lock)].lock().await),
-        };
         let mut named = shop.catalogue.named(&seller, &entry.stored_name()).await?;
         // Its handle identifies the item, so the row may change both its name and its SKU.
         let is_identified = item != 0 && (named.is_empty() || named.contains(&item));
@@ -185,6 +171,10 @@ impl AdminService {
         if ambiguity == Ambiguity::UpdateNewest {
             named = Vec::from_iter(named.pop());
         }
+        // A longer name is refused, and must not become a key first.
+        let new_name = Some(entry.stored_name())
+            .filter(|it| named.is_empty() && (1..=NAME_CHARS_MAX).contains(&it.chars().count()))
+            .map(|it| (seller.clone(), it.into()));
         let target = import::Target {
             seller: seller.clone(),
             named,
@@ -193,20 +183,25 @@ impl AdminService {
             is_dry_run,
         };
         let rule = move |txn: &mut Transaction<'_>| {
+            let mut target = target.clone();
+            if let Some(name) = &new_name {
+                target.named.extend(NameOwner::find(txn, name)?);
+            }
             let outcome = match ambiguity == Ambiguity::Refuse && !is_identified {
                 true => import::apply_checked(txn, &entry, &target, has_variants)?,
                 false => import::apply(txn, &entry, &target)?,
             };
-            if let Ok(done) = &outcome
-                && !is_dry_run
-                && !handle.0.is_empty()
-            {
-                handle.clone().store(txn, done.id, done.is_new)?;
+            if let Some(done) = outcome.as_ref().ok().filter(|_| !is_dry_run) {
+                if !handle.0.is_empty() {
+                    handle.clone().store(txn, done.id, done.is_new)?;
+                }
+                if let Some(name) = new_name.as_ref().filter(|_| target.named.is_empty()) {
+                    txn.put(name, NameOwner(done.id));
+                }
             }
             Ok(outcome)
         };
         let done = shop.counter.run(rule).await??;
-        drop(naming);
         shop.tell(done.fan);
         Ok(pb::ImportReply {
             item_id: done.id,

@@ -137,13 +137,20 @@ fn a_market_moves_into_a_cluster_and_back_without_the_clusters_other_keys() {
     }
     let clustered = Market::start(kontiki(dir, &["serve", "--store", &endpoints]));
     assert_eq!(clustered.sign_in("/sign-up", "newcomer"), 303);
+    let store = |words: &[&str]| cluster::run(&[words, &["--endpoint", &endpoints]].concat());
+    let mut redis = redis::Client::open(cluster.resp_url(0)).unwrap();
+    redis::cmd("SET").arg(&["market/code", "x", "EX", "3"]).exec(&mut redis).unwrap();
     clustered.run(dir, &["backup", "shop.backup"]);
+    cluster::wait_until("the code expires", || !store(&["get", "market/code"]).status.success());
     let dump = cluster::run(&["backup", "dump", dir.join("shop.backup").to_str().unwrap()]);
     let dump = String::from_utf8(dump.stdout).unwrap();
     assert!(dump.contains("market/format") && !dump.contains("payroll"));
     let copy = restored(dir);
     assert_eq!(copy.thumbnails(), drawings);
     assert_eq!(copy.sign_in("/sign-in", "newcomer"), 303);
+    copy.run(dir, &["backup", "copy.backup"]);
+    let dump = cluster::run(&["backup", "dump", dir.join("copy.backup").to_str().unwrap()]);
+    assert!(!String::from_utf8(dump.stdout).unwrap().contains("market/code"));
 }
 
 #[test]

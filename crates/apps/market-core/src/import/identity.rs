@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Entry;
 use super::table::Row;
+use crate::Party;
 use crate::goods::normal_name;
 use crate::key::{Key, digits};
-use crate::listing::Listing;
+use crate::listing::{Listing, listed};
 use crate::transaction::{Entity, Halt, Transaction};
 
 /// The handle of the product that an item was imported from.
@@ -41,6 +42,35 @@ impl Handle {
             txn.put_counted(&item, self);
         }
         Ok(())
+    }
+}
+
+/// The item that an import last gave a name which no item had.
+///
+/// A server looks names up in its cache, outside the transaction. This record makes imports of one
+/// new name conflict, so that overlapping imports list it once.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct NameOwner(pub u64);
+
+impl Entity for NameOwner {
+    /// The seller and the name.
+    type Id = (Party, Box<str>);
+
+    fn key((seller, name): &Self::Id) -> Key {
+        Key::of("name", &[seller.id(), name])
+    }
+}
+
+impl NameOwner {
+    /// Finds the item, if it is still on sale under that name.
+    ///
+    /// # Errors
+    ///
+    /// Only [`Halt::Missing`], and when a record is damaged.
+    pub fn find(txn: &mut Transaction<'_>, id: &(Party, Box<str>)) -> Result<Option<u64>, Halt> {
+        let Some(owner) = txn.get::<Self>(id)? else { return Ok(None) };
+        let item = listed(txn, owner.0)?.filter(|(item, _)| *item.name == *id.1);
+        Ok(item.map(|(item, _)| item.id))
     }
 }
 

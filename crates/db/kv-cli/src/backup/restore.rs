@@ -207,6 +207,16 @@ pub fn chunks(place: &Place, chunks: &mpsc::Sender<Bytes>) -> Result<()> {
     send_chunks(place, chunks, false)
 }
 
+/// As [`chunks`], but each key expires at its original time. Internal.
+///
+/// # Errors
+///
+/// If the backup is unreadable or damaged.
+#[doc(hidden)]
+pub fn chunks_keeping_deadlines(place: &Place, chunks: &mpsc::Sender<Bytes>) -> Result<()> {
+    send_chunks(place, chunks, true)
+}
+
 fn send_chunks(place: &Place, chunks: &mpsc::Sender<Bytes>, keeps_deadlines: bool) -> Result<()> {
     let copy = if keeps_deadlines { copy_records_keeping_deadlines } else { copy_records };
     let (mut contents, bar) = open(place)?;
