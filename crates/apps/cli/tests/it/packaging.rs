@@ -7,7 +7,7 @@ use std::process::Command;
 use rustix::process::Signal;
 use testkit::peers;
 
-use crate::cluster::{Process, free_ports, run};
+use crate::cluster::{Cluster, Process, free_ports, run};
 
 fn packaged(name: &str) -> String {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../packaging");
@@ -46,6 +46,31 @@ fn each_unit_starts_with_its_settings_and_is_restarted_after_sighup() {
         });
         assert_eq!(String::from_utf8_lossy(&replies[1].stdout).trim(), "kept", "{replies:?}");
     }
+}
+
+#[test]
+fn the_backup_unit_keeps_its_backups_after_a_total_loss() {
+    let directory = tempfile::tempdir().unwrap();
+    let [state, old, new] = ["kontiki-backups", "old", "new"].map(|it| directory.path().join(it));
+    for path in [&state, &old, &new] {
+        fs::create_dir(path).unwrap();
+    }
+    fs::write(state.join("Mon.backup"), "of an earlier package").unwrap();
+    let unit = packaged("systemd/kontiki-backup.service");
+    let command = unit.lines().find_map(|it| it.strip_prefix("ExecStart=/usr/bin/kontiki "));
+    let command = command.unwrap().replace("/var/lib", directory.path().to_str().unwrap());
+    let succeeds = |words: &str, cluster: &Cluster| {
+        let words = format!("{words} --endpoint={}", cluster.endpoints());
+        run(&Vec::from_iter(words.split(' '))).status.success()
+    };
+    let old = Cluster::start(&old, 1);
+    assert!(succeeds("put k kept", &old) && succeeds(&command, &old));
+    drop(old);
+    let new = Cluster::start(&new, 1);
+    assert!(!succeeds(&command, &new));
+    let restore = format!("restore {} --to latest", state.display());
+    assert!(succeeds(&restore, &new) && succeeds("get k", &new) && succeeds(&command, &new));
+    assert!(state.join("Mon.backup").exists());
 }
 
 /// A container engine forwards a published port from its bridge, here 192.0.2.1.
