@@ -32,6 +32,19 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
+      - { series: 'kontiki_problems{job="kontiki",kind="lost_data",severity="failure"}', values: 1x20 }
+      - { series: 'kontiki_problems{job="kontiki",kind="trouble",severity="warning"}', values: 1x20 }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 0m
+      - expr: count(ALERTS{alertstate="firing", alertname="KontikiNodeLostData"})
+        eval_time: 1m
+        exp_samples: [{ labels: "{}", value: 1 }]
+      - expr: count(ALERTS{alertstate="firing", alertname="KontikiNodeTrouble"})
+        eval_time: 15m
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
       - { series: 'kontiki_peers_relayed{job="kontiki"}', values: 1x20 }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}

@@ -37,6 +37,20 @@ groups:
         annotations:
           summary: A replica on this node holds other data than the rest of its group.
           description: kontiki verify names the slots. Keep the node's directory, and replace the node.
+      - alert: KontikiNodeLostData
+        expr: max by (job) (kontiki_problems{kind="lost_data"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: A member has returned without its data, and its peers refuse it.
+          description: kontiki status names the node. Run kontiki member replace.
+      - alert: KontikiNodeTrouble
+        expr: kontiki_problems{kind="trouble"} > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: The node reports a problem of its disk, links, replicas or archive.
+          description: kontiki status and the node's console describe it.
       - alert: KontikiLinkDown
         expr: kontiki_peers_relayed > 0
         for: 10m

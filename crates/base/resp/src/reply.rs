@@ -62,6 +62,14 @@ impl<'a> Encoder<'a> {
         self.out.is_empty()
     }
 
+    /// Everything written after `len`. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn since(&self, len: usize) -> &[u8] {
+        &self.out[len..]
+    }
+
     /// Discards everything written after `len`.
     pub fn truncate(&mut self, len: usize) {
         self.out.truncate(len);

@@ -5,6 +5,7 @@
 
 pub(crate) mod archiver;
 pub(crate) mod export;
+mod flushes;
 mod folder;
 mod inspect;
 mod list;

@@ -13,6 +13,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Args;
+use kv::api::health::Severity;
 use kv::client::{Consistency, Failed, StatusResponse};
 use kv::node::Feature;
 use kv_proto::admin::v1::{Door, Member, Role};
@@ -376,12 +377,12 @@ impl Cluster {
     }
 
     fn is_healthy(&self) -> bool {
-        self.leader != 0 && self.unreachable.is_empty() && !self.health.is_failure()
+        self.find_problems().iter().all(|it| it.severity() == Severity::Warning)
     }
 
     /// Whether there is not even a warning.
     fn is_flawless(&self) -> bool {
-        self.is_healthy() && self.problems().is_empty()
+        self.find_problems().is_empty()
     }
 }
 

@@ -10,6 +10,7 @@ mod backup;
 mod channels;
 mod credentials;
 mod diagnosis;
+mod incident;
 mod lock;
 mod options;
 mod outcome;

@@ -10,6 +10,7 @@ use kv_core::limits::{BATCH_BYTES_MAX, BATCH_REPLY_BYTES_MAX};
 use kv_core::{Batch, Reply, ReplyError};
 use kv_node::api::accounts::scope_tokens;
 use kv_node::api::push::{Cluster, Eviction};
+use kv_node::api::visitors::Frontend;
 use kv_node::api::{Freshness, Handle, Scope};
 use kv_proto::kv::v1 as pb;
 use kv_proto::reason::SLOTS_KEY;
@@ -191,6 +192,9 @@ impl pb::kv_server::Kv for KvService {
 impl KvService {
     fn counted<T>(&self, method: Method, operations: u64, mut answer: Answer<T>) -> Answer<T> {
         self.stats.record(method, operations, answer.is_err());
+        if let Err(status) = &answer {
+            self.count_error(status);
+        }
         if let Ok(response) = &mut answer
             && !self.handle.database().takes_read_leases()
         {
@@ -205,6 +209,12 @@ impl KvService {
         let database = self.handle.database();
         let is_wanted = database.is_sharded() && once.is_some_and(|once| once.sequence > 0);
         is_wanted.then(|| database.slots_around(key))?
+    }
+
+    #[cold]
+    fn count_error(&self, status: &Status) {
+        let code = format!("{:?}", status.code());
+        self.handle.monitor().recorder().count_error(Frontend::Grpc, code.as_bytes());
     }
 
     fn eviction(&self) -> &Eviction {
@@ -228,6 +238,7 @@ impl KvService {
     async fn execute(&self, batch: Batch) -> Result<Vec<Reply>, Status> {
         guard::allow_batch(&self.handle, &batch)?;
         self.eviction().admit(&batch).await.map_err(status::of_limit)?;
+        self.handle.monitor().recorder().sample_batch(&batch);
         let user = guard::caller(&self.handle)?;
         let batch = scope_tokens(&self.handle, user.as_deref(), batch);
         let replies = if self.handle.database().is_sharded() {
@@ -252,6 +263,7 @@ impl KvService {
         let view = view.map_err(|error| status::of_read(error, &self.handle))?;
         if let (Some(_), Scope::Keys(keys)) = (&view, scope) {
             self.eviction().touch(keys.iter().copied());
+            self.handle.monitor().recorder().sample(keys.iter().copied());
         }
         view.map(|view| read(&view)).transpose().map_err(|error| status::of_engine(&error))
     }
@@ -289,6 +301,7 @@ impl KvService {
                 .sum::<usize>();
             rest = tail;
         }
+        results.iter().filter_map(|it| it.as_ref().err()).for_each(|it| self.count_error(it));
         let results = results
             .into_iter()
             .map(|result| pb::OperationResult {

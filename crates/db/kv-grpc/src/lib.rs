@@ -1,5 +1,5 @@
 //! Internal: the gRPC frontend: the services `Kv`, `Lock`, `Admin`, `Accounts`, `Shards`,
-//! `Replicas` and `Classic`, with reflection and health checks.
+//! `Replicas`, `Diagnostics` and `Classic`, with reflection and health checks.
 //!
 //! Items added after `cbb5205` may change in any release.
 //!
@@ -12,6 +12,7 @@ mod admin;
 mod backup;
 mod classic;
 mod deadline;
+mod diagnostics;
 mod fuzz;
 mod guard;
 mod health;
@@ -40,6 +41,7 @@ use kv_node::api::accounts::UNAUTHENTICATED_REQUEST_BYTES_MAX as OPEN_BYTES_MAX;
 use kv_node::api::exposition::{Collector, Exposition};
 use kv_proto::accounts::v1::accounts_server::AccountsServer;
 use kv_proto::admin::v1::admin_server::AdminServer;
+use kv_proto::admin::v1::diagnostics_server::DiagnosticsServer;
 use kv_proto::admin::v1::replicas_server::ReplicasServer;
 use kv_proto::classic::v1::classic_server::ClassicServer;
 use kv_proto::kv::v1::kv_server::KvServer;
@@ -52,6 +54,7 @@ use tokio::sync::mpsc;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
+use diagnostics::DiagnosticsService;
 pub use fuzz::fuzz_requests;
 pub use kv_proto::reason::{LEADER_KEY, OUTCOME_KEY, OUTCOME_REJECTED};
 use stats::GrpcStats;
@@ -168,6 +171,7 @@ fn serve_all(
             .add_service(accounts)
             .add_service(shards)
             .add_service(ReplicasServer::new(replicas))
+            .add_service(DiagnosticsServer::new(DiagnosticsService { handle: handle.clone() }))
             .add_service(classic)
             // These three need no authentication.
             .add_service(health.max_decoding_message_size(OPEN_BYTES_MAX))

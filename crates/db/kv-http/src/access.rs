@@ -1,11 +1,16 @@
 //! The authentication and permissions of a request.
 
+use core::time::Duration;
 use std::sync::Arc;
 
 use accounts::commands::Access as KeyAccess;
 use kv_node::api::Handle;
 use kv_node::api::accounts::{Applicant, Bounds, Caller, Denied, Known, Place};
+use kv_node::api::diagnosis::Viewer;
 use monitor::{Refusal, Request};
+use tokio::time::timeout;
+
+const CONFIRMATION_WAIT: Duration = Duration::from_millis(500);
 
 /// An authenticated request.
 pub(crate) struct Access<'a> {
@@ -83,6 +88,17 @@ impl<'a> Access<'a> {
         };
         let catalogue = &self.handle.admission().permissions().catalogue;
         check(&Bounds { catalogue, known }).map_err(Refusal::forbidden)
+    }
+
+    /// The client as a viewer of keys. Like the key browser, that needs users that are confirmed.
+    pub(crate) async fn viewer(&self, is_insecure: bool) -> Viewer<'_> {
+        let are_confirmed = timeout(CONFIRMATION_WAIT, self.handle.admission().users_are_fresh());
+        match &self.user {
+            _ if self.require_private(is_insecure).is_err() => Viewer::Public,
+            None => Viewer::Trusted,
+            Some(known) if are_confirmed.await == Ok(true) => Viewer::User(known),
+            Some(_) => Viewer::Public,
+        }
     }
 
     /// Refuses a client that is neither local nor signed in. The HTTP port is often more exposed

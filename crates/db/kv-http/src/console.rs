@@ -3,6 +3,7 @@
 //! The console only reads. Its state never waits for a peer, so it works without a quorum.
 
 mod activity;
+mod causes;
 mod charts;
 mod history;
 mod keys;
@@ -40,6 +41,12 @@ pub(crate) async fn query(
     name: &str,
     request: &Request,
 ) -> Result<Value, Refusal> {
+    if name == "causes" {
+        // The first screen must neither open a password dialog, nor wait for a majority.
+        let access = Access::for_status(handle, request).await?;
+        access.allow("info")?;
+        return Ok(causes::get(handle, access.viewer(backend.is_insecure).await).await);
+    }
     let access = match name {
         "state" | "charts" | "log" | "clients" => Access::for_status(handle, request).await?,
         _ => Access::confirmed(handle, request).await?,

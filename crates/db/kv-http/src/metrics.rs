@@ -1,7 +1,10 @@
 //! The frontends' counters and the node's state in Prometheus's text format. The node's own
 //! counters come from the process's recorder.
 
+use std::collections::BTreeMap;
+
 use kv_node::api::exposition::Exposition;
+use kv_node::api::health::Problem;
 use kv_node::api::shards::Health;
 use kv_node::api::visitors::{ConnectionCounts, CountsByFrontend, Frontend};
 use kv_node::api::{GroupStatus, LineStatus, NodeStatus, Role};
@@ -27,6 +30,7 @@ pub(super) fn render(sources: &Sources) -> Exposition {
     sources.handle.monitor().collect_verdicts(&mut text);
     sources.handle.monitor().collect_archive(&mut text);
     health(&sources.handle.monitor().health(), &mut text);
+    problems(&sources.handle.monitor().problems(), &mut text);
     let help = "1 while a group that this node leads cannot commit in enough zones.";
     let lacks_zones = u8::from(sources.handle.monitor().lacks_zones());
     text.one("kontiki_zones_missing", "gauge", help, lacks_zones);
@@ -61,6 +65,18 @@ fn groups(groups: &[GroupStatus], text: &mut Exposition) {
         for (peer, lag) in &group.lags {
             text.sample(name, &format!("{},peer=\"{}\"", label(group), peer.get()), lag);
         }
+    }
+}
+
+fn problems(problems: &[Problem], text: &mut Exposition) {
+    let (name, mut counts) = ("kontiki_problems", BTreeMap::<_, u64>::new());
+    for problem in problems {
+        *counts.entry((problem.kind(), problem.severity())).or_default() += 1;
+    }
+    text.head(name, "gauge", "The problems that this node sees, as the console lists them.");
+    for ((kind, severity), count) in counts {
+        let severity = format!("{severity:?}").to_lowercase();
+        text.sample(name, &format!("kind=\"{kind}\",severity=\"{severity}\""), count);
     }
 }
 

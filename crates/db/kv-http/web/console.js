@@ -22,7 +22,7 @@ const CHARTS = {
   disk: [size],
 };
 
-let charts = null;
+let [charts, causes] = [null, null];
 
 async function showCharts() {
   const [seconds, at] = [+byId("period").value, performance.now()];
@@ -76,6 +76,7 @@ function showGroups(state) {
 }
 
 function showNodes(state) {
+  const resources = (id) => causes?.nodes.find((it) => it.id == id);
   const rows = state.members.map((node) => [
     `${node.id}${node.id == state.node ? " (this node)" : ""}`,
     element("span", { className: node.live ? "good" : "bad" }, node.live ? "up" : "down"),
@@ -87,9 +88,11 @@ function showNodes(state) {
     count(node.requests_per_second),
     size(node.memory_bytes),
     size(node.disk_bytes),
+    size(resources(node.id)?.disk_free_bytes),
+    resources(node.id)?.cpu_percent == null ? "–" : `${count(resources(node.id).cpu_percent)} %`,
     node.clock_ahead_ms == null ? "–" : `${count(node.clock_ahead_ms)} ms`,
   ]);
-  const heads = ["Node", "State", "Address", "Role", "Zone", "Replicas", "Groups led", "Requests/s", "Data in memory", "Disk", "Clock offset"];
+  const heads = ["Node", "State", "Address", "Role", "Zone", "Replicas", "Groups led", "Requests/s", "Data in memory", "Disk", "Free", "CPU", "Clock offset"];
   show("nodes", table(heads, rows));
 }
 
@@ -108,7 +111,10 @@ function showCluster(state) {
     Uptime: duration(state.uptime_seconds),
   };
   showFigures(figures);
-  showProblems(state.problems, "Healthy: every node answers, and every slot is served.");
+  // A node's state has only its own trouble. The others report theirs with the causes.
+  const troubled = causes?.nodes.filter((it) => it.trouble && it.id != state.node) ?? [];
+  const troubles = troubled.map((it) => ({ severe: true, text: `On node ${it.id}, ${it.trouble}.`, command: "kontiki status" }));
+  showProblems([...state.problems, ...troubles], "Healthy: every node answers, and every slot is served.");
   showSlots(state);
   showGroups(state);
   showNodes(state);
@@ -141,6 +147,44 @@ const log = (events) => table(
   ["Time", "Level", "Message"],
   events.map((it) => [moment(it.at), styled(it.level == "ERROR" ? "bad" : "", it.level), styled("text", it.text)]),
   "Nothing was logged.");
+
+// The causes of an incident, in the whole cluster.
+
+const keyName = (it) => element("code", { className: "text", title: it.key }, `${it.database ? `db ${it.database}: ` : ""}${keyLabel(it.key)}`);
+
+function showCauses() {
+  const isHidden = causes.notes.length > 0;
+  const none = (text) => (isHidden ? "None that you may see." : text);
+  show("causes-note", causes.notes.join(" "));
+  show("hot-keys", table(["Key", "Accesses/s"], causes.hot_keys.map((it) => [keyName(it), perSecond(it.per_minute / 60)]), none("No key stands out.")));
+  show("search-state", causes.is_search_complete || isHidden ? "" : "found so far");
+  show("large-keys", table(["Key", "Type", "Size"], causes.large_keys.map((it) => [keyName(it), it.type, size(it.bytes)]), none("No key was found.")));
+  show("slowest", table(["Command", "Duration", "Node"], causes.slow_commands.map((it) => {
+    const command = it.arguments.map(quoted).join(" ");
+    const title = `${moment(it.at_ms / 1000)}: ${command}`;
+    return [element("code", { className: "text", title }, command), duration(it.micros / 1e6), `${it.node}`];
+  }), none("No command was slow.")));
+  show("events", table(["Time", "Event"], causes.events.map((it) => [moment(it.at_ms / 1000), styled("text", it.text)])));
+  show("errors", table(["Kind", "Protocol", "Count", "Latest"],
+    causes.errors.map((it) => [it.kind, it.protocol, count(it.count), moment(it.last_ms / 1000)]), "No request has failed."));
+}
+
+// The query may wait for other nodes, so the rest of the page does not wait for it.
+let isAsking = false;
+
+async function askForCauses() {
+  if (isAsking) return;
+  isAsking = true;
+  try {
+    causes = await query("causes");
+    showCauses();
+  } catch (error) {
+    causes = null;
+    show("causes-note", `The hot keys, errors and events are not current: ${error.message}`);
+  } finally {
+    isAsking = false;
+  }
+}
 
 // The key browser. Replies to superseded requests are dropped.
 
@@ -284,6 +328,7 @@ async function showActivity() {
 
 poll(async (state) => {
   showCluster(state);
+  askForCauses();
   if (view().name == "cluster") await showCharts();
   if (view().name == "activity") await showActivity();
   if (view().name == "keys" && !listing) search.requestSubmit();

@@ -117,6 +117,7 @@ pub(super) async fn update(
             ..Put::new(key, &value)
         }));
         Cluster(handle.database()).eviction().admit(&batch).await?;
+        handle.monitor().recorder().sample_batch(&batch);
         let reply = handle.database().execute(batch).await?.pop();
         if !matches!(reply, Some(Reply::Error(ReplyError::VersionMismatch { .. }))) {
             return written(reply);

@@ -18,6 +18,7 @@ use kv_core::{AppendReturning, Batch, Command, Reply};
 use kv_node::api::accounts::{Bounds, Caller, Place, UNAUTHENTICATED_REQUEST_BYTES_MAX};
 use kv_node::api::push::Cluster;
 use kv_node::api::shards::Order;
+use kv_node::api::visitors::Frontend;
 use kv_node::api::{ExecuteError, Freshness, Handle, ReadError};
 use listen::{Held, QuotaExceeded, ReadHalf, Stream};
 use thiserror::Error;
@@ -275,6 +276,7 @@ impl Connection {
                 return self.wait(What::Refused(why.into()));
             }
         }
+        self.handle.monitor().recorder().sample(command.first_key().into_iter());
         self.batch.push(command);
         self.wait(What::Write);
     }
@@ -282,6 +284,7 @@ impl Connection {
     /// Adds a read to the batch if it has writes.
     async fn read(&mut self, key: Bytes) {
         Cluster(self.handle.database()).eviction().touch([&*key].into_iter());
+        self.handle.monitor().recorder().sample([&*key].into_iter());
         if !self.batch.is_empty() && !self.push_read(&key) {
             self.execute().await;
         }
@@ -394,6 +397,7 @@ impl Connection {
     /// Replies with an error for a line's request.
     async fn fail(&mut self, line: u64, why: Failure) {
         self.handle.admission().line_counters().errors += 1;
+        self.handle.monitor().recorder().count_error(Frontend::Line, b"ERR");
         self.answer(&[error_line(line, &why).as_bytes()]).await;
     }
 

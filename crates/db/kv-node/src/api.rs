@@ -11,11 +11,13 @@ mod leased_reads;
 mod local_reads;
 pub(crate) mod monitor;
 mod pipeline;
+mod problems;
 mod reads;
 mod reply_size;
 mod reply_stream;
 mod reserve;
 mod resources;
+mod slot_stats;
 mod staging;
 
 use std::sync::Arc;
@@ -140,8 +142,24 @@ pub mod config {
 }
 
 #[doc(hidden)]
+pub mod diagnosis {
+    pub use crate::diagnosis::report::{
+        Diagnosis, ErrorCount, Event, Flush, HotKey, LargeKey, NodeLoad, SlowCommand,
+    };
+    pub use crate::diagnosis::state::Recorder;
+    pub use crate::diagnosis::survey::Viewer;
+}
+
+#[doc(hidden)]
 pub mod exposition {
     pub use crate::exposition::{Collector, Exposition};
+}
+
+#[doc(hidden)]
+pub mod health {
+    pub use crate::health::{
+        Facts, GroupFacts, NodeFacts, Presence, Problem, Replication, Severity, problems,
+    };
 }
 
 #[doc(hidden)]

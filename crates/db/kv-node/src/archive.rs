@@ -23,6 +23,7 @@ use tokio::time::timeout;
 use crate::api::admin::Admin;
 use crate::api::monitor::Monitor;
 use crate::config::Cluster;
+use crate::diagnosis::report::Flush;
 use crate::features::level::Feature;
 use client::{Client, Link};
 pub use request::{ArchiveError, Cut, GroupState};
@@ -139,6 +140,13 @@ impl ArchiveSource {
         let mut problems = self.client.home.node().archive.problems.lock();
         problems.remove(part);
         problems.extend(problem.map(|problem| (part, problem)));
+    }
+
+    /// The flushes that this node has learnt of, from a number on, with their numbers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn flushes_from(&self, first: u64) -> Vec<(u64, Flush)> {
+        self.client.home.node().recorder.flushes_from(first)
     }
 
     /// The cluster's date.

@@ -4,6 +4,8 @@ use core::sync::atomic::Ordering;
 use core::time::Duration;
 
 use kv_node::api::activity::{ClientDetails, Reporter, SlowCommand, Traffic};
+use kv_node::api::diagnosis::Recorder;
+use kv_node::api::visitors;
 
 use crate::clients::Client;
 use crate::commands::select_for_peer;
@@ -29,13 +31,35 @@ impl Reporter for Frontend {
 
     fn slow_commands(&self, count_max: usize) -> Vec<SlowCommand> {
         let records = self.timings.records.lock();
-        let commands = records.slow.iter().take(count_max).map(|it| SlowCommand {
+        let commands = records.slow.entries.iter().take(count_max).map(|it| SlowCommand {
             at_seconds: it.at_seconds,
-            duration: Duration::from_micros(it.micros),
+            duration: Duration::from_micros(it.amount),
             arguments: it.arguments.clone(),
             peer: it.peer,
         });
         commands.collect()
+    }
+}
+
+impl Frontend {
+    #[inline]
+    pub(crate) fn recorder(&self) -> &Recorder {
+        self.handle.monitor().recorder()
+    }
+
+    /// Counts an error reply, on the thread with this index.
+    #[cold]
+    pub(crate) fn count_error(&self, thread: usize, text: &[u8]) {
+        self.stats.thread(thread).errors.add(1);
+        self.recorder().count_error(visitors::Frontend::Redis, text);
+    }
+
+    /// Counts an encoded reply if it is an error.
+    #[inline]
+    pub(crate) fn count_if_error(&self, thread: usize, reply: &[u8]) {
+        if let [b'-', text @ ..] = reply {
+            self.count_error(thread, text);
+        }
     }
 }
 

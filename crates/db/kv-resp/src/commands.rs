@@ -16,6 +16,7 @@ pub(super) mod pubsub;
 mod scripts;
 pub(super) mod sentinel;
 mod server;
+pub(super) mod slot_stats;
 mod tracking;
 
 use kv_commands::CommandTable;

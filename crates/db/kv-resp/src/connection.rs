@@ -17,6 +17,7 @@ mod cold;
 mod database;
 mod dump;
 mod exec;
+mod flushes;
 mod keepalive;
 mod large_put;
 mod listing;
@@ -267,7 +268,7 @@ impl Connection {
             Ok(None) | Err(_) if waiting => return Some(Next::Execute),
             Ok(None) => return Some(Next::Read),
             Err(error) => {
-                self.output.encoder(self.protocol).error(&format!("ERR {error}"));
+                self.refuse(CommandError::generic(error));
                 return Some(Next::Close);
             }
         };
@@ -447,7 +448,7 @@ impl Connection {
         if let Some(queue) = &mut self.transaction {
             queue.refused = true;
         }
-        self.frontend.stats.thread(self.thread).errors.add(1);
+        self.frontend.count_error(self.thread, error.text().as_bytes());
         if self.pending.is_empty() {
             self.output.encoder(self.protocol).error(error.text());
         } else {

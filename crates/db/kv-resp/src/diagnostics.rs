@@ -1,4 +1,4 @@
-//! The records behind `SLOWLOG` and `LATENCY`, and the receivers of `MONITOR`. All are per node.
+//! The records behind `COMMANDLOG` and `LATENCY`, and the receivers of `MONITOR`. All are per node.
 
 use core::fmt::Write as _;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_commands::{Role, Spec};
+use kv_commands::{Flags, Role, Spec};
 use kv_core::database::split;
 use kv_node::api::push::{Mailbox, Notice};
 use parking_lot::{Mutex, RwLock};
@@ -26,29 +26,41 @@ const SAMPLES_MAX: usize = 160;
 pub(super) struct Timings {
     /// The lower of the two thresholds, so that a quick command takes no lock.
     threshold_us: AtomicU64,
+    /// The threshold of [`Records::large`], likewise.
+    threshold_bytes: AtomicU64,
     pub(super) records: Mutex<Records>,
 }
 
 /// The settings and contents of [`Timings`].
 #[derive(Debug)]
 pub(super) struct Records {
-    /// Negative if no command is logged.
-    pub(super) slower_than_us: i64,
-    pub(super) slow_count_max: usize,
+    /// Commands by their microseconds. This is also the slow log.
+    pub(super) slow: CommandLog,
+    /// Requests by their bytes.
+    pub(super) large: CommandLog,
     /// Zero if no latency is recorded.
     pub(super) latency_threshold_ms: u64,
-    /// The latest first.
-    pub(super) slow: VecDeque<SlowCommand>,
-    next_id: u64,
     pub(super) latencies: BTreeMap<&'static str, Latencies>,
 }
 
-/// An entry of the slow log.
+/// The latest commands that have reached a threshold.
 #[derive(Debug)]
-pub(super) struct SlowCommand {
+pub(super) struct CommandLog {
+    /// Negative if no command is logged.
+    pub(super) threshold: i64,
+    pub(super) count_max: usize,
+    /// The latest first.
+    pub(super) entries: VecDeque<LoggedCommand>,
+    next_id: u64,
+}
+
+/// An entry of a [`CommandLog`].
+#[derive(Debug)]
+pub(super) struct LoggedCommand {
     pub(super) id: u64,
     pub(super) at_seconds: u64,
-    pub(super) micros: u64,
+    /// Its microseconds or bytes.
+    pub(super) amount: u64,
     pub(super) arguments: Vec<Vec<u8>>,
     pub(super) peer: SocketAddr,
     pub(super) name: Vec<u8>,
@@ -62,26 +74,29 @@ pub(super) struct Latencies {
     pub(super) max_ms: u64,
 }
 
-/// One command's duration.
+/// The time and the sender of a command.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Timing<'a> {
+pub(super) struct Source<'a> {
     pub(super) now: Duration,
-    pub(super) spent: Duration,
-    pub(super) is_fast: bool,
     pub(super) peer: SocketAddr,
     pub(super) name: &'a [u8],
 }
 
 impl Default for Timings {
     fn default() -> Self {
+        let log = |threshold| CommandLog {
+            threshold,
+            count_max: 128,
+            entries: VecDeque::new(),
+            next_id: 0,
+        };
         let timings = Self {
             threshold_us: AtomicU64::new(0),
+            threshold_bytes: AtomicU64::new(0),
             records: Mutex::new(Records {
-                slower_than_us: 10_000,
-                slow_count_max: 128,
+                slow: log(10_000),
+                large: log(1 << 20),
                 latency_threshold_ms: 0,
-                slow: VecDeque::new(),
-                next_id: 0,
                 latencies: BTreeMap::new(),
             }),
         };
@@ -97,41 +112,67 @@ impl Timings {
         spent.as_micros() >= u128::from(self.threshold_us.load(Ordering::Relaxed))
     }
 
+    /// Whether a request of this size is logged.
+    #[inline]
+    pub(super) fn is_large(&self, bytes: usize) -> bool {
+        bytes as u64 >= self.threshold_bytes.load(Ordering::Relaxed)
+    }
+
     /// Changes the settings.
     pub(super) fn configure(&self, change: impl FnOnce(&mut Records)) {
         let records = &mut *self.records.lock();
         change(records);
-        records.slow.truncate(records.slow_count_max);
-        let slow_us = u64::try_from(records.slower_than_us).unwrap_or(u64::MAX);
+        for log in [&mut records.slow, &mut records.large] {
+            log.entries.truncate(log.count_max);
+        }
         let latency_us = match records.latency_threshold_ms {
             0 => u64::MAX,
             millis => millis.saturating_mul(1_000),
         };
-        let lower = slow_us.min(latency_us);
-        self.threshold_us.store(lower, Ordering::Relaxed);
+        self.threshold_us.store(records.slow.amount_min().min(latency_us), Ordering::Relaxed);
+        self.threshold_bytes.store(records.large.amount_min(), Ordering::Relaxed);
     }
 
-    /// Records a command wherever it reaches the threshold.
-    pub(super) fn record(&self, spec: &Spec, request: &Request<'_>, timing: Timing<'_>) {
-        let micros = u64::try_from(timing.spent.as_micros()).unwrap_or(u64::MAX);
-        let (at_seconds, millis) = (timing.now.as_secs(), micros / 1_000);
-        let records = &mut *self.records.lock();
-        if u64::try_from(records.slower_than_us).is_ok_and(|threshold| micros >= threshold) {
-            records.slow.push_front(SlowCommand {
-                id: records.next_id,
-                at_seconds,
-                micros,
-                arguments: abridge(original(spec, request)),
-                peer: timing.peer,
-                name: timing.name.to_vec(),
-            });
-            records.next_id += 1;
-            records.slow.truncate(records.slow_count_max);
-        }
+    /// Records a command's duration wherever it reaches the threshold.
+    pub(super) fn record(
+        &self,
+        spec: &Spec,
+        request: &Request<'_>,
+        spent: Duration,
+        source: Source<'_>,
+    ) {
+        let micros = u64::try_from(spent.as_micros()).unwrap_or(u64::MAX);
+        let (records, millis) = (&mut *self.records.lock(), micros / 1_000);
+        records.slow.add(spec, request, micros, source);
         if (1..=millis).contains(&records.latency_threshold_ms) {
-            let event = if timing.is_fast { "fast-command" } else { "command" };
-            let latencies = records.latencies.entry(event).or_default();
-            latencies.add(at_seconds, millis);
+            let event = if spec.flags.has(Flags::FAST) { "fast-command" } else { "command" };
+            records.latencies.entry(event).or_default().add(source.now.as_secs(), millis);
+        }
+    }
+
+    /// Records a request if its size reaches the threshold.
+    pub(super) fn record_size(&self, spec: &Spec, request: &Request<'_>, source: Source<'_>) {
+        self.records.lock().large.add(spec, request, request.consumed() as u64, source);
+    }
+}
+
+impl CommandLog {
+    fn amount_min(&self) -> u64 {
+        u64::try_from(self.threshold).unwrap_or(u64::MAX)
+    }
+
+    fn add(&mut self, spec: &Spec, request: &Request<'_>, amount: u64, source: Source<'_>) {
+        if amount >= self.amount_min() {
+            self.entries.push_front(LoggedCommand {
+                id: self.next_id,
+                at_seconds: source.now.as_secs(),
+                amount,
+                arguments: abridge(original(spec, request)),
+                peer: source.peer,
+                name: source.name.to_vec(),
+            });
+            self.next_id += 1;
+            self.entries.truncate(self.count_max);
         }
     }
 }

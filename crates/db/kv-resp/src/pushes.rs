@@ -1,5 +1,6 @@
 //! A client's subscriptions, tracking options and blocked state.
 
+use core::ops::RangeInclusive;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -74,6 +75,19 @@ pub(super) enum Job {
     },
     /// Confirms `CLIENT TRACKING ON` once no change can be missed.
     AwaitTracking,
+    /// Counts the keys of slots, which must not hold up the connection's thread.
+    SlotStats(SlotSelection),
+}
+
+/// The slots that `CLUSTER SLOT-STATS` asks for.
+#[derive(Debug)]
+pub(super) enum SlotSelection {
+    Range(RangeInclusive<u16>),
+    /// Those with the most keys, or the fewest.
+    Ranking {
+        limit: usize,
+        is_ascending: bool,
+    },
 }
 
 impl Pushes {

@@ -135,6 +135,9 @@ impl RespServer {
         let local = socket.local_addr();
         // If a node has several of these frontends, it advertises the first.
         handle.admission().announce_resp(local);
+        if is_sentinel {
+            handle.admission().announce_sentinel(local.port());
+        }
         let commands = CommandTable::new();
         let stats = Stats::new(options.threads.get(), commands.all().len());
         let entrance = ListenerPolicy {

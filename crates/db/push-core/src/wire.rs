@@ -15,6 +15,8 @@
 //! clients   12 | encoded request
 //! inspect   13 | hash u64
 //! expiring  14 | group u64 | deadline u64 | key
+//! flushed   15 | JSON
+//! diagnose  16
 //! response   number of counts u32 | count u64 .. | name ..
 //! ticket     stamp u64 | node u64
 //! ```
@@ -66,6 +68,12 @@ pub enum Request {
     /// key on. If there is a count, it and the last name are the start of the next page.
     #[doc(hidden)]
     Expiring(GroupId, (u64, Bytes)),
+    /// A client of the sender has flushed or swapped databases.
+    #[doc(hidden)]
+    Flushed(Bytes),
+    /// Response: one name, which is the receiver's report of hot keys, errors and events.
+    #[doc(hidden)]
+    Diagnose,
 }
 
 /// A peer's response.
@@ -115,6 +123,11 @@ impl Request {
                 out.put_u8(12);
                 put_strings(out, [request]);
             }
+            Self::Flushed(flush) => {
+                out.put_u8(15);
+                put_strings(out, [flush]);
+            }
+            Self::Diagnose => out.put_u8(16),
             Self::Inspect(hash) => put_numbers(out, 13, &[*hash]),
             Self::Expiring(group, (deadline_ms, key)) => {
                 put_numbers(out, 14, &[group.get(), *deadline_ms]);
@@ -158,6 +171,8 @@ impl Request {
                 GroupId::new(take_number(input)?),
                 (take_number(input)?, take_string(input)?),
             ),
+            15 => Self::Flushed(take_string(input)?),
+            16 => Self::Diagnose,
             _ => return None,
         };
         input.is_empty().then_some(request)

@@ -205,6 +205,72 @@ fn it_browses_keys_as_text_and_outlives_the_majority() {
     }
 }
 
+/// Plants the causes at node 2, and looks for them at node 1.
+#[test]
+fn the_first_screen_and_top_show_a_hot_key_a_huge_hash_and_a_slow_script() {
+    let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(9));
+    let (up, _) = start(directory.path(), port);
+    let client = redis::Client::open(format!("redis://127.0.0.1:{}/", port + 1)).unwrap();
+    let mut redis = client.get_connection().unwrap();
+    let pairs = |prefix| Vec::from_iter((0..2_000).map(|it| format!("{prefix}{it}|v"))).join("|");
+    send(&mut redis, &format!("MSET|{}", pairs("plain:")));
+    send(&mut redis, "SELECT|2");
+    send(&mut redis, &format!("HSET|huge|{}", pairs("field:")));
+    send(&mut redis, "EVAL|local planted = 0; for i = 1, 2e7 do planted = planted + i end|0");
+    redis::cmd("INCR").arg("huge").exec(&mut redis).unwrap_err();
+    send(&mut redis, "SWAPDB|8|9");
+    let mut reads = redis::pipe();
+    (0..200).for_each(|_| _ = reads.get(HOSTILE));
+    let endpoint = format!("--endpoint=127.0.0.1:{}", port + 3);
+    wait_until("top shows the causes", || {
+        reads.exec(&mut redis).unwrap();
+        let report = crate::cluster::run(&["top", "--interval=100ms", &endpoint]).stdout;
+        let report = String::from_utf8(report).unwrap();
+        let first_row = |title| report.lines().skip_while(|it| !it.contains(title)).nth(1);
+        first_row("hottest key").is_some_and(|it| it.ends_with(HOSTILE))
+            && first_row("largest key")
+                .is_some_and(|it| it.contains("hash") && it.ends_with("huge"))
+            && [
+                "local planted",
+                "redis WRONGTYPE",
+                "SWAPDB 8 9 by default",
+                "node 3 started",
+                "disk-free",
+            ]
+            .iter()
+            .all(|it| report.contains(it))
+    });
+    let rebound = get(port + 6, "/console/causes", "Host: site.example");
+    assert!(["huge", "planted", "by default"].iter().all(|it| !rebound.contains(it)), "{rebound}");
+
+    let Some(mut browser) = Chromium::start(directory.path()) else {
+        return;
+    };
+    let tab = browser.person(&format!("http://127.0.0.1:{}/", port + 6));
+    let laptop = json!({"width": 1366, "height": 768, "deviceScaleFactor": 1, "mobile": false});
+    browser.send(&tab, "Emulation.setDeviceMetricsOverride", &laptop);
+    for (id, text) in [
+        ("hot-keys", HOSTILE),
+        ("large-keys", "db 2: huge"),
+        ("slowest", "local planted"),
+        ("errors", "WRONGTYPE"),
+        ("events", "SWAPDB 8 9"),
+    ] {
+        let element = format!("document.getElementById('{id}')");
+        let is_visible = format!("{element}.getBoundingClientRect().top < innerHeight - 100");
+        let condition = format!("{element}.textContent.includes({}) && {is_visible}", json!(text));
+        wait_until(id, || {
+            reads.exec(&mut redis).unwrap();
+            browser.ask(&tab, &condition) == true
+        });
+    }
+    browser.expect(&tab, "document.getElementById('nodes').textContent.match(/ %/g)?.length == 3");
+    kill_process(up.children()[2], Signal::KILL).unwrap();
+    browser.see(&tab, "node 3 stopped answering");
+    browser.see(&tab, "was elected in group");
+    check_layout(&mut browser, &tab);
+}
+
 #[test]
 fn keys_are_shown_only_to_clients_that_may_read_them() {
     const LOCAL: &str = "Host: localhost";
@@ -260,6 +326,8 @@ fn keys_are_shown_only_to_clients_that_may_read_them() {
     answers("slow", ANN, "403", "'slowlog|get'");
     answers("clients", ANN, "403", "'client|list'");
     answers("log", ANN, "403", "'kontiki.admin'");
+    answers("causes", ANN, "403", "'info'");
+    check_causes_of_ann(port, ANN, &mut run);
 
     // Without a majority, only a local client with the permission sees the state, and no data.
     let (near, far) = (format!("{LOCAL}\r\n{ROOT}"), format!("Host: db.example\r\n{ROOT}"));
@@ -278,6 +346,18 @@ fn keys_are_shown_only_to_clients_that_may_read_them() {
     answers("clients", &near, "200", "\"clients\"");
     answers("log", &near, "200", "[");
     check_monitoring_of_survivor(port, &far, ANN);
+}
+
+/// A user sees only the keys that its patterns cover, and no slow commands.
+fn check_causes_of_ann(port: u16, ann: &str, run: &mut dyn FnMut(&str)) {
+    run("AUTH root r");
+    run("ACL SETUSER ann +info");
+    let causes = || get(port + 6, "/console/causes", ann);
+    wait_until("ann sees her keys", || causes().contains("\"a2\""));
+    let seen = causes();
+    assert!(seen.contains("`slowlog|get`") && !seen.contains("\"b1\""), "{seen}");
+    run("ACL SETUSER ann -info");
+    wait_until("it is revoked", || causes().starts_with("HTTP/1.1 403"));
 }
 
 /// Metrics and `kontiki status` authorize against the node's last known users.

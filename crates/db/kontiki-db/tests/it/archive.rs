@@ -74,6 +74,26 @@ fn a_restore_undoes_a_flush_and_keeps_the_last_write_before_it() {
 }
 
 #[test]
+fn the_list_tells_who_flushed_and_a_time_before_it_has_the_keys() {
+    let cluster = archiving("");
+    cluster.ask::<()>("SET kept 1");
+    let written = cluster.now();
+    eventually("a second passes", || cluster.now().0 > written.0 + 1_000);
+    cluster.ask::<()>("FLUSHALL");
+    cluster.ask::<()>("SWAPDB 3 4");
+    let list = || cluster.run("backup list archive").unwrap();
+    eventually("both are listed", || list().contains("SWAPDB 3 4 by default from 127.0.0.1:"));
+    let listed = list();
+    let line =
+        listed.lines().find(|it| it.contains("FLUSHALL by default from 127.0.0.1:")).unwrap();
+    let flushed = Timestamp::parse(line.split_whitespace().nth(1).unwrap()).unwrap();
+    cluster.until_archived("archive", cluster.now());
+    cluster.rewind("archive", Timestamp(flushed.0 - 1_000));
+    assert_eq!(cluster.ask::<i32>("GET kept"), 1);
+    assert!(cluster.run("backup list archive --json").unwrap().contains(r#""user":"default""#));
+}
+
+#[test]
 fn damaged_and_missing_files_are_named_and_never_restored() {
     let mut cluster = archiving("");
     for _ in 0..2 {

@@ -1,12 +1,14 @@
-//! `kontiki backup list`: the times that a location can restore.
+//! `kontiki backup list`: the times that a location can restore, and those of flushes.
 
 use std::io::{self, Write as _};
 
 use anyhow::Result;
 use backup::archive::{Catalog, Timestamp};
 use io_formats::progress::Cancel;
+use kv::api::diagnosis::Flush;
 use serde::Serialize;
 
+use super::flushes;
 use super::folder::Folder;
 use super::place::Place;
 use super::restore::check;
@@ -22,12 +24,22 @@ struct Line {
     /// The value of `kontiki restore --history`, if the archive has rival histories.
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<String>,
+    #[serde(flatten)]
+    flush: Option<Sender>,
+}
+
+/// A flush or swap, and who sent it.
+#[derive(Debug, Serialize)]
+struct Sender {
+    command: String,
+    user: String,
+    client: String,
 }
 
 impl Line {
     fn new(kind: &'static str, from_ms: u64, to_ms: u64, location: &str) -> Self {
         let (from, to) = (Timestamp(from_ms).to_string(), Timestamp(to_ms).to_string());
-        Self { kind, from, to, location: location.to_owned(), history: None }
+        Self { kind, from, to, location: location.to_owned(), history: None, flush: None }
     }
 }
 
@@ -37,17 +49,31 @@ pub(super) fn run(from: &str, json: bool, verify: bool) -> Result<()> {
     let archives = listing.archives.iter().flat_map(|(folder, catalog)| lines(folder, catalog));
     let dated =
         listing.dated.iter().map(|it| Line::new("backup", it.0, it.0, &root.dated_path(*it)));
+    let mut flushed = Vec::new();
+    for (folder, _) in &listing.archives {
+        for Flush { at_ms, command, user, client } in flushes::read(folder)? {
+            let flush = Some(Sender { command, user, client });
+            flushed.push(Line { flush, ..Line::new("flush", at_ms, at_ms, folder.location()) });
+        }
+    }
     let mut out = io::stdout().lock();
     if !json {
         writeln!(out, "{:10}  {:24}  {:24}  LOCATION", "KIND", "FROM", "TO")?;
     }
-    for line in archives.chain(dated) {
+    // Scripts read the latest period from the last line.
+    for line in flushed.into_iter().chain(archives).chain(dated) {
         if json {
             writeln!(out, "{}", serde_json::to_string(&line)?)?;
         } else {
-            let Line { kind, from, to, location, history } = line;
+            let Line { kind, from, to, location, history, flush } = line;
+            let flush =
+                flush.map(|it| format!("  {} by {} from {}", it.command, it.user, it.client));
             let history = history.map(|it| format!(" --history {it}")).unwrap_or_default();
-            writeln!(out, "{kind:10}  {from}  {to}  {location}{history}")?;
+            writeln!(
+                out,
+                "{kind:10}  {from}  {to}  {location}{history}{}",
+                flush.unwrap_or_default()
+            )?;
         }
     }
     if verify {

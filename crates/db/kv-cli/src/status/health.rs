@@ -1,11 +1,11 @@
-//! The part of `kontiki status` about degraded groups and members that lost their data.
+//! The problems that `kontiki status` finds in the nodes' answers, and their text.
 
-use std::collections::BTreeMap;
-
+use kv::api::health::{Facts, GroupFacts, NodeFacts, Presence, Problem, Replication, problems};
 use kv::client::StatusResponse;
+use kv::node::describe_error;
 use serde::Serialize;
 
-use super::GROUPS_SHOWN_MAX;
+use super::{Cluster, GROUPS_SHOWN_MAX};
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Health {
@@ -43,35 +43,97 @@ impl Health {
     pub(super) fn groups(&self) -> impl Iterator<Item = u64> {
         self.degraded_groups.iter().map(|group| group.id)
     }
+}
 
-    pub(super) fn is_failure(&self) -> bool {
-        !self.lost_data.is_empty() || self.degraded_groups.iter().any(|group| !group.available)
+impl Cluster {
+    pub(super) fn find_problems(&self) -> Vec<Problem> {
+        let answering = self.nodes.iter().map(|node| NodeFacts {
+            id: node.id,
+            presence: match node.id {
+                id if self.not_members.contains(&id) => Presence::NotMember,
+                id if self.cut_off.contains(&id) => Presence::Partitioned,
+                _ => Presence::Live,
+            },
+            clock_ahead_ms: node.clock_ahead_ms,
+            trouble: Some(node.trouble.clone()).filter(|it| !it.is_empty()),
+            ..NodeFacts::default()
+        });
+        let silent = self.unreachable.keys().map(|id| NodeFacts {
+            id: *id,
+            presence: Presence::Silent,
+            ..NodeFacts::default()
+        });
+        let lost = |node: NodeFacts| NodeFacts {
+            has_lost_data: self.health.lost_data.contains(&node.id),
+            ..node
+        };
+        let mut nodes = Vec::from_iter(answering.chain(silent).map(lost));
+        nodes.sort_by_key(|it| it.id);
+        let degraded = self.health.degraded_groups.iter().map(|group| GroupFacts {
+            id: group.id,
+            slots: group.slots,
+            replication: Replication {
+                is_available: group.available,
+                live: group.replicas_live,
+                wanted: group.replicas_wanted,
+            },
+        });
+        // Every node is asked, and reports its own disk, and a leader the zones that it misses.
+        problems(&Facts {
+            has_leader: self.leader != 0,
+            nodes,
+            degraded: degraded.collect(),
+            is_expiry_held: self.is_expiry_held,
+            ..Facts::default()
+        })
     }
 
-    /// One line for all groups in the same state, the unavailable ones first.
-    pub(super) fn lines(&self) -> String {
-        let mut states = BTreeMap::<_, Vec<_>>::new();
-        for group in &self.degraded_groups {
-            let state = (group.available, group.replicas_live, group.replicas_wanted);
-            states.entry(state).or_default().push(group);
+    pub(super) fn describe(&self, problem: &Problem) -> String {
+        match problem {
+            Problem::NoLeader => "the cluster has no leader".to_owned(),
+            Problem::Trouble(_, text) => text.clone(),
+            Problem::ZonesMissing { needed, live } => {
+                format!("writes wait: a commit must span {needed} zones; reachable: {live}")
+            }
+            Problem::DiskFull(id) => format!("the disk of node {id} is full"),
+            Problem::ClockWrong(id, ahead_ms) => {
+                let error = describe_error(*ahead_ms);
+                format!("the clock of node {id} is {error}: the cluster uses the majority's time")
+            }
+            Problem::Degraded { replication, groups, slots } => {
+                let Replication { is_available, live, wanted } = replication;
+                let state = if *is_available { "under-replicated" } else { "unavailable" };
+                format!(
+                    "{state} ({live} of {wanted} replicas): {} with {slots} slots",
+                    names(groups)
+                )
+            }
+            Problem::LostData(id) => {
+                format!("node {id} has lost its data: run `kontiki member replace {id}`")
+            }
+            Problem::ExpiryHeld => {
+                "no key expires until the cut-over of `kontiki import`. If that \
+                was killed, run it again with --flush, or keep the data: `kontiki import \
+                --enable-expiry`"
+                    .to_owned()
+            }
+            Problem::Partitioned(id) => format!(
+                "node {id} is partitioned from the leader: check the network between it and node {}",
+                self.leader
+            ),
+            Problem::NotMember(id) => {
+                format!("node {id} is not a member of the cluster: stop it if it was removed")
+            }
+            Problem::Silent(id) => format!("node {id} does not answer: {}", self.unreachable[id]),
         }
-        let mut text = String::new();
-        for ((available, live, wanted), groups) in states {
-            let ids = groups.iter().take(GROUPS_SHOWN_MAX);
-            let ids: Vec<_> = ids.map(|group| group.id.to_string()).collect();
-            let names = match (ids.join(", "), groups.len()) {
-                (id, 1) => format!("group {id}"),
-                (ids, ..=GROUPS_SHOWN_MAX) => format!("groups {ids}"),
-                (ids, count) => format!("groups {ids} and {} more", count - GROUPS_SHOWN_MAX),
-            };
-            let slots: u64 = groups.iter().map(|group| group.slots).sum();
-            let state = if available { "under-replicated" } else { "unavailable" };
-            text +=
-                &format!("\n{state} ({live} of {wanted} replicas): {names} with {slots} slots\n");
-        }
-        for id in &self.lost_data {
-            text += &format!("\nnode {id} has lost its data: run `kontiki member replace {id}`\n");
-        }
-        text
+    }
+}
+
+fn names(groups: &[u64]) -> String {
+    let ids = Vec::from_iter(groups.iter().take(GROUPS_SHOWN_MAX).map(u64::to_string));
+    match (ids.join(", "), groups.len()) {
+        (id, 1) => format!("group {id}"),
+        (ids, ..=GROUPS_SHOWN_MAX) => format!("groups {ids}"),
+        (ids, count) => format!("groups {ids} and {} more", count - GROUPS_SHOWN_MAX),
     }
 }

@@ -1,14 +1,20 @@
 //! Asks every node of a cluster for its status.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use kv::client::{Client, Failed, StatusResponse};
+use kv_proto::admin::v1::DiagnoseResponse;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::foreign::{self, ByAddress};
 use crate::client::{ClientArgs, unanswered};
 use crate::error::Hint;
+
+/// A node waits half a second for its peers, and as long for its search for large keys.
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The connections to a cluster's nodes. It runs on a `LocalSet`.
 pub(super) struct Survey {
@@ -110,6 +116,13 @@ impl Survey {
         let answers = Answers::sort(answered, failures, &reference, &self.args.endpoint)?;
         self.members = answers.statuses.values().map(|(at, _)| at.clone()).collect();
         Ok(answers)
+    }
+
+    /// Asks the first node that has answered for the causes of an incident. `None` if it is slow,
+    /// refuses, or runs an older release: the rest of a report is still worth showing.
+    pub(super) async fn diagnose(&self, answers: &Answers) -> Option<DiagnoseResponse> {
+        let client = self.clients.get(&answers.statuses.values().next()?.0)?;
+        timeout(DIAGNOSIS_TIMEOUT, client.diagnose()).await.ok()?.ok()
     }
 
     fn client(&mut self, address: String) -> Result<Client> {

@@ -1,6 +1,6 @@
 //! The text of `kontiki status`.
 
-use kv::node::{ASTRAY_MS, describe_error};
+use kv::api::health::Problem;
 use stdx::ByteSize;
 
 use super::{Clients, Cluster, GROUPS_SHOWN_MAX, Node};
@@ -70,35 +70,11 @@ impl Cluster {
         text + &self.problems()
     }
 
-    /// Everything that needs an operator's attention.
+    /// Everything that needs an operator's attention. The first line already says if no node leads.
     pub(super) fn problems(&self) -> String {
-        let mut text = String::new();
-        for node in self.nodes.iter().filter(|node| !node.trouble.is_empty()) {
-            text.push_str(&format!("\n{}\n", node.trouble));
-        }
-        text.push_str(&self.clocks());
-        text.push_str(&self.health.lines());
-        if self.is_expiry_held {
-            text.push_str(
-                "\nno key expires until the cut-over of `kontiki import`. If that was killed, run it \
-                 again with --flush, or keep the data: `kontiki import --enable-expiry`\n",
-            );
-        }
-        for id in &self.cut_off {
-            let leader = self.leader;
-            text.push_str(&format!(
-                "\nnode {id} is partitioned from the leader: check the network between it and node {leader}\n"
-            ));
-        }
-        for id in &self.not_members {
-            text.push_str(&format!(
-                "\nnode {id} is not a member of the cluster: stop it if it was removed\n"
-            ));
-        }
-        for (id, reason) in &self.unreachable {
-            text.push_str(&format!("\nnode {id} does not answer: {reason}\n"));
-        }
-        text
+        let problems = self.find_problems().into_iter().filter(|it| *it != Problem::NoLeader);
+        let lines = Vec::from_iter(problems.map(|it| format!("\n{}\n", self.describe(&it))));
+        lines.concat()
     }
 
     /// The feature level, and the nodes that an upgrade waits for.
@@ -116,18 +92,6 @@ impl Cluster {
             false => format!("waits for the upgrade of {}", nodes.join(", ")),
         };
         format!("\nfeatures  level {level}; level {newest} {progress}\n")
-    }
-
-    /// Reports nodes with clock skew.
-    fn clocks(&self) -> String {
-        let errors = self.nodes.iter().filter_map(|node| {
-            let ahead_ms = node.clock_ahead_ms?;
-            (ahead_ms.unsigned_abs() > ASTRAY_MS).then(|| (node.id, describe_error(ahead_ms)))
-        });
-        let lines = errors.map(|(id, error)| {
-            format!("\nthe clock of node {id} is {error}: the cluster uses the majority's time\n")
-        });
-        lines.collect()
     }
 
     /// Each group's leader and share of the data; empty if there is only one group.

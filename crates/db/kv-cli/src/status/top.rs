@@ -1,5 +1,6 @@
 //! `kontiki top`: the cluster's load and health, refreshed until the user quits.
 
+mod causes;
 mod frame;
 
 use std::io::{self, IsTerminal as _, Write as _};
@@ -25,7 +26,7 @@ use crate::span::Span;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// Watch throughput, latency, leaders, lag and problems.
+/// Watch throughput, latency, leaders, lag, problems, hot and large keys, errors and events.
 ///
 /// In a terminal it refreshes until `q` is pressed; the arrow keys scroll. If output is a pipe or a
 /// file, it prints one report after --interval, with the exit code of `kontiki status`.
@@ -72,7 +73,10 @@ impl Sampler {
         self.ticks.tick().await;
         match self.survey.ask().await {
             Ok(now) => {
-                let frame = Frame::new(&now, &self.before);
+                let mut frame = Frame::new(&now, &self.before);
+                if let Some(found) = self.survey.diagnose(&now).await {
+                    frame.tables += &causes::tables(&found);
+                }
                 self.before = now;
                 frame
             }

@@ -68,6 +68,11 @@ const CLUSTER: &[Spec] = &[
     Spec::control("cluster|cancelslotmigrations", 2, Control::CancelMigrations)
         .flags(Flags::ADMIN)
         .docs("cluster", "9.0.0", "Cancels all slot migrations."),
+    Spec::local("cluster|slot-stats", -4).flags(Flags::NOSCRIPT).docs(
+        "cluster",
+        "8.0.0",
+        "The number of keys in each slot.",
+    ),
     Spec::local("cluster|getslotmigrations", 2).docs(
         "cluster",
         "9.0.0",

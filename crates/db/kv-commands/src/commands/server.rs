@@ -39,6 +39,29 @@ const SLOWLOG: &[Spec] = &[
     ),
 ];
 
+const COMMANDLOG: &[Spec] = &[
+    Spec::local("commandlog|get", 4).flags(Flags::ADMIN.with(Flags::REPEATABLE)).docs(
+        "server",
+        "8.1.0",
+        "The latest slow commands or large requests at this node.",
+    ),
+    Spec::local("commandlog|len", 3).flags(Flags::ADMIN.with(Flags::REPEATABLE)).docs(
+        "server",
+        "8.1.0",
+        "The length of a command log.",
+    ),
+    Spec::local("commandlog|reset", 3).flags(Flags::ADMIN).docs(
+        "server",
+        "8.1.0",
+        "Empties a command log.",
+    ),
+    Spec::local("commandlog|help", 2).flags(Flags::REPEATABLE).docs(
+        "server",
+        "8.1.0",
+        "The subcommands.",
+    ),
+];
+
 const ALREADY_SAVED: &str = "Does nothing: every acknowledged write is on disk.";
 
 const LATENCY: &[Spec] = &[
@@ -119,6 +142,11 @@ pub(crate) const SPECS: &[Spec] =
             .flags(OPERATOR.with(Flags::LOADING).with(Flags::STALE))
             .docs("server", "1.0.0", "For testing clients."),
         Spec::container("slowlog", SLOWLOG).docs("server", "2.2.12", "Slow commands."),
+        Spec::container("commandlog", COMMANDLOG).docs(
+            "server",
+            "8.1.0",
+            "Slow commands and large requests.",
+        ),
         Spec::container("latency", LATENCY).docs("server", "2.8.13", "Latency spikes."),
     ];
 

@@ -1,88 +1,98 @@
 //! Describes the cluster's problems, each with a command that remedies it.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use kv_node::api::shards::Health;
-use kv_node::api::{ASTRAY_MS, NodeStatus, describe_error};
-use monitor::Problem;
-use stdx::NodeId;
+use kv_node::api::health::Problem;
+use kv_node::api::{NodeStatus, describe_error};
 
-/// The problems that this node can see, the most severe first.
-pub(super) fn problems(
-    status: &NodeStatus,
-    health: &Health,
-    live: &BTreeSet<NodeId>,
-    full_disks: &BTreeSet<NodeId>,
-    has_lost_data: &dyn Fn(NodeId) -> bool,
-) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    let mut add = |is_severe, text: String, command: &str| {
-        problems.push(Problem { is_severe, text, command: command.to_owned() });
+const STATUS: &str = "kontiki status";
+
+/// The problems that this node sees, those that affect clients first.
+pub(super) fn describe_all(problems: &[Problem], status: &NodeStatus) -> Vec<monitor::Problem> {
+    let has_silent = problems.iter().any(|it| matches!(it, Problem::Silent(_)));
+    let slots: u64 = problems.iter().map(Problem::unavailable_slots).sum();
+    let first_outage = problems.iter().find(|it| it.unavailable_slots() > 0);
+    // One cause gets one box.
+    let is_shown = |problem: &&Problem| match problem {
+        Problem::NoLeader => slots == 0,
+        Problem::Degraded { replication, .. } if replication.is_available => !has_silent,
+        Problem::Degraded { .. } => Some(*problem) == first_outage,
+        Problem::Silent(id) => !problems.contains(&Problem::LostData(*id)),
+        _ => true,
     };
-    if let slots @ 1.. = health.slots_unavailable() {
-        let text = format!(
-            "{slots} slots are unavailable: their groups have no majority. Start the missing nodes. \
-             Only if they are lost for good, see `kontiki recover --help`."
-        );
-        add(true, text, "kontiki status");
-    } else if status.leader.is_none() {
-        let text = "No leader is known. An election normally takes a second or two.";
-        add(true, text.to_owned(), "kontiki status");
-    }
-    if let Some(trouble) = &status.trouble {
-        let command = if status.disk.full { "df -h" } else { "kontiki status" };
-        add(true, format!("On this node, {trouble}."), command);
-    } else if let Some(text) = missing_zones(status, live) {
-        add(true, text, "kontiki status");
-    }
-    for id in full_disks.iter().map(|it| it.get()) {
-        let text = format!("The disk of node {id} is full. Free some space.");
-        add(true, text, &format!("df -h  # on node {id}"));
-    }
-    let mut are_all_live = true;
-    for member in &status.members {
-        let id = member.node_id.get();
-        if has_lost_data(member.node_id) && status.leader.is_none() {
-            let text = format!(
-                "Node {id} has lost its data. Replacing it needs a majority. If most nodes have \
-                 lost theirs, keep this node's directory, and recover from it."
-            );
-            add(true, text, "kontiki recover --help");
-        } else if has_lost_data(member.node_id) {
-            let text = format!("Node {id} has lost its data, so its peers refuse it. Replace it.");
-            add(false, text, &format!("kontiki member replace {id}"));
-        } else if !live.contains(&member.node_id) {
-            let mut text = format!("Node {id} does not answer. Start it, or check the network.");
-            if status.leader.is_some() && health.groups_unavailable() == 0 {
-                text += &format!(" If it is lost for good, run `kontiki member replace {id}`.");
-            }
-            let host = member.address.as_deref().map(listen::host_of);
-            let is_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
-            add(false, text, &start_command(host, is_pod));
-        } else if let Some(ahead_ms) = member.clock_ahead_ms
-            && ahead_ms.unsigned_abs() > ASTRAY_MS
-        {
-            let error = describe_error(ahead_ms);
-            let text = format!("The clock of node {id} is {error}. Check its time daemon.");
-            add(false, text, &format!("chronyc makestep  # on node {id}"));
-        }
-        are_all_live &= live.contains(&member.node_id);
-    }
-    if let (groups @ 1.., true) = (health.groups_under_replicated(), are_all_live) {
-        let text = format!("Groups with fewer replicas than they should have: {groups}.");
-        add(false, text, "kontiki shard balance --nodes");
-    }
-    problems
+    let boxes = problems.iter().filter(is_shown).map(|problem| {
+        let (is_severe, text, command) = describe(problem, status, slots);
+        monitor::Problem { is_severe, text, command }
+    });
+    let mut boxes = Vec::from_iter(boxes);
+    boxes.sort_by_key(|it| !it.is_severe);
+    boxes
 }
 
-/// Only a leader reports this as its own trouble.
-fn missing_zones(status: &NodeStatus, live: &BTreeSet<NodeId>) -> Option<String> {
-    let voters = status.members.iter().filter(|it| it.voter && live.contains(&it.node_id));
-    let zones: BTreeSet<_> = voters.filter_map(|it| it.zone.as_ref()).collect();
-    let (commit, found) = (status.commit_zones, zones.len());
-    (commit > 1 && found < usize::from(commit))
-        .then(|| format!("Writes wait: a commit must span {commit} zones; reachable: {found}."))
+/// Whether a problem affects clients, its text and its command. `slots` are unavailable in all.
+fn describe(problem: &Problem, status: &NodeStatus, slots: u64) -> (bool, String, String) {
+    let (is_severe, text) = match problem {
+        Problem::NoLeader => {
+            (true, "No leader is known. An election normally takes a second or two.".to_owned())
+        }
+        Problem::Trouble(_, text) if status.disk.full => {
+            return (true, format!("On this node, {text}."), "df -h".to_owned());
+        }
+        Problem::Trouble(_, text) => (true, format!("On this node, {text}.")),
+        Problem::ZonesMissing { needed, live } => {
+            (true, format!("Writes wait: a commit must span {needed} zones; reachable: {live}."))
+        }
+        Problem::DiskFull(id) => {
+            let text = format!("The disk of node {id} is full. Free some space.");
+            return (true, text, format!("df -h  # on node {id}"));
+        }
+        Problem::ClockWrong(id, ahead_ms) => {
+            let error = describe_error(*ahead_ms);
+            let text = format!("The clock of node {id} is {error}. Check its time daemon.");
+            return (false, text, format!("chronyc makestep  # on node {id}"));
+        }
+        Problem::Degraded { replication, groups, .. } if replication.is_available => {
+            let text =
+                format!("Groups with fewer replicas than they should have: {}.", groups.len());
+            return (false, text, "kontiki shard balance --nodes".to_owned());
+        }
+        Problem::Degraded { .. } => {
+            let text = format!(
+                "{slots} slots are unavailable: their groups have no majority. Start the missing \
+                 nodes. Only if they are lost for good, see `kontiki recover --help`."
+            );
+            (true, text)
+        }
+        Problem::LostData(id) => return lost_data(*id, status.leader.is_some()),
+        Problem::ExpiryHeld => {
+            (false, "No key expires until the cut-over of an import.".to_owned())
+        }
+        Problem::Partitioned(id) => (false, format!("Node {id} does not hear the leader.")),
+        Problem::NotMember(id) => (false, format!("Node {id} is not a member of the cluster.")),
+        Problem::Silent(id) => {
+            let mut text = format!("Node {id} does not answer. Start it, or check the network.");
+            if status.leader.is_some() && slots == 0 {
+                text += &format!(" If it is lost for good, run `kontiki member replace {id}`.");
+            }
+            let member = status.members.iter().find(|it| it.node_id.get() == *id);
+            let host = member.and_then(|it| it.address.as_deref()).map(listen::host_of);
+            let is_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+            return (false, text, start_command(host, is_pod));
+        }
+    };
+    (is_severe, text, STATUS.to_owned())
+}
+
+fn lost_data(id: u64, has_leader: bool) -> (bool, String, String) {
+    if has_leader {
+        let text = format!("Node {id} has lost its data, so its peers refuse it. Replace it.");
+        return (false, text, format!("kontiki member replace {id}"));
+    }
+    let text = format!(
+        "Node {id} has lost its data. Replacing it needs a majority. If most nodes have lost \
+         theirs, keep this node's directory, and recover from it."
+    );
+    (true, text, "kontiki recover --help".to_owned())
 }
 
 /// The command that restarts the node on `host`, inferred from how this node is deployed.

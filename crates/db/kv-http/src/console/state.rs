@@ -9,7 +9,7 @@ use kv_node::api::{HOME_GROUP, Handle, Monitor, NodeReport, NodeStatus};
 use serde_json::{Value, json};
 use stdx::{GroupId, NodeId};
 
-use super::problems::problems;
+use super::problems::describe_all;
 
 pub(super) fn get(handle: &Handle) -> Value {
     let monitor = handle.monitor();
@@ -30,9 +30,7 @@ pub(super) fn get(handle: &Handle) -> Value {
     });
     let clients = Frontend::ALL.into_iter().zip(status.doors);
     let clients = clients.map(|(frontend, counts)| json!([frontend.name(), counts.active]));
-    let lost = |node| monitor.has_lost_data(node);
-    let (health, full_disks) = (monitor.health(), monitor.full_disks());
-    let problems = problems(&status, &health, &live, &full_disks, &lost);
+    let problems = describe_all(&monitor.problems(), &status);
     let known = monitor.known_shards();
     let configuration = known.as_ref().map(|known| &known.configuration);
     json!({

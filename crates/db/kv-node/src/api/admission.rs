@@ -94,6 +94,12 @@ impl Admission {
         announced.get_or_init(|| format!("{host}:{}", address.port()).into());
     }
 
+    /// Records the port of the listener for Sentinel clients. Only the first call counts. Internal.
+    #[doc(hidden)]
+    pub fn announce_sentinel(&self, port: u16) {
+        self.home.transport.routes().sentinel_port.get_or_init(|| port);
+    }
+
     /// Gives clients this `host:port` instead of the listener's address, which a port mapping
     /// hides. Call it before the frontend starts. Internal.
     #[doc(hidden)]

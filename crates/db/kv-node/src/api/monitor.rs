@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use crate::clock;
 use crate::error::ReadError;
 use crate::features::level::FeatureLevels;
+use crate::health::{Problem, problems};
 use crate::node::full_disk::Finder;
 use crate::node::handle::ReplicaHandle;
 use crate::node::publish::Snapshot;
@@ -351,7 +352,7 @@ impl Monitor {
     ///
     /// The reason why the node serves nothing.
     pub fn check_partly_ready(&self) -> Result<(), String> {
-        self.check_slots(usize::from(kv_core::SLOT_COUNT) - 1)
+        self.check_slots(u64::from(kv_core::SLOT_COUNT) - 1)
     }
 
     /// Checks that this node has caught up once since it started, in every available group.
@@ -385,19 +386,20 @@ impl Monitor {
         Ok(())
     }
 
-    fn check_slots(&self, unavailable_max: usize) -> Result<(), String> {
+    fn check_slots(&self, unavailable_max: u64) -> Result<(), String> {
         if self.home.node().enrolment.is_removed() {
             return Err("this node was removed from the cluster".to_owned());
         }
         let leadership = self.home.replica.published.leadership();
         let serves = |leader| leader != self.node_id() || leadership.serves;
-        if !leadership.leader.is_some_and(serves) {
+        let problems = problems(&self.availability(leadership.leader.is_some_and(serves)));
+        if problems.contains(&Problem::NoLeader) {
             return Err("no leader is known".to_owned());
         }
         if self.home.node().permissions.are_unheard_of() && self.home.is_left_behind() {
             return Err("its disk is full or stalled, so it cannot confirm its ACLs".to_owned());
         }
-        match self.health().slots_unavailable() {
+        match problems.iter().map(Problem::unavailable_slots).sum::<u64>() {
             slots if slots <= unavailable_max => Ok(()),
             slots => Err(format!("{slots} slots are unavailable: see `kontiki status`")),
         }

@@ -15,6 +15,7 @@ use crate::accounts::Permissions;
 use crate::activity::Activity;
 use crate::archive::state::ArchiveState;
 use crate::config::{Config, Valid};
+use crate::diagnosis::state::Recorder;
 use crate::features::Features;
 use crate::node::disk_watch::DiskCalls;
 use crate::node::full_disk::FullDisk;
@@ -61,6 +62,7 @@ pub(crate) struct Shared {
     /// The open client connections.
     pub(crate) connections: Connections,
     pub(crate) activity: Activity,
+    pub(crate) recorder: Recorder,
     pub(crate) reports: Reports,
     pub(crate) archive: ArchiveState,
     pub(crate) large_operations: LargeOperations,

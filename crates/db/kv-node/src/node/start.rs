@@ -21,6 +21,8 @@ use crate::archive::state::ArchiveState;
 use crate::bootstrap::cluster_id::ClusterId;
 use crate::clock;
 use crate::config::{Cluster, Config, Valid};
+use crate::diagnosis::observer;
+use crate::diagnosis::state::Recorder;
 use crate::disk::{self, DataDir};
 use crate::error::{StartError, describe};
 use crate::eviction::evictor;
@@ -429,6 +431,7 @@ fn share(
         archive: ArchiveState::default(),
         large_operations: LargeOperations::default(),
         activity: Activity::default(),
+        recorder: Recorder::default(),
         metrics: Metrics::new(),
         full_disk: FullDisk::default(),
         applied_bytes: AtomicU64::new(0),
@@ -544,6 +547,7 @@ fn spawn_tasks(
     tasks.push(tokio::spawn(feed::run(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(evictor::run(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(outage::run(handle.clone())).abort_handle());
+    tasks.push(tokio::spawn(observer::run(handle.clone())).abort_handle());
     if !matches!(handle.node().config.cluster, Cluster::Embedded) {
         let task = watch_identity(handle.clone(), found.voters.clone());
         tasks.push(tokio::spawn(task).abort_handle());

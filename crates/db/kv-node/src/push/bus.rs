@@ -27,6 +27,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::clock;
+use crate::diagnosis::survey;
 use crate::eviction::{expiring, sizes};
 use crate::features::level::Feature;
 use crate::node::handle::ReplicaHandle;
@@ -289,6 +290,8 @@ async fn respond(
         Request::Expiring(group, from) => {
             response = expiring::report(home.node(), group, from).await;
         }
+        Request::Diagnose => response.names.push(survey::report(home)),
+        Request::Flushed(flush) => survey::take_flush(home, &flush),
         Request::Pressure(decision) => hub.eviction.decide(decision),
         // A node that is too slow applies the settings once it has caught up.
         Request::Sync => drop(timeout(home.node().config.leader_wait / 2, feed::sync(home)).await),

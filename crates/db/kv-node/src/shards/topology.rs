@@ -162,6 +162,13 @@ impl Monitor {
         }
     }
 
+    /// The port of a peer's listener for Sentinel clients, if it has one. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sentinel_port(&self, peer: NodeId) -> Option<u16> {
+        *self.home.transport.routes().sentinel_ports.lock().get(&peer)?
+    }
+
     /// This node's RESP address, if it is behind a port mapping. Internal.
     #[doc(hidden)]
     #[must_use]

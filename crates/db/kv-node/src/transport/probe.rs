@@ -7,6 +7,8 @@
 //! probe    hello's body        the first item; then empty ones. Each is answered by a piece:
 //! piece    length u32 | RESP address, or nothing | (node u64 | age of its last answer in ms u64) ..
 //! ```
+//!
+//! From feature level 12, a space and the port for Sentinel clients may follow the RESP address.
 
 use core::convert::Infallible;
 use core::time::Duration;
@@ -58,7 +60,9 @@ async fn probe_and_record(
     match timeout(LinkTable::PROBE_TIMEOUT, probe(transport, peer, connection)).await {
         Ok(Ok((open, (address, ages)))) => {
             routes.update(|table| table.answered(clock::now(), peer, &ages));
+            let (address, port) = address.split_once(' ').unwrap_or((&address, ""));
             routes.resp_addresses.lock().insert(peer, address.into());
+            routes.sentinel_ports.lock().insert(peer, port.parse().ok());
             return Some(open);
         }
         Ok(Err(error)) if error.is_refusal() => routes.update(|table| table.refused(peer)),
@@ -138,7 +142,13 @@ async fn answer(
             drop(transport.link(from));
         }
         let mut item = ItemBuilder::new(Kind::Chunk);
-        put_text(item.body(), routes.resp_address.get().map_or("", |it| it));
+        let address = routes.resp_address.get().map_or("", |it| it);
+        match routes.sentinel_port.get() {
+            Some(port) if transport.owner().features().has_enabled(Feature::Level12) => {
+                put_text(item.body(), &format!("{address} {port}"));
+            }
+            _ => put_text(item.body(), address),
+        }
         for (node, age) in routes.update(|table| table.ages(clock::now())) {
             item.body().put_u64_le(node.get());
             item.body().put_u64_le(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));

@@ -23,6 +23,9 @@ pub(crate) struct Routes {
     pub(crate) is_resp_mapped: AtomicBool,
     /// Those of the peers.
     pub(crate) resp_addresses: Mutex<BTreeMap<NodeId, Arc<str>>>,
+    /// The port of this node's listener for Sentinel clients, and those of the peers.
+    pub(crate) sentinel_port: OnceLock<u16>,
+    pub(crate) sentinel_ports: Mutex<BTreeMap<NodeId, Option<u16>>>,
     /// The peers whose first probe has ended, with or without an answer.
     pub(crate) probed: watch::Sender<BTreeSet<NodeId>>,
 }

@@ -12,6 +12,7 @@ use stdx::NodeId;
 
 use super::help::write_help;
 use super::migrations::slot_migrations;
+use super::slot_stats::slot_stats;
 use crate::error::CommandError;
 use crate::session::{Flow, Handlers, Session};
 
@@ -271,6 +272,8 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
         "    Return an empty list.",
         "SHARDS",
         "    Return the groups.",
+        "SLOT-STATS SLOTSRANGE <first> <last> | ORDERBY key-count [LIMIT <count>] [ASC|DESC]",
+        "    Return the number of keys in the slots that have a replica on this node.",
         "SLOTS",
         "    Return the ranges of slots, and the leaders of their groups.",
     ];
@@ -298,5 +301,6 @@ pub(super) const HANDLERS: Handlers = &[
     ("cluster|slaves", no_replicas),
     ("cluster|leader", leader),
     ("cluster|getslotmigrations", slot_migrations),
+    ("cluster|slot-stats", slot_stats),
     ("cluster|help", help),
 ];

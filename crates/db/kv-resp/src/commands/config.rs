@@ -9,7 +9,7 @@ use kv_core::eviction::Policy;
 use kv_core::limits::STRING_BYTES_MAX;
 use kv_core::system::{KEYSPACE_EVENTS, MAXMEMORY};
 use kv_core::{EventFilter, glob_match};
-use kv_node::api::Feature;
+use kv_node::api::{Feature, visitors};
 use listen::KEEPALIVE;
 use resp::{Encoder, Request, parse_i64};
 
@@ -78,6 +78,8 @@ enum Setting {
     Clients(usize),
     SlowerThan(i64),
     SlowCount(usize),
+    LargerThan(i64),
+    LargeCount(usize),
     TrackedKeys(usize),
     ScriptTime(u64),
     LatencyThreshold(u64),
@@ -107,10 +109,18 @@ impl Setting {
                 let limit = number(1..=i64::MAX).map_err(|_| "argument must be 1 or more")?;
                 Self::Clients(size(limit))
             }
-            "slowlog-log-slower-than" => Self::SlowerThan(number(-1..=i64::MAX)?),
+            "slowlog-log-slower-than" | "commandlog-execution-slower-than" => {
+                Self::SlowerThan(number(-1..=i64::MAX)?)
+            }
+            "commandlog-request-larger-than" => Self::LargerThan(number(-1..=i64::MAX)?),
+            "commandlog-large-request-max-len" => {
+                Self::LargeCount(size(number(0..=SLOW_COMMANDS_MAX)?))
+            }
             "script-time-limit" => Self::ScriptTime(number(1..=i64::MAX)?.cast_unsigned()),
             "tracking-table-max-keys" => Self::TrackedKeys(size(number(0..=i64::MAX)?)),
-            "slowlog-max-len" => Self::SlowCount(size(number(0..=SLOW_COMMANDS_MAX)?)),
+            "slowlog-max-len" | "commandlog-slow-execution-max-len" => {
+                Self::SlowCount(size(number(0..=SLOW_COMMANDS_MAX)?))
+            }
             "latency-monitor-threshold" => {
                 Self::LatencyThreshold(number(0..=i64::MAX)?.cast_unsigned())
             }
@@ -172,14 +182,18 @@ fn parameters(frontend: &Frontend, local_port: u16) -> Vec<(&'static str, String
     let [tracked_keys_max, ..] = frontend.handle.database().broker().tracking_sizes();
     let records = frontend.timings.records.lock();
     parameters.extend([
+        ("commandlog-execution-slower-than", records.slow.threshold.to_string()),
+        ("commandlog-slow-execution-max-len", records.slow.count_max.to_string()),
+        ("commandlog-request-larger-than", records.large.threshold.to_string()),
+        ("commandlog-large-request-max-len", records.large.count_max.to_string()),
         ("latency-monitor-threshold", records.latency_threshold_ms.to_string()),
         ("maxclients", frontend.clients.limit().to_string()),
         ("maxmemory", limit.bytes.to_string()),
         ("maxmemory-policy", limit.policy.name().to_owned()),
         ("notify-keyspace-events", events.to_string()),
         ("script-time-limit", frontend.executor.time_limit().as_millis().to_string()),
-        ("slowlog-log-slower-than", records.slower_than_us.to_string()),
-        ("slowlog-max-len", records.slow_count_max.to_string()),
+        ("slowlog-log-slower-than", records.slow.threshold.to_string()),
+        ("slowlog-max-len", records.slow.count_max.to_string()),
         ("tracking-table-max-keys", tracked_keys_max.to_string()),
     ]);
     parameters.push(("port", local_port.to_string()));
@@ -238,9 +252,11 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
     for setting in settings {
         match setting {
             Setting::Clients(limit) => frontend.clients.set_limit(limit),
-            Setting::SlowerThan(micros) => timings.configure(|it| it.slower_than_us = micros),
+            Setting::SlowerThan(micros) => timings.configure(|it| it.slow.threshold = micros),
+            Setting::LargerThan(bytes) => timings.configure(|it| it.large.threshold = bytes),
+            Setting::LargeCount(count) => timings.configure(|it| it.large.count_max = count),
             Setting::ScriptTime(ms) => frontend.executor.set_time_limit(Duration::from_millis(ms)),
-            Setting::SlowCount(count) => timings.configure(|it| it.slow_count_max = count),
+            Setting::SlowCount(count) => timings.configure(|it| it.slow.count_max = count),
             Setting::LatencyThreshold(ms) => timings.configure(|it| it.latency_threshold_ms = ms),
             Setting::Events(filter) => drop(records.insert(KEYSPACE_EVENTS, filter.to_string())),
             Setting::Eviction(name, value) => drop(records.insert(name, value)),
@@ -266,6 +282,7 @@ fn refused(name: &str, why: &str) -> CommandError {
 
 fn resetstat(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     session.frontend.stats.reset();
+    session.frontend.recorder().reset_errors(visitors::Frontend::Redis);
     out.ok();
     Ok(Flow::Continue)
 }

@@ -1,4 +1,4 @@
-//! `SLOWLOG`, `LATENCY` and `MONITOR`.
+//! `SLOWLOG`, `COMMANDLOG`, `LATENCY` and `MONITOR`.
 
 use core::fmt::Write as _;
 
@@ -6,6 +6,7 @@ use kv_commands::arguments::{from, integer, is};
 use resp::{Encoder, Request};
 
 use super::help::write_help;
+use crate::diagnostics::{CommandLog, Records};
 use crate::error::CommandError;
 use crate::session::{Flow, Handlers, Session};
 
@@ -15,23 +16,82 @@ type Done = Result<Flow, CommandError>;
 const SLOW_COMMANDS_SHOWN: usize = 10;
 
 fn slowlog_get(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let count = match request.get(2).map(integer) {
+    write_entries(&session.frontend.timings.records.lock().slow, request.get(2), out)
+}
+
+fn write_entries(log: &CommandLog, count: Option<&[u8]>, out: &mut Encoder<'_>) -> Done {
+    let count = match count.map(integer) {
         None => SLOW_COMMANDS_SHOWN,
         Some(Ok(count @ -1..)) => usize::try_from(count).unwrap_or(usize::MAX),
         Some(_) => {
             return Err(CommandError::fixed("ERR count should be greater than or equal to -1"));
         }
     };
-    let records = session.frontend.timings.records.lock();
-    out.array(count.min(records.slow.len()));
-    for slow in records.slow.iter().take(count) {
+    out.array(count.min(log.entries.len()));
+    for entry in log.entries.iter().take(count) {
         out.array(6);
-        write_numbers(out, [slow.id, slow.at_seconds, slow.micros]);
-        out.array(slow.arguments.len());
-        slow.arguments.iter().for_each(|it| out.bulk(it));
-        out.bulk(slow.peer.to_string().as_bytes());
-        out.bulk(&slow.name);
+        write_numbers(out, [entry.id, entry.at_seconds, entry.amount]);
+        out.array(entry.arguments.len());
+        entry.arguments.iter().for_each(|it| out.bulk(it));
+        out.bulk(entry.peer.to_string().as_bytes());
+        out.bulk(&entry.name);
     }
+    Ok(Flow::Continue)
+}
+
+/// The log that the last argument of `COMMANDLOG` names.
+fn named_log<'a>(
+    records: &'a mut Records,
+    request: &Request<'_>,
+) -> Result<&'a mut CommandLog, CommandError> {
+    match &request[request.len() - 1] {
+        name if is(name, "slow") => Ok(&mut records.slow),
+        name if is(name, "large-request") => Ok(&mut records.large),
+        name if is(name, "large-reply") => Err(CommandError::fixed(
+            "ERR large replies are not logged: the console and `kontiki top` show the largest keys",
+        )),
+        _ => Err(CommandError::fixed(
+            "ERR type should be one of the following: slow, large-request, large-reply",
+        )),
+    }
+}
+
+fn commandlog_get(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    let records = &mut *session.frontend.timings.records.lock();
+    write_entries(named_log(records, request)?, request.get(2), out)
+}
+
+fn commandlog_len(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    out.count(named_log(&mut session.frontend.timings.records.lock(), request)?.entries.len());
+    Ok(Flow::Continue)
+}
+
+fn commandlog_reset(
+    session: &mut Session<'_>,
+    request: &Request<'_>,
+    out: &mut Encoder<'_>,
+) -> Done {
+    named_log(&mut session.frontend.timings.records.lock(), request)?.entries.clear();
+    out.ok();
+    Ok(Flow::Continue)
+}
+
+fn commandlog_help(
+    _session: &mut Session<'_>,
+    _request: &Request<'_>,
+    out: &mut Encoder<'_>,
+) -> Done {
+    let lines = [
+        "GET <count> <type>",
+        "    Return this node's latest commands of a type, 'slow' or 'large-request'; all for -1. Each",
+        "    has an id, a timestamp, microseconds or bytes, the arguments, and the client's address",
+        "    and name.",
+        "LEN <type>",
+        "    Return the number of entries.",
+        "RESET <type>",
+        "    Remove all entries.",
+    ];
+    write_help(out, "COMMANDLOG", &lines);
     Ok(Flow::Continue)
 }
 
@@ -42,12 +102,12 @@ fn write_numbers(out: &mut Encoder<'_>, numbers: impl IntoIterator<Item = u64>) 
 }
 
 fn slowlog_len(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    out.count(session.frontend.timings.records.lock().slow.len());
+    out.count(session.frontend.timings.records.lock().slow.entries.len());
     Ok(Flow::Continue)
 }
 
 fn slowlog_reset(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    session.frontend.timings.records.lock().slow.clear();
+    session.frontend.timings.records.lock().slow.entries.clear();
     out.ok();
     Ok(Flow::Continue)
 }
@@ -145,6 +205,10 @@ pub(super) const HANDLERS: Handlers = &[
     ("slowlog|len", slowlog_len),
     ("slowlog|reset", slowlog_reset),
     ("slowlog|help", slowlog_help),
+    ("commandlog|get", commandlog_get),
+    ("commandlog|len", commandlog_len),
+    ("commandlog|reset", commandlog_reset),
+    ("commandlog|help", commandlog_help),
     ("latency|latest", latest),
     ("latency|history", history),
     ("latency|reset", latency_reset),

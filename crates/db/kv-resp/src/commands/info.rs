@@ -5,9 +5,9 @@ use std::process;
 use std::time::Instant;
 
 use kv_commands::arguments::from;
-use kv_node::api::NodeStatus;
 use kv_node::api::process::{CpuTime, Memory};
 use kv_node::api::push::{Cluster, Kind};
+use kv_node::api::{NodeStatus, visitors};
 use resp::{Encoder, Request};
 
 use crate::error::CommandError;
@@ -23,7 +23,7 @@ pub(crate) mod version {
 }
 
 /// Sections that are shown unless others are named.
-const DEFAULT: [&str; 9] = [
+const DEFAULT: [&str; 10] = [
     "server",
     "clients",
     "memory",
@@ -31,6 +31,7 @@ const DEFAULT: [&str; 9] = [
     "stats",
     "replication",
     "cpu",
+    "errorstats",
     "cluster",
     "keyspace",
 ];
@@ -112,6 +113,7 @@ fn write_section(name: &str, session: &Session<'_>, status: &NodeStatus, text: &
         }
         "stats" => stats(frontend, status, text),
         "cpu" => cpu(text),
+        "errorstats" => errorstats(frontend, text),
         "replication" => {
             text.section("Replication");
             // Every node accepts writes, so to a client each one is a master.
@@ -268,6 +270,16 @@ fn kontiki(status: &NodeStatus, text: &mut Text) {
     text.line("raft_members", status.members.len());
     text.line("wal_bytes", status.disk.wal_bytes);
     text.line("engine_bytes", status.disk.engine_bytes);
+}
+
+fn errorstats(frontend: &Frontend, text: &mut Text) {
+    text.section("Errorstats");
+    let mut errors = frontend.recorder().errors();
+    errors.retain(|it| it.protocol == visitors::Frontend::Redis.name());
+    errors.sort_by(|one, other| one.kind.cmp(&other.kind));
+    for error in errors {
+        text.push(format_args!("errorstat_{}:count={}\r\n", error.kind, error.count));
+    }
 }
 
 fn commandstats(frontend: &Frontend, text: &mut Text) {

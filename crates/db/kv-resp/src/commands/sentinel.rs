@@ -161,7 +161,12 @@ fn replicas(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<
 }
 
 fn sentinels(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let (view, peers) = (View::new(session, request), peer_places(session));
+    let (view, mut peers) = (View::new(session, request), peer_places(session));
+    // A client of this listener checks the role of the sentinels that it learns of.
+    for place in peers.iter_mut().filter(|_| session.frontend.sentinel.is_dedicated) {
+        let port = session.frontend.handle.monitor().sentinel_port(place.node);
+        place.port = port.unwrap_or(place.port);
+    }
     out.array(peers.len());
     for place in &peers {
         view.write_node(name_of(session, place.node).as_bytes(), place, "sentinel", &[], out);

@@ -23,7 +23,7 @@ use super::notices::OwnWrites;
 use super::output::Streamed;
 use super::reads::Applied;
 use super::reruns::{Reruns, may_pass_writes};
-use super::{Connection, Next, Pending};
+use super::{Connection, Next, Pending, flushes};
 use crate::error::{CommandError, FromNode as _};
 use crate::session::Frontend;
 use crate::{databases, limits};
@@ -254,6 +254,7 @@ impl Connection {
         let Budget { is_alone, window, .. } = core::mem::take(&mut self.budget);
         self.reads_at_leader = false;
         let own = OwnWrites::begin(&self.frontend, &self.client, self.mode, &batch);
+        let flush_time = flushes::time_before(self);
         let outcome = if batch.is_empty() {
             Ok(Vec::new())
         } else if is_alone {
@@ -268,6 +269,9 @@ impl Connection {
         let stats = self.frontend.stats.thread(self.thread);
         let spent = began.elapsed();
         self.took(spent);
+        if let Some(at_ms) = flush_time {
+            flushes::record_batch(self, at_ms, &outcome);
+        }
         let is_write = |pending: &Pending| matches!(pending, Pending::Reply(..));
         if self.pending.iter().any(is_write) {
             stats.writes.record(spent);
@@ -296,9 +300,13 @@ impl Connection {
         let (mut replies, mut reruns) = (replies.iter(), Reruns::default());
         let last_write = self.pending.iter().rposition(|it| matches!(it, Pending::Reply(..)));
         for (position, pending) in self.pending.drain(..).enumerate() {
-            let mut out = self.output.encoder(self.protocol);
+            let (mark, mut out) = (self.output.mark(), self.output.encoder(self.protocol));
             match pending {
-                Pending::Error(error) => out.error(error.text()),
+                // It was counted when it was refused.
+                Pending::Error(error) => {
+                    out.error(error.text());
+                    continue;
+                }
                 Pending::Reply(command, shape) => match replies.next() {
                     Some(reply) => write_reply(reply, command.spec.name, shape, &mut out),
                     None => out.error(CommandError::NO_REPLY.text()),
@@ -329,6 +337,7 @@ impl Connection {
                     }
                 }
             }
+            self.frontend.count_if_error(self.thread, self.output.since(mark));
         }
         stats.add_hits(context.hits);
     }
@@ -341,7 +350,6 @@ impl Connection {
             true => database.reads(Freshness::Linearizable).view(|| ReadSet::Everything).await,
             false => Ok(None),
         };
-        let stats = self.frontend.stats.thread(self.thread);
         let mut decoder = Decoder::new(limits::REQUEST);
         let mut out = self.output.encoder(self.protocol);
         let now_ms = || database.now_ms();
@@ -359,7 +367,10 @@ impl Connection {
         for (position, pending) in self.pending.drain(..).enumerate() {
             let result = match pending {
                 Pending::Read(..) if Some(position) < last_write => Err(CommandError::NO_LEADER),
-                Pending::Error(error) => Err(error),
+                Pending::Error(error) => {
+                    out.error(error.text());
+                    continue;
+                }
                 Pending::Reply(..) => Err(failure.clone()),
                 Pending::Read(command, read, at) => {
                     match (&view, decoder.decode(&self.input[at..])) {
@@ -375,7 +386,7 @@ impl Connection {
             };
             if let Err(error) = result {
                 out.error(error.text());
-                stats.errors.add(1);
+                self.frontend.count_error(self.thread, error.text().as_bytes());
             }
         }
     }

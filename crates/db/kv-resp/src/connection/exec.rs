@@ -398,7 +398,7 @@ impl Connection {
         let (mark, start, mut is_cut) = (output.mark(), output.bytes(), false);
         output.encoder(protocol).array(parts.len());
         queue.for_each(|request| {
-            let is_full = output.bytes() > start + REPLY_BYTES_MAX;
+            let (is_full, before) = (output.bytes() > start + REPLY_BYTES_MAX, output.mark());
             let out = &mut output.encoder(protocol);
             let result = match parts.next() {
                 Some(Part::Read(..) | Part::Listing(..))
@@ -441,6 +441,10 @@ impl Connection {
             if let Err(error) = result {
                 is_cut |= error == CommandError::ANSWER_TOO_LARGE;
                 out.error(error.text());
+            }
+            // The transaction may run again for a reply that was cut.
+            if !is_cut {
+                frontend.count_if_error(self.thread, output.since(before));
             }
         });
         let bytes_max = ReplyStream::scaled_bytes_max(frontend.handle.database());

@@ -16,6 +16,7 @@ use resp::{Encoder, Protocol, Request};
 
 use super::{Connection, Rejected};
 use crate::clients::Client;
+use crate::commands::slot_stats::write_slot_stats;
 use crate::commands::write_killed;
 use crate::error::{CommandError, FromNode as _};
 use crate::pushes::{Job, Pushes, Tracking};
@@ -204,7 +205,7 @@ impl Connection {
                 }
                 out.integer(counts.next().map_or(0, u64::cast_signed));
             } else if let Err(error) = run_job(job, &self.frontend, &self.client, &mut out).await {
-                self.frontend.stats.thread(self.thread).errors.add(1);
+                self.frontend.count_error(self.thread, error.text().as_bytes());
                 out.error(error.text());
             }
             replies.push(reply.split());
@@ -283,6 +284,7 @@ pub(crate) async fn run_job(
         Job::KillClient { request, is_old_form } => {
             write_killed(Cluster(database).select_clients(request).await.0, is_old_form, out)?;
         }
+        Job::SlotStats(selection) => write_slot_stats(frontend, selection, out).await?,
         Job::AwaitTracking => {
             if let Err(error) = database.until_following().await {
                 client.pushes.lock().tracking = None;

@@ -1,4 +1,4 @@
-//! Feeds `MONITOR`, `SLOWLOG`, `LATENCY`, eviction and [`super::written`].
+//! Feeds `MONITOR`, `COMMANDLOG`, `LATENCY`, the hot keys, eviction and [`super::written`].
 //!
 //! Requests stay in the input buffer until the next read, so they are decoded again from there, and
 //! only if one of these needs them.
@@ -14,7 +14,7 @@ use resp::{Decoder, Request};
 use super::large_put::shortened;
 use super::{Auth, Connection, admit};
 use crate::clients::Client;
-use crate::diagnostics::Timing;
+use crate::diagnostics::Source;
 use crate::limits;
 use crate::session::Frontend;
 
@@ -44,6 +44,14 @@ impl Connection {
             || self.frontend.handle.database().broker().has_caches()
         {
             note_accesses(self);
+        }
+        if let bytes @ 1.. = self.done.saturating_sub(self.marks.shown) {
+            if let Some(period) = self.frontend.recorder().draw() {
+                Consumed::since(self, self.marks.shown).sample(period);
+            }
+            if self.frontend.timings.is_large(bytes) {
+                Consumed::since(self, self.marks.shown).record_large();
+            }
         }
         self.marks.shown = self.done;
         if self.pending.is_empty() {
@@ -102,6 +110,22 @@ impl<'a> Consumed<'a> {
     }
 
     #[cold]
+    fn sample(&self, period: u32) {
+        self.for_each(|spec, request| {
+            let (spec, request) = without_tokens(&self.frontend.commands, spec, request);
+            self.frontend.recorder().add(period, spec.keys_of(&request));
+        });
+    }
+
+    #[cold]
+    fn record_large(&self) {
+        let now = self.frontend.handle.database().time_of_day();
+        let name = self.client.labels.lock().name.clone();
+        let source = Source { now, peer: self.client.peer, name: &name };
+        self.for_each(|spec, request| self.frontend.timings.record_size(spec, request, source));
+    }
+
+    #[cold]
     fn record(&self, spent: Duration) {
         let mut count = 0;
         self.for_each(|_, _| count += 1);
@@ -111,16 +135,8 @@ impl<'a> Consumed<'a> {
         }
         let now = self.frontend.handle.database().time_of_day();
         let name = self.client.labels.lock().name.clone();
-        self.for_each(|spec, request| {
-            let timing = Timing {
-                now,
-                spent,
-                is_fast: spec.flags.has(Flags::FAST),
-                peer: self.client.peer,
-                name: &name,
-            };
-            self.frontend.timings.record(spec, request, timing);
-        });
+        let source = Source { now, peer: self.client.peer, name: &name };
+        self.for_each(|spec, request| self.frontend.timings.record(spec, request, spent, source));
     }
 
     /// Visits the requests, except those that were not admitted or may contain a password.
@@ -137,6 +153,17 @@ impl<'a> Consumed<'a> {
             }
         }
     }
+}
+
+/// Visits the commands that have just run together, without their tokens.
+pub(super) fn for_each_of_segment(
+    connection: &Connection,
+    mut visit: impl FnMut(&Spec, &Request<'_>),
+) {
+    Consumed::since(connection, connection.marks.segment).for_each(|spec, request| {
+        let (spec, request) = without_tokens(&connection.frontend.commands, spec, request);
+        visit(spec, &request);
+    });
 }
 
 #[cold]

@@ -65,7 +65,10 @@ impl Connection {
             let stats = self.frontend.stats.thread(self.thread);
             stats.spend(command.index, share);
             match reply {
-                Ok(reply) => self.output.append(reply),
+                Ok(reply) => {
+                    self.frontend.count_if_error(self.thread, &reply);
+                    self.output.append(reply);
+                }
                 Err(error) => self.refuse(error),
             }
         }
@@ -92,6 +95,7 @@ impl Connection {
         queue.for_each(|request| {
             let Some(reply) = replies.next() else { return };
             if let Some(reply) = reply {
+                frontend.count_if_error(self.thread, &reply);
                 return output.append(reply);
             }
             let (is_full, out) = (output.bytes() > end, &mut output.encoder(protocol));

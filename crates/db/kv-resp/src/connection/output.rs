@@ -146,6 +146,12 @@ impl Output {
         Mark(self.buffer.len())
     }
 
+    /// The replies since a mark; none if a slot has been added since.
+    #[inline]
+    pub(super) fn since(&self, mark: Mark) -> &[u8] {
+        self.buffer.get(mark.0..).unwrap_or_default()
+    }
+
     /// Drops the replies since a mark. No slot may have been added since.
     pub(super) fn rewind(&mut self, mark: Mark) {
         assert!(mark.0 <= self.buffer.len(), "the buffer was sealed after the mark");

@@ -149,7 +149,7 @@ impl Connection {
                 self.done += request.consumed();
                 if let Some(why) = self.decoder.refused() {
                     encoder.error(CommandError::generic(why).text());
-                    stats.errors.add(1);
+                    self.frontend.count_error(self.thread, b"ERR");
                 }
                 break;
             }
@@ -175,7 +175,9 @@ impl Connection {
                 stop = Stop::Large(Bytes::copy_from_slice(bytes));
             } else if let Err(error) = result {
                 encoder.error(error.text());
-                stats.errors.add(1);
+                self.frontend.count_error(self.thread, error.text().as_bytes());
+            } else {
+                self.frontend.count_if_error(self.thread, encoder.since(before));
             }
             self.done += request.consumed();
             stats.calls[usize::from(command.index)].add(1);

@@ -105,7 +105,7 @@ impl Connection {
                     return Err(io::Error::other(String::from(error)));
                 }
                 Err(Failure::Read(error)) => {
-                    self.frontend.stats.thread(self.thread).errors.add(1);
+                    self.frontend.count_error(self.thread, error.text().as_bytes());
                     unsent.bytes.clear();
                     Encoder::new(&mut unsent.bytes, self.protocol).error(error.text());
                 }

@@ -9,7 +9,7 @@ use resp::{Decoder, Request, encode_request};
 
 use super::notices::{revoke, track};
 use super::watched::Watched;
-use super::{Connection, Next, Rejected, admit};
+use super::{Connection, Next, Rejected, admit, flushes};
 use crate::databases::selected_by;
 use crate::denials::Origin;
 use crate::error::CommandError;
@@ -177,6 +177,7 @@ impl Connection {
             _ => return None,
         };
         // These errors do not abort an open transaction.
+        self.frontend.count_error(self.thread, error.as_bytes());
         self.output.encoder(self.protocol).error(error);
         None
     }
@@ -186,7 +187,7 @@ impl Connection {
         let queue = Arc::new(self.transaction.take().unwrap_or_default().close());
         let watched = core::mem::take(&mut self.watched);
         let terms = core::mem::take(&mut self.terms);
-        let (mut is_denied, mut changes_tracking) = (false, false);
+        let (mut is_denied, mut changes_tracking, mut has_flush) = (false, false, false);
         let mut commands = Vec::with_capacity(queue.count);
         for (nth, segment) in queue.segments.iter().enumerate() {
             if nth > 0 {
@@ -200,6 +201,7 @@ impl Connection {
                     track(&self.frontend, &self.client, command.spec, request);
                 }
                 commands.extend(admitted.as_ref().map(|it| it.index));
+                has_flush |= admitted.as_ref().is_ok_and(|it| flushes::is_flush(it.spec));
                 changes_tracking |=
                     admitted.as_ref().is_ok_and(|it| it.spec.role == Role::Tracking);
                 if let Err(Rejected::Denied(denial)) = admitted {
@@ -213,6 +215,8 @@ impl Connection {
                 }
             });
         }
+        let flush =
+            has_flush.then(|| (self.frontend.handle.monitor().date_ms(), self.client.database()));
         let result = if is_denied {
             Err(CommandError::fixed(
                 "EXECABORT Transaction discarded because permissions were revoked since it was queued.",
@@ -222,6 +226,10 @@ impl Connection {
         } else {
             self.execute_queue(&queue, &watched, &terms).await
         };
+        let may_have_run = result == Ok(Ending::Answered) || result == Err(CommandError::UNKNOWN);
+        if let Some(flush) = flush.filter(|_| may_have_run) {
+            flushes::record_queue(self, flush, &queue);
+        }
         match result {
             Ok(Ending::Answered) => {
                 let calls = &self.frontend.stats.thread(self.thread).calls;

@@ -22,6 +22,8 @@ fn requests() -> Vec<Request> {
         Request::Clients("CLIENT LIST\r\n".into()),
         Request::Sizes(32),
         Request::Inspect(7),
+        Request::Flushed("{}".into()),
+        Request::Diagnose,
         Request::Expiring(stdx::GroupId::new(2), (9, "key".into())),
         Request::Usage(vec![1, u64::MAX]),
         Request::Pressure([1, 2, 3, 4]),

@@ -12,6 +12,7 @@ use stdx::{GroupId, LogIndex};
 use super::files::{Discontinuity, Files, Full, ROLLED_BACK, Tip};
 use super::owner::Owner;
 use super::settings::ArchiveSettings;
+use crate::backup::flushes;
 
 pub(super) const LOG_TARGET: &str = "kontiki::archive";
 
@@ -51,6 +52,8 @@ pub(super) struct Chain {
     logged_bytes: u64,
     /// The time of the latest lag marker.
     marked_ms: u64,
+    /// The number of the first flush that is not stored yet.
+    next_flush: u64,
     job: Option<JoinHandle<Result<Done>>>,
     job_due: Instant,
     prune_due: Instant,
@@ -70,6 +73,7 @@ impl Chain {
             next_base: None,
             logged_bytes: 0,
             marked_ms: 0,
+            next_flush: 0,
             job: None,
             job_due: Instant::now(),
             prune_due: Instant::now(),
@@ -135,7 +139,16 @@ impl Chain {
             self.start_job(next, cut.groups.values().map(|it| it.data_bytes).sum())?;
         }
         self.files.source.discard_cuts(handled_ms.max(cut.date_ms));
+        self.store_flushes()?;
         Ok(true)
+    }
+
+    fn store_flushes(&mut self) -> Result<()> {
+        let (numbers, new): (Vec<_>, Vec<_>) =
+            self.files.source.flushes_from(self.next_flush).into_iter().unzip();
+        flushes::write(&self.files.folder, &new)?;
+        self.next_flush = numbers.last().map_or(self.next_flush, |it| it + 1);
+        Ok(())
     }
 
     /// Records that the archive is behind, so that a restore can warn of the missing writes.

@@ -50,11 +50,8 @@ impl Frame {
         // Two nodes may both claim leadership, but not in the same term. The higher term wins.
         claims.sort_by_key(|(_, group)| group.term);
         let groups: Groups<'_> = claims.into_iter().map(|it| (it.1.group, it)).collect();
-        let mut problems: Vec<_> =
-            cluster.problems().lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
-        if cluster.leader == 0 {
-            problems.insert(0, "the cluster has no leader".to_owned());
-        }
+        let found = cluster.find_problems();
+        let mut problems = Vec::from_iter(found.iter().map(|it| cluster.describe(it)));
         let down = cluster.unreachable.keys();
         let down = down.map(|id| node_without_answer(*id, samples[0].now));
         let up = now.statuses.values().zip(&samples).map(|((at, _), it)| it.row(at, &groups));
@@ -75,7 +72,7 @@ impl Frame {
             summary += &format!("; an older release reports no traffic or groups on: {nodes}");
         } else if let Some(group) = cluster.health.groups().find(|it| !groups.contains_key(it)) {
             problems.push(format!("no leader answers for group {group}"));
-        } else if !groups.is_empty() && !cluster.health.is_failure() {
+        } else if !groups.is_empty() && found.iter().all(|it| it.unavailable_slots() == 0) {
             let keys = groups.values().map(|(_, group)| group.keys).sum();
             summary += &format!(", {}", counted(keys, "key"));
         }

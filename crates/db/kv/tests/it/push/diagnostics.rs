@@ -1,4 +1,4 @@
-//! `MONITOR`, `SLOWLOG`, `LATENCY`, `ROLE` and `CONFIG`.
+//! `MONITOR`, `SLOWLOG`, `COMMANDLOG`, `LATENCY`, `ROLE`, `CONFIG` and statistics.
 
 use super::{Site, compare_with_redis};
 use crate::cluster::n;
@@ -121,4 +121,92 @@ async fn a_client_of_another_node_is_listed_and_can_be_killed_by_its_id() {
     let id = worker.call("CLIENT ID").await;
     assert_eq!(operator.call(&format!("CLIENT KILL ID {id}")).await, "1");
     assert_eq!(worker.try_next().await, None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_command_log_has_slow_commands_and_large_requests() {
+    let site = Site::of(1).await;
+    let mut client = site.connect(n(1)).await;
+    let settings =
+        "CONFIG SET commandlog-request-larger-than 200 commandlog-execution-slower-than 0";
+    assert_eq!(client.call(settings).await, "OK");
+    client.send(&format!("SET small 1\nSET large {}\nGET small", "v".repeat(300))).await;
+    client.expect(&["OK", "OK", "1"]).await;
+    let large = client.call("COMMANDLOG GET -1 LARGE-REQUEST").await;
+    assert!(large.contains(" [SET large vvv") && !large.contains("small"), "{large}");
+    assert!(client.call("COMMANDLOG GET -1 slow").await.contains("[SET small 1]"));
+    assert_eq!(
+        client.call("CONFIG GET slowlog-log-slower-than").await,
+        "[slowlog-log-slower-than 0]"
+    );
+    let lines = "COMMANDLOG LEN large-request\nCOMMANDLOG RESET large-request\nCOMMANDLOG LEN large-request";
+    client.send(lines).await;
+    client.expect(&["1", "OK", "0"]).await;
+    assert!(client.call("COMMANDLOG LEN large-reply").await.contains("not logged"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_path_counts_its_error_replies_once() {
+    for site in [Site::of(1).await, Site::sharded().await] {
+        let mut client = site.connect(n(1)).await;
+        assert_eq!(client.retry("SET k text").await, "OK");
+        client.call("CONFIG RESETSTAT").await;
+        let lines = "LPUSH k x \n LRANGE k 0 1 \n NOSUCH \n EVAL return{err='MINE'} 0 \n MULTI
+            LPOP k \n EXEC \n EXEC";
+        for line in lines.lines() {
+            client.call(line).await;
+        }
+        let info = client.call("INFO errorstats stats").await;
+        for line in ["WRONGTYPE:count=3", "_ERR:count=2", "MINE:count=1", "error_replies:6"] {
+            assert!(info.contains(line), "{line}: {info}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slots_are_ranked_by_their_keys() {
+    for site in [Site::of(1).await, Site::sharded().await] {
+        let mut client = site.connect(n(1)).await;
+        // The slots of `a` and `b` are 15495 and 3300.
+        assert_eq!(client.retry("MSET {a}1 x {a}2 x b x").await, "OK");
+        let ranking = "[[15495 [key-count 2]] [3300 [key-count 1]]]";
+        client.until("CLUSTER SLOT-STATS ORDERBY key-count LIMIT 2", ranking).await;
+        let range = client.call("CLUSTER SLOT-STATS SLOTSRANGE 3299 3300").await;
+        assert_eq!(range, "[[3299 [key-count 0]] [3300 [key-count 1]]]");
+        let fewest = client.call("CLUSTER SLOT-STATS ORDERBY key-count ASC LIMIT 1").await;
+        assert_eq!(fewest, "[[0 [key-count 0]]]");
+        for wrong in [
+            "SLOTSRANGE 2 1",
+            "SLOTSRANGE 0 16384",
+            "ORDERBY cpu-usec",
+            "ORDERBY key-count LIMIT 0",
+        ] {
+            assert!(client.call(&format!("CLUSTER SLOT-STATS {wrong}")).await.contains("ERR "));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_node_learns_of_the_flushes_that_ran_and_of_no_others() {
+    let site = Site::of(3).await;
+    let mut client = site.connect(n(2)).await;
+    assert_eq!(client.retry("SET k 1").await, "OK");
+    let lines = "MULTI \n SWAPDB 7 8 \n DISCARD \n WATCH k \n SET k 2 \n MULTI \n FLUSHALL \n EXEC
+        SWAPDB 1 99 \n SELECT 2 \n FLUSHDB \n MULTI \n SELECT 3 \n FLUSHDB \n EXEC
+        KONTIKI.ONCE t SWAPDB 0 1";
+    for line in lines.lines() {
+        client.call(line).await;
+    }
+    let peer = client.0.stream.local_addr().unwrap();
+    let expected = ["FLUSHDB of database 2", "FLUSHDB of database 3", "SWAPDB 0 1"];
+    let expected = expected.map(|it| format!("{it} by default from {peer}"));
+    let handle = site.cluster.handle(n(1));
+    let are_listed = async || {
+        let events = handle.monitor().diagnose(kv::api::diagnosis::Viewer::Trusted).await.events;
+        let mut texts =
+            Vec::from_iter(events.into_iter().map(|it| it.text).filter(|it| it.contains(" by ")));
+        texts.sort();
+        texts == expected
+    };
+    testkit::clock::eventually(testkit::DEADLINE, "the flushes", are_listed).await;
 }

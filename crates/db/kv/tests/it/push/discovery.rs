@@ -105,3 +105,18 @@ async fn the_first_topology_after_a_restart_names_the_other_nodes() {
     let slots = site.connect(follower).await.call("CLUSTER SLOTS").await;
     assert!(slots.matches("127.0.0.1").count() > 1, "{slots}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sentinel_listener_lists_those_of_the_other_nodes() {
+    let site = Site::of(3).await;
+    let options = Options { listen: "127.0.0.1:0".to_owned(), ..Options::default() };
+    let start = |id| RespServer::start_sentinel(site.cluster.handle(n(id)), &options).unwrap();
+    let sentinels = [1, 2, 3].map(start);
+    let mut client = Client::connect(sentinels[0].local_addr()).await;
+    for (id, sentinel) in (1..).zip(&sentinels).skip(1) {
+        let port = |server: &RespServer| format!(" port {} ", server.local_addr().port());
+        client.until("SENTINEL SENTINELS mymaster", &port(sentinel)).await;
+        let ordinary = port(&site.servers[&n(id)]);
+        site.connect(n(1)).await.until("SENTINEL SENTINELS mymaster", &ordinary).await;
+    }
+}

@@ -1,0 +1,55 @@
+//! The task that observes the cluster and the process once a second.
+
+use core::time::Duration;
+use std::sync::Arc;
+
+use shard_core::Known;
+use tokio::time::{Instant, sleep};
+
+use super::timeline::Observation;
+use crate::ids::HOME_GROUP;
+use crate::node::handle::ReplicaHandle;
+use crate::process::CpuTime;
+
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Never returns.
+pub(crate) async fn run(home: ReplicaHandle) {
+    let recorder = &home.node().recorder;
+    let cpu_time = || CpuTime::read().map(|it| (Instant::now(), it.user + it.system));
+    let (mut before, mut shards) = (cpu_time(), None);
+    loop {
+        let known = home.node().shards.known();
+        let has_changed = known.as_ref().map(Arc::as_ptr) != shards.as_ref().map(Arc::as_ptr);
+        let observation = observe(&home, known.as_deref(), has_changed);
+        shards = known;
+        recorder.timeline.lock().observe(home.replica.date_ms(), observation);
+        sleep(PERIOD).await;
+        recorder.tick();
+        let now = cpu_time();
+        *recorder.cpu_percent.lock() = now.zip(before).and_then(|(now, before)| {
+            let (passed, used) = (now.0 - before.0, now.1.saturating_sub(before.1));
+            u64::try_from(used.as_micros() * 100 / passed.as_micros().max(1)).ok()
+        });
+        before = now;
+    }
+}
+
+fn observe(home: &ReplicaHandle, known: Option<&Known>, have_slots_changed: bool) -> Observation {
+    let (node, live) = (home.node(), home.transport.live_nodes());
+    let members = home.replica.published.snapshot().membership.members().into_iter();
+    let groups = known.into_iter().flat_map(|it| it.configuration.groups.keys().copied());
+    let leaders = groups.chain([HOME_GROUP]).filter_map(|group| {
+        let Some(replica) = node.replicas.get(group) else {
+            return Some((group, (node.leader_of(group)?, None)));
+        };
+        let leadership = replica.published.leadership();
+        Some((group, (leadership.leader?, Some(leadership.term))))
+    });
+    Observation {
+        members: members.map(|it| (it, live.contains(&it))).collect(),
+        leaders: leaders.collect(),
+        slots: known.filter(|_| have_slots_changed).map(|it| it.configuration.held_by_each()),
+        evicted_keys: node.push.eviction.evicted_keys(),
+    }
+}

@@ -1,0 +1,209 @@
+//! What a node reports of itself, and how the reports of all nodes are merged.
+//!
+//! Between nodes a report is JSON. Fields may be added, because a missing one has its default.
+
+use core::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// The most rows of each list.
+pub(super) const ROWS_MAX: usize = 32;
+const EVENTS_MAX: usize = 100;
+
+/// The state of one node, or of the whole cluster. Keys are qualified by their database.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Diagnosis {
+    /// The nodes that have answered.
+    pub nodes: Vec<NodeLoad>,
+    /// The hottest first.
+    pub hot_keys: Vec<HotKey>,
+    /// The largest first.
+    #[serde(skip)]
+    pub large_keys: Vec<LargeKey>,
+    /// Whether the search for those has passed all keys once.
+    #[serde(skip)]
+    pub is_search_complete: bool,
+    /// The slowest of the latest entries of the slow logs first.
+    pub slow_commands: Vec<SlowCommand>,
+    /// The latest first.
+    pub errors: Vec<ErrorCount>,
+    /// The latest first. In a node's report, only the changes of the cluster that it has seen.
+    pub events: Vec<Event>,
+    /// Why parts are missing for this viewer.
+    #[serde(skip)]
+    pub notes: Vec<&'static str>,
+    pub(super) flushes: Vec<Flush>,
+    /// Keys that were hot at some time, which makes them likely to be large.
+    pub(super) used_keys: Vec<Vec<u8>>,
+}
+
+/// The resources of a node.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct NodeLoad {
+    /// Its id.
+    pub id: u64,
+    /// The CPU time of its process in the last second; 100 is one core.
+    pub cpu_percent: Option<u64>,
+    /// The free space on the file system of its directory.
+    pub disk_free_bytes: Option<u64>,
+    /// The problem that it reports.
+    pub trouble: Option<String>,
+    pub(super) uptime_ms: u64,
+}
+
+/// A key that clients use often.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct HotKey {
+    /// The key.
+    pub key: Vec<u8>,
+    /// An estimate of its accesses per minute.
+    pub per_minute: u64,
+}
+
+/// A key with a large value.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct LargeKey {
+    /// The key.
+    pub key: Vec<u8>,
+    /// Its type.
+    pub kind: &'static str,
+    /// Its size, as `MEMORY USAGE` estimates it.
+    pub bytes: u64,
+}
+
+/// An entry of a node's slow log.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct SlowCommand {
+    /// The node.
+    pub node: u64,
+    /// Its end, as Unix time.
+    pub at_ms: u64,
+    /// Its duration.
+    pub micros: u64,
+    /// Its name and arguments, abridged.
+    pub arguments: Vec<Vec<u8>>,
+    /// The client's address.
+    pub client: String,
+}
+
+/// The error replies of one kind.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct ErrorCount {
+    /// The frontend that sent them.
+    pub protocol: String,
+    /// The first word of a Redis error, or a gRPC status code.
+    pub kind: String,
+    /// Their number since the nodes started.
+    pub count: u64,
+    /// The Unix time of the latest.
+    pub last_ms: u64,
+}
+
+/// A line of the timeline.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Event {
+    /// Its Unix time.
+    pub at_ms: u64,
+    /// What has happened.
+    pub text: String,
+}
+
+/// A command that has deleted or exchanged whole databases.
+#[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct Flush {
+    /// The cluster's date just before it ran.
+    pub at_ms: u64,
+    /// The command, such as `SWAPDB 0 1`.
+    pub command: String,
+    /// The user who sent it, escaped.
+    pub user: String,
+    /// The client's address.
+    pub client: String,
+}
+
+impl Diagnosis {
+    /// Merges the reports of nodes. `shows_clients` says whether a flush names its sender.
+    pub(super) fn merge(mut reports: Vec<Self>, now_ms: u64, shows_clients: bool) -> Self {
+        // All nodes see the same changes, and the one that has run longest has seen most of them.
+        reports.sort_by_key(|it| Reverse(it.nodes.first().map(|node| node.uptime_ms)));
+        let events = reports.first().map(|it| it.events.clone()).unwrap_or_default();
+        let mut all = Self { events, ..Self::default() };
+        let (mut rates, mut flushes) = (BTreeMap::<_, u64>::new(), BTreeSet::new());
+        for report in reports {
+            all.nodes.extend(report.nodes);
+            all.slow_commands.extend(report.slow_commands);
+            all.used_keys.extend(report.used_keys);
+            flushes.extend(report.flushes);
+            report.errors.into_iter().for_each(|it| all.add_errors(it));
+            for hot in report.hot_keys {
+                *rates.entry(hot.key).or_default() += hot.per_minute;
+            }
+        }
+        all.hot_keys =
+            Vec::from_iter(rates.into_iter().map(|(key, per_minute)| HotKey { key, per_minute }));
+        all.events.extend(all.nodes.iter().map(|node| Event {
+            at_ms: now_ms.saturating_sub(node.uptime_ms),
+            text: format!("node {} started", node.id),
+        }));
+        // A client that flushes all the time must not hide the other events.
+        for Flush { at_ms, command, user, client } in flushes.into_iter().rev().take(ROWS_MAX) {
+            let text =
+                if shows_clients { format!("{command} by {user} from {client}") } else { command };
+            all.events.push(Event { at_ms, text });
+        }
+        all.nodes.sort_by_key(|it| it.id);
+        all.hot_keys.sort_by_key(|it| Reverse(it.per_minute));
+        all.slow_commands.sort_by_key(|it| Reverse(it.micros));
+        all.errors.sort_by_key(|it| Reverse(it.last_ms));
+        all.events.sort_by_key(|it| Reverse(it.at_ms));
+        all.events.truncate(EVENTS_MAX);
+        all
+    }
+
+    fn add_errors(&mut self, errors: ErrorCount) {
+        let is_same =
+            |it: &&mut ErrorCount| it.protocol == errors.protocol && it.kind == errors.kind;
+        match self.errors.iter_mut().find(is_same) {
+            Some(known) => {
+                known.count += errors.count;
+                known.last_ms = known.last_ms.max(errors.last_ms);
+            }
+            None => self.errors.push(errors),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(id: u64, uptime_ms: u64, key: &str) -> Diagnosis {
+        let hot = |key: &str, per_minute| HotKey { key: key.into(), per_minute };
+        let (protocol, kind) = ("redis".to_owned(), "OOM".to_owned());
+        let (command, user, client) = ("FLUSHALL".into(), "ann".into(), "h:1".into());
+        Diagnosis {
+            nodes: vec![NodeLoad { id, uptime_ms, ..NodeLoad::default() }],
+            hot_keys: vec![hot(key, 50), hot("shared", 30)],
+            errors: vec![ErrorCount { protocol, kind, count: 2, last_ms: id }],
+            events: vec![Event { at_ms: 950, text: format!("seen by {id}") }],
+            flushes: vec![Flush { at_ms: 990, command, user, client }],
+            ..Diagnosis::default()
+        }
+    }
+
+    #[test]
+    fn counts_add_up_and_each_event_appears_once() {
+        let reports = || vec![report(1, 100, "a"), report(2, 900, "b")];
+        let all = Diagnosis::merge(reports(), 1_000, true);
+        assert_eq!(all.hot_keys[0], HotKey { key: "shared".into(), per_minute: 60 });
+        assert_eq!(Vec::from_iter(all.errors.iter().map(|it| (it.count, it.last_ms))), [(4, 2)]);
+        let texts = Vec::from_iter(all.events.iter().map(|it| &it.text));
+        let expected =
+            ["FLUSHALL by ann from h:1", "seen by 2", "node 1 started", "node 2 started"];
+        assert_eq!(texts, expected);
+        assert_eq!(Diagnosis::merge(reports(), 1_000, false).events[0].text, "FLUSHALL");
+    }
+}
