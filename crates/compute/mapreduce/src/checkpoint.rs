@@ -14,7 +14,7 @@
 
 use mapreduce_core::{Stage, TaskId};
 use mapreduce_data::storage::{Storage, StorageError};
-use mapreduce_data::{Digest, FunctionSpec, StreamingSpec, settings};
+use mapreduce_data::{Digest, FunctionSpec, Split, StreamingSpec, settings};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Context as _, Error};
@@ -151,10 +151,12 @@ pub(crate) fn enable(
 
 /// A digest of all that decides the results of a planned job's tasks, except for the contents
 /// of its inputs and the number of workers.
+///
+/// `splits` are not yet assigned to tasks: how many tasks share one depends on the workers.
 pub(crate) fn fingerprint(
     request: &JobRequest,
     function: &FunctionSpec,
-    splits: &[MapInput],
+    splits: &[Split],
 ) -> Digest {
     let mut env = match function {
         FunctionSpec::Streaming(StreamingSpec { env, .. }) => env.clone(),
@@ -162,7 +164,7 @@ pub(crate) fn fingerprint(
     };
     // `PROGRAMS` covers the large files.
     env.retain(|name, _| ![RESUME, DISABLED, settings::LARGE_FILES].contains(&name.as_str()));
-    let files = splits.iter().flat_map(MapInput::splits).filter(|split| split.start == 0);
+    let files = splits.iter().filter(|split| split.start == 0);
     let files: Vec<_> = files.map(|it| (it.input, &it.location, it.file_len, &it.format)).collect();
     let JobRequest { input, options, .. } = request;
     let settings =

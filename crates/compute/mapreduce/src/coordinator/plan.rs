@@ -54,8 +54,8 @@ pub(crate) fn plan(
     let (partitions, cancel) = (request.reduces.max(1), Cancel::new());
     let planned = plan_job(&request.function, registry, &splits, &options, partitions, &cancel);
     let (mut function, splits) = planned.context("cannot plan the job")?;
-    let splits = map_tasks(&function, splits, &options)?;
     let fingerprint = checkpoint::fingerprint(&request, &function, &splits);
+    let splits = map_tasks(&function, splits, &options)?;
     let is_map_only = request.reduces == 0 || function.is_convert();
     let reduces = match function.setting(checkpoint::NO_REDUCER) {
         Some(_) => batch_files(&request, &splits),

@@ -149,10 +149,14 @@ impl<T: DeserializeOwned + Serialize> Checkpoint<'_, T> {
         &self,
         run: impl FnOnce() -> Result<T, TaskError>,
     ) -> Result<(T, Origin), TaskError> {
-        let found = self.load().unwrap_or_else(|error| {
-            tracing::warn!("cannot read a task's checkpoint: {}", error.line());
-            Found::Nothing
-        });
+        let found = match self.load() {
+            Ok(found) => found,
+            Err(_) if self.work.cancel.is_cancelled() => return Err(TaskError::Cancelled),
+            Err(error) => {
+                tracing::warn!("cannot read a task's checkpoint: {}", error.line());
+                Found::Nothing
+            }
+        };
         let is_stale = matches!(found, Found::Stale);
         if let Found::Usable(output, origin) = found {
             return Ok((output, origin));
