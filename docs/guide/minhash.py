@@ -27,19 +27,19 @@ class Buckets:
         self.factors, self.offsets, self.weights = numbers | np.uint64(1)
 
     def __call__(self, documents: pa.Table) -> pa.Table:
-        buckets, ids = [], []
+        ids, signatures = [], []
         for document in documents.to_pylist():
-            words = (document["text"] or "").lower().split()
-            starts = range(len(words) - SHINGLE_WORDS + 1)
-            shingles = [
-                zlib.crc32(" ".join(words[at : at + SHINGLE_WORDS]).encode()) for at in starts
-            ]
-            if shingles:
-                hashes = np.array(shingles, np.uint64)[:, None] * self.factors + self.offsets
-                signature = hashes.min(axis=0) * self.weights
-                buckets += signature.reshape(BANDS, ROWS).sum(axis=1).tolist()
-                ids += [document["id"]] * BANDS
-        return pa.table({"bucket": buckets, "id": ids}, BUCKETS)
+            words = (document["text"] or "").lower().encode().split()
+            if len(words) >= SHINGLE_WORDS:
+                hashes = np.fromiter(map(zlib.crc32, words), np.uint64)
+                # Each shingle's hash is a weighted sum of the hashes of its words.
+                shingles = np.correlate(hashes, self.weights[:SHINGLE_WORDS])
+                permuted = np.multiply.outer(shingles, self.factors)
+                permuted += self.offsets
+                signatures.append(permuted.min(axis=0) * self.weights)
+                ids.append(document["id"])
+        buckets = np.array(signatures, np.uint64).reshape(-1, ROWS).sum(axis=1)
+        return pa.table({"bucket": buckets, "id": np.repeat(ids, BANDS)}, BUCKETS)
 
 
 def pairs(buckets: pa.Table) -> pa.Table:

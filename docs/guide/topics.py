@@ -43,17 +43,18 @@ class Embed:
 
 
 def labelled(documents: pa.Table, labels: pa.Table) -> pa.Table:
+    if len(documents) != len(labels):
+        raise ValueError("the documents have changed since they were embedded: remove the vectors")
     return documents.join(labels, "id", use_threads=False).sort_by("id")
 
 
 def topics(source: Any, directory: Path, k: int, embed: type, **options: Any) -> kontiki.Result:
     vectors = directory / "vectors"
-    # A finished step is kept. An unfinished one resumes.
-    if not (vectors / "_SUCCESS").exists():
-        columns = ["id", "text"]
-        kontiki.mapreduce(
-            embed, input=source, output=vectors, columns=columns, batch_rows=32, **options
-        )
+    # A finished step is kept while its receipt matches the input. An unfinished one resumes.
+    verify = [str(kontiki.program()), "mr", "verify", str(vectors)]
+    if subprocess.run(verify, capture_output=True, check=False).returncode != 0:
+        settings = {"columns": ["id", "text"], "batch_rows": 32, "overwrite": True, **options}
+        kontiki.mapreduce(embed, input=source, output=vectors, **settings)
     clusters = directory / "clusters"
     kmeans = [f"--input={vectors}", f"--output={clusters}", f"--k={k}", "--id-column=id"]
     subprocess.run([kontiki.program(), "kmeans", "run", *kmeans, "--distance=cosine"], check=True)

@@ -6,6 +6,7 @@ Arrays cross to and from NumPy as buffers, because PyArrow's own conversions imp
 
 import base64
 import contextlib
+import fcntl
 import itertools
 import json
 import os
@@ -485,7 +486,7 @@ def _to_table(result: Any) -> pa.Table | None:
                     column = pa.chunked_array([_restore(chunk, kind) for chunk in chunks])
                     table = table.set_column(at, table.field(at).name, column)
     elif isinstance(result, dict):
-        table = pa.table({name: _as_column(values) for name, values in result.items()})
+        table = pa.table({name: _as_column(name, values) for name, values in result.items()})
     else:
         raise TypeError(f"a batch function must return a table or None, not {result!r:.200}")
     columns = [it if it.type == (to := _common(it.type)) else it.cast(to) for it in table.columns]
@@ -499,8 +500,13 @@ def _common(kind: pa.DataType) -> pa.DataType:
     return _VIEWS.get(kind, kind)
 
 
-def _as_column(values: Any) -> Any:
+def _as_column(name: str, values: Any) -> Any:
     """An array of several dimensions, such as embeddings, has a list for each row."""
+    if isinstance(values, list):
+        try:
+            return pa.array(values)
+        except (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError) as error:
+            raise TypeError(f"the column {name!r} has no single type: {error}") from None
     if not isinstance(values, np.ndarray) or values.ndim < 2:
         return values
     column = pa.array(values.ravel())
@@ -576,8 +582,10 @@ class Pace:
     def __init__(self, rows: int | None, adapts: bool) -> None:
         self.adapts = adapts and rows is None
         self.rows = rows or (self.FIRST_ROWS if adapts else sys.maxsize)
+        self.rows_max = sys.maxsize
         self.last: tuple[int, float] | None = None
         self.fixed_seconds = 0.0
+        self.marker: int | None = None
 
     def observe(self, rows: int, seconds: float) -> None:
         if not (self.adapts and rows and seconds > 0):
@@ -589,8 +597,41 @@ class Pace:
         if self.last is None and wanted < 2 * rows:
             # Only a call of another size shows the fixed cost.
             wanted = min(wanted, rows // 2)
-        self.rows = max(int(min(wanted, self.GROWTH_MAX * self.rows, sys.maxsize)), 1)
+        self.rows = max(int(min(wanted, self.GROWTH_MAX * self.rows, self.rows_max)), 1)
         self.last = rows, seconds
+
+    def join(self, directory: Path) -> None:
+        """Keeps calls far smaller than any during which a process of this worker was killed.
+
+        Every attempt would otherwise repeat a call that times out or exhausts the memory. Each
+        process locks a file in `directory`, which has the rows of its running call.
+        """
+        if not self.adapts or self.marker is not None:
+            return
+        # Without file locks, calls only adapt to their duration.
+        with contextlib.suppress(OSError):
+            self.marker = tempfile.mkstemp(".call", dir=directory)[0]
+            fcntl.flock(self.marker, fcntl.LOCK_EX)
+            for path in directory.glob("*.call"):
+                with contextlib.suppress(BlockingIOError), path.open("rb") as other:
+                    fcntl.flock(other, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                    if rows := int(other.read() or 0):
+                        self.rows_max = min(self.rows_max, max(rows // self.GROWTH_MAX, 1))
+        self.rows = min(self.rows, self.rows_max)
+
+    @contextlib.contextmanager
+    def call(self, rows: int) -> Iterator[None]:
+        self.mark(rows)
+        started = time.monotonic()
+        try:
+            yield
+        finally:
+            self.mark(0)
+        self.observe(rows, time.monotonic() - started)
+
+    def mark(self, rows: int) -> None:
+        if self.marker is not None:
+            os.pwrite(self.marker, b"%20d" % rows, 0)
 
 
 def configure_duckdb() -> None:
@@ -627,6 +668,8 @@ class Task:
 
     def map(self, source: IO[bytes]) -> None:
         for task, frames in pipes.tasks(source, self.out):
+            # The attempts' directories are in the worker's directory for this job.
+            self.pace.join(Path(task["directory"]).parent)
             if self.reducer is None:
                 self.map_to_output(frames, task["task"] * self.reduces // self.maps)
             else:
@@ -650,9 +693,8 @@ class Task:
             if mapper is None:
                 result = _to_table(batch)
             else:
-                started = time.monotonic()
-                result = _call(mapper, *[file.location] * self.has_path, batch)
-                self.pace.observe(rows, time.monotonic() - started)
+                with self.pace.call(rows):
+                    result = _call(mapper, *[file.location] * self.has_path, batch)
             done += rows
             # The engine shows this count, since it sends rows long before they are mapped.
             pipes.report(f"mapped {done} rows")

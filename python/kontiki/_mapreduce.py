@@ -1,5 +1,7 @@
 """MapReduce jobs as plain functions: the client's side. `_task.py` runs them on the workers."""
 
+import contextlib
+import fcntl
 import itertools
 import json
 import os
@@ -10,6 +12,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from importlib.util import find_spec
 from pathlib import Path
@@ -30,11 +33,14 @@ Columns = str | Sequence[str]
 _TASK = "kontiki_task.py"
 _JOB = "kontiki_job.pickle"
 _CLEANUP_SECONDS = 3
+# How long a job whose driver was killed may take to stop its processes.
+_STOPPING_SECONDS, _POLL_SECONDS = 10, 0.02
 _DETAILS = "hint: for details, see "
 # The notes that are always shown: on earlier work, and on input that may have been misread.
 _NOTABLE = re.compile(r"note: (resum|starting afresh|.*\(see --(decimal|encoding)\))")
 # The least input of a map task. A job without a reducer has many tasks, so that an interruption
-# costs little. One with a class or `batch_rows` is expected to be slow even on little input.
+# costs little. One with a class or `batch_rows` is expected to be slow even on little input, and so
+# is one on records that can resume.
 _TASK_BYTES_MIN = 1 << 20
 _SLOW_TASK_BYTES_MIN = 4 << 10
 # Each task of a batch job with a reducer adds to the shuffle, so those are larger.
@@ -176,7 +182,7 @@ def mapreduce(
     """Runs a job and waits for it. With a reducer, the functions must be deterministic.
 
     A function may be a class of callable objects. Each worker builds one instance, so the class can
-    load a model, and its results may vary.
+    load a model, and its results may vary. `functools.partial` gives the class arguments.
 
     Args:
         mapper: `mapper(record)` yields `(key, value)` pairs. A key is None, a number, a string,
@@ -330,6 +336,7 @@ def mapreduce(
             arguments.append("--env=mapreduce_input_row_number=file_row_number")
         arguments.append(f"--env=mapreduce_job_{'one_schema' if reducer else 'no_reducer'}=true")
     is_slow = batch_rows or any(map(is_class, mappers))
+    is_slow = is_slow or (output is not None and not batches and reducer is None)
     if is_slow or reducer is None:
         least = _SLOW_TASK_BYTES_MIN if is_slow else _TASK_BYTES_MIN
         arguments.append(f"--env=mapreduce_job_task_bytes_min={least}")
@@ -385,6 +392,7 @@ def mapreduce(
             shutil.copyfile(source, Path(directory, name))
         Path(directory, _JOB).write_bytes(pickle.dumps(job, protocol=4))
         arguments += [f"--file={Path(directory, name)}" for name in (*modules, _JOB)]
+        _wait_for_output(result.location)
         _run([*arguments, *options], verbose, keeps_output=output is not None)
     return result
 
@@ -433,6 +441,20 @@ def _location(one: Any, spare: Path) -> str:
 
         pyarrow.parquet.write_table(pyarrow.table(one), spare, row_group_size=_ROW_GROUP_ROWS)
     return str(spare)
+
+
+def _wait_for_output(location: str) -> None:
+    """A job outlives its killed driver for a moment, and until then locks its output directory."""
+    deadline = time.monotonic() + _STOPPING_SECONDS
+    # The engine reports an output that is unusable, or that stays locked.
+    with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
+        lock = os.open(os.path.join(location, "_kontiki"), os.O_RDONLY | os.O_DIRECTORY)
+        stack.callback(os.close, lock)
+        while time.monotonic() < deadline:
+            with contextlib.suppress(BlockingIOError):
+                fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                return
+            time.sleep(_POLL_SECONDS)
 
 
 def _run(arguments: list[str], verbose: bool, keeps_output: bool) -> None:

@@ -86,7 +86,8 @@ def report(status: str) -> None:
 
 
 def is_class(function: Any) -> bool:
-    """Whether this is a class of callable objects."""
+    """Whether this is a class of callable objects, perhaps with arguments in a `partial`."""
+    function = function.func if isinstance(function, functools.partial) else function
     return isinstance(function, type) and any("__call__" in vars(it) for it in function.__mro__)
 
 

@@ -2,17 +2,20 @@
 
 import datetime
 import fcntl
+import functools
 import json
 import os
 import random
 import re
 import runpy
+import signal
 import subprocess
 import sys
 import time
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import duckdb
 import numpy as np
@@ -108,6 +111,10 @@ class Schemas(Job):
                     *functions, partition_by=keys, reduces=reduces, output=output, overwrite=True
                 )
             self.assertEqual(kontiki.Result(output).to_arrow(), before)
+
+    def test_a_conflict_within_one_result_names_the_column(self) -> None:
+        with self.assertRaisesRegex(kontiki.KontikiError, "the column 'code' has no single type"):
+            self.job(lambda _: {"n": [1, 2], "code": [7, "MAY"]})
 
     def test_types_are_widened_only_without_loss(self) -> None:
         def joined(*columns: Any) -> Any:
@@ -219,6 +226,16 @@ class Calls(Job):
         self.parquet("a", n=range(3_000))
         self.assertEqual(self.sizes()["rows"][0], Pace.FIRST_ROWS)
 
+    def test_a_call_that_was_killed_is_repeated_with_fewer_rows(self) -> None:
+        def fragile(rows: pa.Table) -> pa.Table:
+            # A timeout and the lack of memory end a call in the same way.
+            if len(rows) > 100:
+                os.kill(os.getpid(), signal.SIGKILL)
+            return rows
+
+        self.parquet("a", n=range(3_000))
+        self.assertEqual(self.job(fragile, workers=1, options=[]), pa.table({"n": range(3_000)}))
+
     def test_a_large_row_group_is_never_in_memory(self) -> None:
         blobs = np.random.default_rng(1).bytes(96 << 20)
         column = pa.Array.from_buffers(pa.binary(1_024), 96 << 10, [None, pa.py_buffer(blobs)])
@@ -308,7 +325,8 @@ class Workers(Job):
         built.mkdir()
 
         class Model:
-            def __init__(self) -> None:
+            def __init__(self, keys: int) -> None:
+                self.keys = keys
                 # A second instance with this device would fail.
                 (built / os.environ["CUDA_VISIBLE_DEVICES"]).touch(exist_ok=False)
                 # The other worker must get a task too.
@@ -316,11 +334,11 @@ class Workers(Job):
                     time.sleep(0.01)
 
             def __call__(self, line: str) -> Any:
-                yield int(line) % 2, int(line)
+                yield int(line) % self.keys, int(line)
 
-        options = ["--max-failures=1"]
+        options, model = ["--max-failures=1"], functools.partial(Model, keys=2)
         result = kontiki.mapreduce(
-            Model, lambda key, ns: [(key, sum(ns))], input=path, devices=[3, 5], options=options
+            model, lambda key, ns: [(key, sum(ns))], input=path, devices=[3, 5], options=options
         )
         self.assertEqual(dict(result.items()), {0: 89_700, 1: 90_000})
         self.assertEqual(sorted(os.listdir(built)), ["3", "5"])
@@ -437,6 +455,57 @@ class Resuming(Job):
         self.assertEqual(self.output(), list(range(6)))
         self.assertEqual(self.script("1")[0], "012345")
 
+    def test_tasks_that_share_a_row_group_resume_with_more_workers(self) -> None:
+        self.parquet("a", n=range(40_000))
+        stop, calls = self.dir / "stop", self.dir / "calls"
+
+        def work(rows: pa.Table) -> pa.Table:
+            if rows["n"][0].as_py() >= 30_000 and stop.exists():
+                raise ValueError("stopped")
+            with calls.open("a") as file:
+                file.write(f"{rows['n'][0]}\n")
+            return rows
+
+        arguments: Any = dict(output=self.dir / "out", batch_rows=5_000, options=["--no-backups"])
+        stop.touch()
+        with self.assertRaisesRegex(kontiki.KontikiError, "stopped"):
+            self.job(work, workers=1, **arguments)
+        stop.unlink()
+        self.assertEqual(self.job(work, workers=2, **arguments), pa.table({"n": range(40_000)}))
+        starts = calls.read_text().split()
+        self.assertEqual(starts.count("0"), 1)
+        self.assertLessEqual(len(starts) - len(set(starts)), 1)
+
+    def test_a_function_on_a_small_file_of_records_keeps_most_of_its_work(self) -> None:
+        path = self.jsonl([{"n": n, "prompt": "p" * 100} for n in range(400)])
+        stop, calls = self.dir / "stop", self.dir / "calls"
+
+        def ask(row: Any) -> Any:
+            if row["n"] == 300 and stop.exists():
+                raise ValueError("the quota is used up")
+            with calls.open("a") as file:
+                file.write(".")
+            yield {"n": row["n"]}
+
+        arguments: Any = dict(input=path, output=self.dir / "out", rows=True, workers=1)
+        stop.touch()
+        with self.assertRaisesRegex(kontiki.KontikiError, "the quota"):
+            kontiki.mapreduce(ask, **arguments)
+        stop.unlink()
+        calls.unlink()
+        kontiki.mapreduce(ask, **arguments)
+        self.assertLess(len(calls.read_text()), 150)
+        self.assertEqual(self.output(), list(range(400)))
+
+    def test_a_job_waits_for_one_that_is_stopping(self) -> None:
+        self.parquet("a", n=[1])
+        (self.dir / "out/_kontiki").mkdir(parents=True)
+        lock = os.open(self.dir / "out/_kontiki", os.O_RDONLY)
+        self.addCleanup(os.close, lock)
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        with mock.patch("time.sleep", lambda _: fcntl.flock(lock, fcntl.LOCK_UN)):
+            self.assertEqual(self.job(None, output=self.dir / "out"), pa.table({"n": [1]}))
+
     def test_random_results_outlive_their_worker(self) -> None:
         self.prepare("os.kill(worker, signal.SIGKILL); os._exit(1)")
         (self.dir / "stop").touch()
@@ -464,10 +533,6 @@ class Resuming(Job):
         (self.dir / "job.py").write_text(KILLED)
         (self.dir / "stop").touch()
         first, _ = self.script()
-        # The command ends soon after its parent, and until then holds the output.
-        directory = os.open(self.dir / "out/_kontiki", os.O_RDONLY)
-        fcntl.flock(directory, fcntl.LOCK_EX)
-        os.close(directory)
         second, messages = self.script()
         self.assertEqual((first, second), ("mrrr", "rr"), messages)
         self.assertIn("reused 1 of 1 map tasks and 2 of 4 reduce tasks", messages)
@@ -521,3 +586,17 @@ class Guides(Job):
         rows = found.sort_by("id").to_pydict()
         self.assertEqual(rows["text"], texts)
         self.assertIn(rows["cluster"], ([0, 1] * 35, [1, 0] * 35))
+        self.parquet("a", id=range(70), text=sorted(texts))
+        found = guide["topics"](self.dir / "in", self.dir, 2, CountWords, workers=1).to_arrow()
+        self.assertIn(found["cluster"].to_pylist(), ([0] * 35 + [1] * 35, [1] * 35 + [0] * 35))
+
+
+class Model(Job):
+    def test_the_guide_finds_topics_with_its_model(self) -> None:
+        pets = ["My cat sleeps all day.", "The puppy wants a walk.", "Kittens play with dogs."]
+        taxes = ["Income tax is due in April.", "File your tax return.", "The VAT rate has risen."]
+        self.parquet("a", id=range(6), text=pets + taxes)
+        command = [sys.executable, str(ROOT / "docs/guide/topics.py"), "in", "out", "2"]
+        subprocess.run(command, cwd=self.dir, check=True)
+        found = kontiki.Result(self.dir / "out/labelled").to_arrow().sort_by("id")
+        self.assertIn(found["cluster"].to_pylist(), ([0, 0, 0, 1, 1, 1], [1, 1, 1, 0, 0, 0]))

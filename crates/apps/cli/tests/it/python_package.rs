@@ -80,9 +80,31 @@ fn an_unfinished_batch_job_resumes() {
 }
 
 #[test]
-fn slow_batch_jobs_get_bounded_calls_and_load_a_model_once() {
+fn workers_share_the_rows_of_slow_jobs_and_load_a_model_once() {
     if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
-        passes_its_tests("test_long_jobs.Calls test_long_jobs.Guides", |_, _| {});
+        passes_its_tests("test_long_jobs.Workers test_long_jobs.Guides", |_, _| {});
+    }
+}
+
+#[test]
+fn the_guide_embeds_and_clusters_documents_with_its_model() {
+    const DOWNLOAD: &str = "from huggingface_hub import hf_hub_download\n\
+                            hf_hub_download('Xenova/all-MiniLM-L6-v2', 'tokenizer.json')";
+    let modules = ["duckdb", "huggingface_hub", "onnxruntime", "pyarrow", "tokenizers"];
+    let Some(peer) = testkit::peers::python(&modules) else {
+        return;
+    };
+    if !Command::new(peer).args(["-c", DOWNLOAD]).output().unwrap().status.success() {
+        testkit::peers::skip("the model cannot be downloaded from Hugging Face");
+        return;
+    }
+    passes_its_tests("test_long_jobs.Model", |_, _| {});
+}
+
+#[test]
+fn the_calls_of_a_batch_job_are_bounded_and_show_progress() {
+    if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
+        passes_its_tests("test_long_jobs.Calls", |_, _| {});
     }
 }
 
@@ -119,6 +141,7 @@ fn the_sources_pass_ruff_and_mypy() {
         command.args([".", "../xtask/src/schedulers", "../xtask/src/compat"]);
         command.args(["../docs/guide/tpch.py", "../xtask/bench/src/mapreduce/queries.py"]);
         command.args(["../docs/guide/minhash.py", "../docs/guide/topics.py"]);
+        command.arg("../xtask/bench/src/mapreduce/corpus.py");
         command.env("RUFF_NO_CACHE", "true").env("MYPY_CACHE_DIR", cache.path());
         expect_code(&mut command, 0);
     }
