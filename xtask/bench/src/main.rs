@@ -144,6 +144,12 @@ pub(crate) struct BenchArgs {
     /// Only these parts of `mapreduce`.
     #[arg(long, value_enum, value_delimiter = ',')]
     parts: Vec<mapreduce::Part>,
+    /// For `mapreduce --parts minhash,embedding`: the number of documents (40,000 and 2,400).
+    #[arg(long, value_parser = clap::value_parser!(u64).range(10..))]
+    documents: Option<u64>,
+    /// For `mapreduce --parts corpus`: the size of the input, in files of 2 MB.
+    #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(2..))]
+    corpus_mb: u64,
     /// For `kmeans`: only the measurements whose name contains one of these. Needs `--dry`.
     #[arg(long, value_delimiter = ',', requires = "dry")]
     shapes: Vec<String>,
@@ -168,7 +174,7 @@ pub(crate) struct BenchArgs {
     /// The duration of each load of `kv` (3; `large` 30), `ycsb` (3), `mud` (20) and `shard` (40).
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: Option<u64>,
-    /// For `mud`: without Evennia.
+    /// For `mud`: without Evennia. For `mapreduce`: without Spark and mrjob, which are slow.
     #[arg(long)]
     alone: bool,
     /// Write nothing under docs/ or bench/results/.

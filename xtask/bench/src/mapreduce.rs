@@ -15,6 +15,7 @@ use clap::ValueEnum;
 use crate::report::{Row, Table, median};
 use crate::{BenchArgs, directory};
 
+mod corpus;
 pub(crate) mod data;
 mod functions;
 mod kontiki;
@@ -50,6 +51,15 @@ pub(crate) enum Part {
     Scaling,
     /// Empty tasks, and a worker that is killed.
     Overhead,
+    /// Near-duplicate removal beside datatrove.
+    Minhash,
+    /// Embedding documents beside a bare loop and Ray Data.
+    Embedding,
+    /// The tasks that a job repeats after `kill -9` of its driver.
+    Resume,
+    /// Memory and planning time on many files. It runs only if it is named, and needs 1.75 times
+    /// `--corpus-mb` of disk.
+    Corpus,
 }
 
 /// What the parts share.
@@ -71,7 +81,7 @@ impl<'a> Bench<'a> {
 
     /// A Python with a peer's package, unless the peer is left out or cannot be installed.
     fn python_for(&self, peer: &str, package: &str) -> Result<Option<PathBuf>> {
-        if !self.args.needs_peer(peer) {
+        if !self.args.needs_peer(peer) || (self.args.alone && Pace::of(peer) == Pace::Once) {
             return Ok(None);
         }
         python::with(&[(package, package)])
@@ -79,7 +89,7 @@ impl<'a> Bench<'a> {
 
     /// Whether a part was asked for.
     fn wants(&self, part: Part) -> bool {
-        self.args.parts.is_empty() || self.args.parts.contains(&part)
+        (self.args.parts.is_empty() && part != Part::Corpus) || self.args.parts.contains(&part)
     }
 
     /// A place for one run's output, a file or a directory, where nothing is.
@@ -118,7 +128,9 @@ struct Section {
 const AS_ABOVE: &str =
     "Systems are timed as for [MapReduce](#mapreduce), and all outputs were compared.";
 
-const SECTIONS: [Section; 8] = [
+const TWO_CORES: &str = "Each system gets two cores.";
+
+const SECTIONS: [Section; 12] = [
     Section {
         name: "mapreduce",
         title: "MapReduce",
@@ -172,6 +184,30 @@ const SECTIONS: [Section; 8] = [
         title: "MapReduce: overhead and faults",
         method: "Seconds from the start of the command to its end.",
         parts: &[(Part::Overhead, overhead::rows, overhead::METHOD)],
+    },
+    Section {
+        name: "mapreduce-minhash",
+        title: "MapReduce: near-duplicates",
+        method: TWO_CORES,
+        parts: &[(Part::Minhash, corpus::minhash_rows, corpus::MINHASH_METHOD)],
+    },
+    Section {
+        name: "mapreduce-embedding",
+        title: "MapReduce: embedding",
+        method: TWO_CORES,
+        parts: &[(Part::Embedding, corpus::embedding_rows, corpus::EMBEDDING_METHOD)],
+    },
+    Section {
+        name: "mapreduce-resume",
+        title: "MapReduce: resuming",
+        method: "Each job runs once.",
+        parts: &[(Part::Resume, corpus::resume_rows, corpus::RESUME_METHOD)],
+    },
+    Section {
+        name: "mapreduce-corpus",
+        title: "MapReduce: a large corpus",
+        method: TWO_CORES,
+        parts: &[(Part::Corpus, corpus::corpus_rows, corpus::CORPUS_METHOD)],
     },
 ];
 
