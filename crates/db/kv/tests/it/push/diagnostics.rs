@@ -165,8 +165,8 @@ async fn every_path_counts_its_error_replies_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slots_are_ranked_by_their_keys() {
-    for site in [Site::of(1).await, Site::sharded().await] {
-        let mut client = site.connect(n(1)).await;
+    for (site, node) in [(Site::of(1).await, 1), (Site::sharded().await, 2)] {
+        let mut client = site.connect(n(node)).await;
         // The slots of `a` and `b` are 15495 and 3300.
         assert_eq!(client.retry("MSET {a}1 x {a}2 x b x").await, "OK");
         let ranking = "[[15495 [key-count 2]] [3300 [key-count 1]]]";
