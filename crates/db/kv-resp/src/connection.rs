@@ -17,7 +17,6 @@ mod cold;
 mod database;
 mod dump;
 mod exec;
-mod flushes;
 mod keepalive;
 mod large_put;
 mod listing;

@@ -18,6 +18,7 @@ mod diagnostics;
 mod error;
 mod eviction;
 mod executor;
+mod flushes;
 mod fuzz;
 mod limits;
 mod metrics;

@@ -338,7 +338,7 @@ impl Raft {
         }
     }
 
-    /// The driver lets a message to `peer` overtake others, which may be on their way for as
+    /// The driver lets a message to `peer` overtake others, which may be in flight for as
     /// long as `transit`. Its reply does not prove their loss, so they are not sent again. Internal.
     #[doc(hidden)]
     pub fn on_overtake(&mut self, peer: NodeId, transit: Duration) {

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::hot_keys::KEY_BYTES_MAX;
 use super::report::{LargeKey, ROWS_MAX};
+use super::state::LargeKeys;
 use crate::api::{Database, Freshness, QueryError};
 
 /// The search runs for this long at a time, and then rests for sixty times as long as it has run.
@@ -19,17 +20,6 @@ const REST_PER_TURN: u32 = 60;
 const REST_MAX: Duration = Duration::from_secs(2);
 
 const STEP_KEYS: u64 = 500;
-
-/// The state of the search.
-#[derive(Debug, Default)]
-pub(super) struct LargeKeys {
-    /// The largest first.
-    pub(super) found: Vec<LargeKey>,
-    /// The scan has passed all keys once.
-    pub(super) is_complete: bool,
-    cursor: u64,
-    rests_until: Option<Instant>,
-}
 
 impl LargeKeys {
     /// Measures the keys that were found and the `likely` ones, and continues the scan. It may be

@@ -6,10 +6,10 @@ use std::collections::VecDeque;
 
 use kv_core::Batch;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::hot_keys::HotKeys;
-use super::large_keys::LargeKeys;
-use super::report::{ErrorCount, Flush};
+use super::report::{ErrorCount, Flush, LargeKey};
 use super::timeline::Timeline;
 use crate::clock;
 use crate::visitors::Frontend;
@@ -40,6 +40,17 @@ pub struct Recorder {
     pub(super) timeline: Mutex<Timeline>,
     pub(super) cpu_percent: Mutex<Option<u64>>,
     pub(super) large_keys: tokio::sync::Mutex<LargeKeys>,
+}
+
+/// The state of the search for large keys.
+#[derive(Debug, Default)]
+pub(super) struct LargeKeys {
+    /// The largest first.
+    pub(super) found: Vec<LargeKey>,
+    /// The scan has passed all keys once.
+    pub(super) is_complete: bool,
+    pub(super) cursor: u64,
+    pub(super) rests_until: Option<Instant>,
 }
 
 impl Recorder {

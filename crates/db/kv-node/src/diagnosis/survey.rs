@@ -50,7 +50,7 @@ impl Monitor {
     #[doc(hidden)]
     pub fn record_flush(&self, flush: Flush) {
         let Flush { command, user, client, .. } = &flush;
-        tracing::info!(target: "kontiki::flush", "{command} by {user} from {client}");
+        tracing::warn!(target: "kontiki::flush", "{command} by {user} from {client}");
         let node = self.home.node();
         if node.features.supports(Feature::Level12) {
             // The flush has run, so its reply does not wait for a node that is frozen.

@@ -37,7 +37,7 @@ impl Load {
     }
 
     /// If the connection is loaded, the longest time for which a message that has not arrived yet
-    /// can have been on its way. It waits for one turn, and is written in the next.
+    /// can have been in flight. It waits for one turn, and is written in the next.
     pub(super) fn transit_time(&self, now: Instant, queued_bytes: usize) -> Option<Duration> {
         let (age, longest) = (self.age_if_heavy(now), self.longest(now));
         let is_loaded = queued_bytes >= HEAVY_BYTES_MIN || age.is_some() || longest.is_some();

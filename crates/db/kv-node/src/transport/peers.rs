@@ -267,7 +267,7 @@ impl Transport {
         }
     }
 
-    /// The peers whose connections are loaded, and how long a message may be on its way to each.
+    /// The peers whose connections are loaded, and how long a message may be in flight to each.
     pub(crate) fn loaded(&self) -> BTreeMap<NodeId, Duration> {
         let links = self.inner.links.read();
         let times = links.iter().map(|(node, it)| Some((*node, it.link.outbox.transit_time()?)));

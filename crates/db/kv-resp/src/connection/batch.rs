@@ -14,7 +14,7 @@ use kv_commands::{
 };
 use kv_core::collections::{Call, is_whole};
 use kv_core::limits::BATCH_COMMANDS_MAX;
-use kv_core::{Kind, Reply, Transaction};
+use kv_core::{Kind, Reply, ReplyError, Transaction};
 use kv_node::api::shards::Order;
 use kv_node::api::{Database, Feature, Freshness, Pipeline, ReadSet};
 use resp::{Decoder, Request};
@@ -23,8 +23,9 @@ use super::notices::OwnWrites;
 use super::output::Streamed;
 use super::reads::Applied;
 use super::reruns::{Reruns, may_pass_writes};
-use super::{Connection, Next, Pending, flushes};
+use super::{Connection, Next, Pending, observe};
 use crate::error::{CommandError, FromNode as _};
+use crate::flushes::{FlushRecorder, is_flush};
 use crate::session::Frontend;
 use crate::{databases, limits};
 
@@ -254,7 +255,8 @@ impl Connection {
         let Budget { is_alone, window, .. } = core::mem::take(&mut self.budget);
         self.reads_at_leader = false;
         let own = OwnWrites::begin(&self.frontend, &self.client, self.mode, &batch);
-        let flush_time = flushes::time_before(self);
+        let has_flush = self.pending.iter().any(flushes);
+        let recorder = has_flush.then(|| FlushRecorder::new(&self.frontend, &self.client));
         let outcome = if batch.is_empty() {
             Ok(Vec::new())
         } else if is_alone {
@@ -269,8 +271,8 @@ impl Connection {
         let stats = self.frontend.stats.thread(self.thread);
         let spent = began.elapsed();
         self.took(spent);
-        if let Some(at_ms) = flush_time {
-            flushes::record_batch(self, at_ms, &outcome);
+        if let Some(mut recorder) = recorder.filter(|_| may_have_flushed(&self.pending, &outcome)) {
+            observe::for_each_of_segment(self, |spec, it| recorder.visit(&self.frontend, spec, it));
         }
         let is_write = |pending: &Pending| matches!(pending, Pending::Reply(..));
         if self.pending.iter().any(is_write) {
@@ -389,6 +391,22 @@ impl Connection {
                 self.frontend.count_error(self.thread, error.text().as_bytes());
             }
         }
+    }
+}
+
+#[inline]
+const fn flushes(pending: &Pending) -> bool {
+    matches!(pending, Pending::Reply(command, _) if is_flush(command.spec))
+}
+
+/// Returns false if all flushes of a batch have certainly failed.
+fn may_have_flushed(pending: &[Pending], outcome: &Result<Vec<Reply>, CommandError>) -> bool {
+    let commands = pending.iter().filter(|it| !matches!(it, Pending::Error(_)));
+    let has_failed =
+        |reply: &Reply| matches!(reply, Reply::Error(it) if *it != ReplyError::Undecided);
+    match outcome {
+        Ok(replies) => commands.zip(replies).any(|(it, reply)| flushes(it) && !has_failed(reply)),
+        Err(error) => *error == CommandError::UNKNOWN,
     }
 }
 

@@ -3,17 +3,18 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use kv_commands::{Command, CommandTable, Control, Handler, Role};
+use kv_commands::{Command, CommandTable, Control, Handler, Role, Spec};
 use kv_node::api::Staging;
 use resp::{Decoder, Request, encode_request};
 
 use super::notices::{revoke, track};
 use super::watched::Watched;
-use super::{Connection, Next, Rejected, admit, flushes};
+use super::{Connection, Next, Rejected, admit};
 use crate::databases::selected_by;
 use crate::denials::Origin;
 use crate::error::CommandError;
 pub(super) use crate::error::NOT_IN_TRANSACTION;
+use crate::flushes::{FlushRecorder, is_flush};
 use crate::limits;
 
 /// The way in which an `EXEC` has ended, unless it has failed.
@@ -201,7 +202,7 @@ impl Connection {
                     track(&self.frontend, &self.client, command.spec, request);
                 }
                 commands.extend(admitted.as_ref().map(|it| it.index));
-                has_flush |= admitted.as_ref().is_ok_and(|it| flushes::is_flush(it.spec));
+                has_flush |= admitted.as_ref().is_ok_and(|it| is_flush(it.spec));
                 changes_tracking |=
                     admitted.as_ref().is_ok_and(|it| it.spec.role == Role::Tracking);
                 if let Err(Rejected::Denied(denial)) = admitted {
@@ -215,8 +216,7 @@ impl Connection {
                 }
             });
         }
-        let flush =
-            has_flush.then(|| (self.frontend.handle.monitor().date_ms(), self.client.database()));
+        let recorder = has_flush.then(|| FlushRecorder::new(&self.frontend, &self.client));
         let result = if is_denied {
             Err(CommandError::fixed(
                 "EXECABORT Transaction discarded because permissions were revoked since it was queued.",
@@ -227,8 +227,8 @@ impl Connection {
             self.execute_queue(&queue, &watched, &terms).await
         };
         let may_have_run = result == Ok(Ending::Answered) || result == Err(CommandError::UNKNOWN);
-        if let Some(flush) = flush.filter(|_| may_have_run) {
-            flushes::record_queue(self, flush, &queue);
+        if let Some(mut recorder) = recorder.filter(|_| may_have_run) {
+            self.for_each_admitted(&queue, |spec, it| recorder.visit(&self.frontend, spec, it));
         }
         match result {
             Ok(Ending::Answered) => {
@@ -240,11 +240,17 @@ impl Connection {
         }
         if changes_tracking {
             // Those commands ran after the reads.
-            queue.for_each(|request| {
-                if let Ok(command) = admit(&self.frontend, &self.auth, request) {
-                    revoke(&self.frontend, &self.client, command.spec, request);
-                }
+            self.for_each_admitted(&queue, |spec, it| {
+                revoke(&self.frontend, &self.client, spec, it)
             });
         }
+    }
+
+    fn for_each_admitted(&self, queue: &Queue, mut visit: impl FnMut(&Spec, &Request<'_>)) {
+        queue.for_each(|request| {
+            if let Ok(command) = admit(&self.frontend, &self.auth, request) {
+                visit(command.spec, request);
+            }
+        });
     }
 }
