@@ -2,7 +2,7 @@
 //! stamps, which beat no other write.
 //!
 //! While a region is unreachable, only what it cannot have received is evicted, because it may have
-//! extended or persisted anything else. Generation zero is evicted only then: see `reclaim`.
+//! extended or persisted anything else.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::hash::field_counter;
 use crate::keyspace::Keyspace;
 use crate::lifetime::claim_name;
 use crate::name::{Name, member_name};
-use crate::view::{Cell, Counter, View, expiry_name};
+use crate::view::{Cell, Counter, View};
 
 /// Registers of one key that one step evicts.
 const STEP_REGISTERS: usize = 1 << 16;
@@ -40,13 +40,13 @@ pub(crate) struct Evicted {
 }
 
 /// A string, a member, a field's own register or a counter's part.
-struct Element {
+pub(crate) struct Element {
     space: Space,
     /// The registers, in the order of their eviction.
     names: Vec<Name>,
     /// No region had any of it before this time.
-    since: Time,
-    generation: Generation,
+    pub(crate) since: Time,
+    pub(crate) generation: Generation,
 }
 
 impl Limit<'_> {
@@ -109,40 +109,6 @@ pub(crate) fn evict(
     Evicted { is_key, ..stage(keys, tombstones) }
 }
 
-/// Evicts what no unreachable region has of a key's generation zero, if that has expired.
-pub(crate) fn evict_zero(keys: &mut Keyspace<'_>, key: &[u8], limit: Limit<'_>) -> Evicted {
-    let view = View { now_ms: limit.time_ms, ..keys.view() };
-    let Some(absent) = limit.absent.filter(|_| view.is_expired(key)) else {
-        return Evicted::default();
-    };
-    let unshared = |row: &Row<'_>| !absent.covers(row.stamp);
-    let generations = view.generations(key);
-    let contents = elements(view, key, &generations).filter(|it| it.generation.is_zero());
-    let contents = contents.map(|element| {
-        // Its actors would keep their own writes.
-        let is_new = !view.replica.has_old_peer() && limit.is_unshared(element.since);
-        element.rows(view).filter(|_| is_new)
-    });
-    let contents: Option<Vec<_>> = contents.collect();
-    let is_zero = generations.string().is_none_or(Generation::is_zero);
-    let value = durable(view, Space::Value, key).filter(|_| is_zero);
-    // The record of a string's later `EXPIRE` stays: its tombstone could beat the record of an
-    // absent region's `SET` although its value does not. So does one that a renewal may need.
-    let is_own = |record: &Row<'_>| {
-        let is_with = |it: Row<'_>| record.stamp.time.millis() <= it.stamp.time.millis() + 1;
-        unshared(record) && value.is_none_or(|it| unshared(&it) && is_with(it))
-    };
-    let is_whole = contents.is_some() && view.has_generations;
-    let record = durable(view, Space::Wish, &expiry_name(key)).filter(|it| is_whole && is_own(it));
-    let claims = record.map(|_| view.claims(key)).unwrap_or_default();
-    let claims =
-        claims.iter().filter_map(|it| durable(view, Space::Wish, &claim_name(key, it.cell.name)));
-    let value = value.filter(unshared);
-    let rows = contents.into_iter().flatten().flatten().chain(value).chain(record);
-    let tombstones = rows.chain(claims.filter(unshared)).map(tombstone).collect();
-    Evicted { is_key: record.is_some(), ..stage(keys, tombstones) }
-}
-
 /// Evicts registers together, unless one cannot be evicted yet.
 pub(crate) fn evict_all(keys: &mut Keyspace<'_>, registers: &[(Space, Name)]) -> Evicted {
     let view = keys.view();
@@ -159,7 +125,7 @@ pub(crate) fn created(part: &[u8]) -> Option<Time> {
 
 impl Element {
     /// Its rows, unless one cannot be evicted yet.
-    fn rows<'a>(&self, view: View<'a>) -> Option<Vec<Row<'a>>> {
+    pub(crate) fn rows<'a>(&self, view: View<'a>) -> Option<Vec<Row<'a>>> {
         self.names.iter().map(|name| durable(view, self.space, name)).collect()
     }
 
@@ -200,7 +166,7 @@ impl Element {
 }
 
 /// The contents of all generations of a key, except its string.
-fn elements<'a>(
+pub(crate) fn elements<'a>(
     view: View<'a>,
     key: &'a [u8],
     generations: &'a Generations,
@@ -224,19 +190,19 @@ fn elements<'a>(
 }
 
 /// A live register, if it is durable.
-fn durable<'a>(view: View<'a>, space: Space, name: &[u8]) -> Option<Row<'a>> {
+pub(crate) fn durable<'a>(view: View<'a>, space: Space, name: &[u8]) -> Option<Row<'a>> {
     let (time, row) = (view.get(space, name)?.time, view.replica.table().row(space, name)?);
     // Logging the tombstone adds its stamp to the version vector, so that must cover it already.
     (time == row.stamp.time && view.replica.knows(row.stamp)).then_some(row)
 }
 
 /// A row's tombstone, and its size.
-fn tombstone(row: Row<'_>) -> (Change, usize) {
+pub(crate) fn tombstone(row: Row<'_>) -> (Change, usize) {
     let entry = Entry { stamp: row.stamp, seen: row.stamp.time, value: None };
     (Change::new(row.to_key(), entry), row.bytes())
 }
 
-fn stage(keys: &mut Keyspace<'_>, tombstones: Vec<(Change, usize)>) -> Evicted {
+pub(crate) fn stage(keys: &mut Keyspace<'_>, tombstones: Vec<(Change, usize)>) -> Evicted {
     let mut evicted = Evicted::default();
     for (tombstone, bytes) in tombstones {
         if keys.is_full() {

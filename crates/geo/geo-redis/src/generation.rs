@@ -6,7 +6,7 @@
 //! A member, field or running total stores its generation's ID and the deadline that its writer
 //! knew. A string stores only a deadline, because its own time is the ID. `EXPIRE` and `PERSIST`
 //! write [`Claim`]s, which override the stored deadlines. The registers of earlier releases form
-//! *generation zero*, whose deadline is in the expiry record: see `lifetime`.
+//! *generation zero*, whose deadline is in the expiry record: see `legacy`.
 
 use geo_core::{GENERATION_BYTES, Kind, Space, Time};
 

@@ -95,31 +95,6 @@ impl<'a> View<'a> {
         [Kind::Timed, Kind::Claim, Kind::Expiry, Kind::Renewal].into_iter().any(|it| self.has(it))
     }
 
-    /// Whether the deadline of a key's generation zero has passed. Its registers remain until they
-    /// are reclaimed.
-    #[must_use]
-    pub fn is_expired(self, key: &[u8]) -> bool {
-        self.get_expiry(key).is_some() && self.has_expired(key, self.head(key))
-    }
-
-    #[inline]
-    pub(crate) fn has_expired(self, key: &[u8], head: Head<'_>) -> bool {
-        let has_passed = |deadline: &i64| *deadline < self.now_ms;
-        let recorded = head.recorded_deadline().filter(has_passed);
-        recorded.and_then(|_| self.deadline_of(key, head)).filter(has_passed).is_some()
-    }
-
-    /// The deadline of generation zero: the recorded one, extended by claims.
-    pub(crate) fn deadline_of(self, key: &[u8], head: Head<'_>) -> Option<i64> {
-        self.extend(key, head.recorded_deadline()?)
-    }
-
-    /// Whether generation zero has a deadline that is not the key's: it has expired, or was emptied.
-    #[must_use]
-    pub fn has_stale_deadline(self, key: &[u8]) -> bool {
-        self.zero_deadline(key).is_some_and(|it| it < self.now_ms || !self.exists(key))
-    }
-
     /// The approximate memory of the region's tombstones. Internal.
     #[doc(hidden)]
     #[must_use]
@@ -143,12 +118,6 @@ impl<'a> View<'a> {
     #[must_use]
     pub fn has_set(self, key: &[u8]) -> bool {
         self.members(key, None).next().is_some()
-    }
-
-    /// The deadline of a key's generation zero, in Unix milliseconds.
-    pub(crate) fn zero_deadline(self, key: &[u8]) -> Option<i64> {
-        self.get_expiry(key)?;
-        self.deadline_of(key, self.head(key))
     }
 
     /// A key's value and expiry record, unless a renewal hides them.
@@ -175,18 +144,6 @@ impl<'a> View<'a> {
             false => head.stored_ms,
         };
         deadline_ms.is_none_or(|it| it >= self.now_ms).then_some(text)
-    }
-
-    /// A key's value register, if it stores no deadline. A renewal may hide it.
-    pub(crate) fn plain_value(self, key: &[u8]) -> Option<Cell<'a>> {
-        let is_plain = |value| split_text(value).1.is_none();
-        self.get(Space::Value, key).filter(|cell| cell.value.is_some_and(is_plain))
-    }
-
-    /// A key's expiry record, even if it is cancelled or hidden.
-    #[inline]
-    pub(crate) fn get_expiry(self, key: &[u8]) -> Option<Cell<'a>> {
-        self.has(Kind::Expiry).then(|| self.get(Space::Wish, &expiry_name(key)))?
     }
 
     /// A string hides a counter unless it is an integer, both hide a hash, and all hide a set.
@@ -344,18 +301,6 @@ impl<'a> View<'a> {
     }
 }
 
-impl Head<'_> {
-    /// The deadline in the expiry record, which claims may extend. A later value cancels it,
-    /// unless that stores a deadline of its own.
-    pub(crate) fn recorded_deadline(self) -> Option<i64> {
-        let expiry = self.expiry?;
-        if self.stored_ms.is_none() && self.value.is_some_and(|value| value.time > expiry.time) {
-            return None;
-        }
-        Some(i64::from_le_bytes(expiry.value?.try_into().ok()?))
-    }
-}
-
 impl<'a> Cell<'a> {
     #[inline]
     const fn of(row: Row<'a>) -> Self {
@@ -368,11 +313,6 @@ impl<'a> Cell<'a> {
 pub fn is_expiry_record(key: &Key) -> bool {
     let prefixes = [EXPIRY_PREFIX, RENEWAL_PREFIX, CLAIM_PREFIX, HASH_PREFIX];
     key.space == Space::Wish && prefixes.iter().any(|it| key.name.starts_with(it))
-}
-
-#[inline]
-pub(crate) fn expiry_name(key: &[u8]) -> Name {
-    concat(EXPIRY_PREFIX, key)
 }
 
 /// Whether the keyspace has no counter, set, hash or expiry.

@@ -1,8 +1,5 @@
 //! Renewal: how releases up to `76200ece` start a new key over an expired one's registers.
 //!
-//! It concerns only generation zero. This release writes as they do only until every region can
-//! read generations, and always reads what they have written.
-//!
 //! Tombstones for the old registers would get a fresh timestamp, and beat a concurrent `SET`, `EXPIRE` or
 //! `SADD` in another region. The writer instead records the latest timestamps that it observed.
 //! Registers up to those are hidden until they are reclaimed, and later ones are not affected.
@@ -14,7 +11,8 @@ use geo_core::{Kind, RENEWAL_PREFIX, Space, Time, split_name, text_suffix};
 
 use crate::hash::field_counter;
 use crate::keyspace::{BatchFull, Keyspace};
-use crate::lifetime::{FOREVER, NO_CLAIM};
+use crate::legacy::NO_CLAIM;
+use crate::lifetime::FOREVER;
 use crate::name::{Name, name_of};
 use crate::view::{Cell, Counter, View};
 
