@@ -157,13 +157,19 @@ impl Keyspace<'_> {
 
 /// Groups the records of a counter by part. `cells` are in key order, and may include a field's own.
 pub(crate) fn records_in<'a>(cells: &[Cell<'a>]) -> SmallVec<[CounterPart<'a>; 2]> {
-    let mut parts = SmallVec::<[CounterPart<'a>; 2]>::new();
     let records = cells.iter().filter(|it| it.name.len() > 1);
-    for part in records.filter_map(|it| CounterPart::decode(it.name, it.time, it.value?)) {
-        match parts.iter_mut().rfind(|known| known.id == part.id) {
-            Some(known) => known.join(&part),
-            None => parts.push(part),
-        }
+    let mut parts: SmallVec<[CounterPart<'a>; 2]> =
+        records.filter_map(|it| CounterPart::decode(it.name, it.time, it.value?)).collect();
+    // A key has a part for every window that is not reclaimed yet, which can be thousands.
+    if parts.len() > 1 {
+        parts.sort_by_key(|it| it.id);
+        parts.dedup_by(|next, known| {
+            let is_same = next.id == known.id;
+            if is_same {
+                known.join(next);
+            }
+            is_same
+        });
     }
     parts
 }

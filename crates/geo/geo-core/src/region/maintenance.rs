@@ -117,13 +117,15 @@ fn drop_superseded(hub: &mut Region) {
 /// Packets are ordered, so everything that a peer sent before it reported the tombstone has
 /// been merged. No older write can arrive, and the key cannot return.
 fn collect(hub: &mut Region, now: Instant) {
-    // Records that are not yet durable have arrived but are not merged. And a region that was
-    // never contacted may have older writes.
-    if !hub.pending_records.is_empty() || !hub.seeds.iter().all(|seed| is_tracked(hub, seed)) {
+    // Records that are not yet durable have arrived but are not merged.
+    if !hub.pending_records.is_empty() {
         return;
     }
     let (mut dropped, mut orphans) = (outage::collectable(hub, now), Vec::new());
-    while dropped.len() + orphans.len() < COLLECTED_MAX
+    // A region that was never contacted may have older writes, so it counts as unreachable.
+    let knows_all = hub.seeds.iter().all(|seed| is_tracked(hub, seed));
+    while knows_all
+        && dropped.len() + orphans.len() < COLLECTED_MAX
         && let Some(tombstone) = hub.tombstones.front()
     {
         let (key, stamp) = (&tombstone.key, tombstone.entry.stamp);

@@ -17,16 +17,22 @@ fn keys(prefix: &str, count: usize) -> impl Iterator<Item = String> {
 
 #[test]
 fn many_tombstones_are_collected_without_the_absent_region_and_few_are_kept() {
-    for (count, kept) in [(10, 20), (200, 0)] {
+    // A restarted region cannot tell that a silent `--join` address is the absent region's.
+    for (count, kept, has_alias) in
+        [(10, 20, false), (200, 0, false), (10, 20, true), (200, 0, true)]
+    {
         let mut world = World::with_packets_of(8 << 10, &["a", "b"]);
         world.run(5 * SECOND);
         write(&mut world, "b", keys("old", 10).chain(keys("kept", 1)), Some("v"));
         world.run(5 * SECOND);
         world.is_cut = true;
         write(&mut world, "b", keys("absent", 1), Some("v"));
+        if has_alias {
+            world.rejoin("a", &["b.example.org"]);
+        }
         world.run(5 * SECOND);
         write(&mut world, "a", keys("old", 10).chain(keys("new", count)), None);
-        world.run(25 * SECOND);
+        world.run(30 * SECOND);
         let table = world.pairs["a"].replica.table();
         assert_eq!((table.deleted(), world.pairs["a"].region.table().deleted()), (kept, kept));
 
@@ -35,7 +41,7 @@ fn many_tombstones_are_collected_without_the_absent_region_and_few_are_kept() {
         for pair in world.pairs.values() {
             let names: Vec<_> = pair.contents().into_iter().map(|(name, _)| name).collect();
             assert_eq!(names, ["absent0", "kept0"]);
-            assert_eq!(pair.region.table().deleted(), 0);
+            assert!(has_alias || pair.region.table().deleted() == 0);
         }
     }
 }

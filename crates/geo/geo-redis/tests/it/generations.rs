@@ -100,6 +100,17 @@ fn a_new_window_has_no_writes_of_an_expired_one() {
 }
 
 #[test]
+fn many_unreclaimed_windows_of_one_key_stay_apart() {
+    let mut eu = Region::new(0);
+    for window in 0..100 {
+        assert_eq!(eu.run(window * 10, "INCR k; PEXPIRE k 5; INCR k"), "1; 1; 2");
+    }
+    assert_eq!(eu.run(992, "DEL k; INCR k; PEXPIRE k 5; GET k"), "1; 1; 1; 1");
+    (2..5).for_each(|it| eu.reclaim(it * 1_000 + 500, it * 1_000));
+    assert_eq!(eu.live_registers(), 0);
+}
+
+#[test]
 fn opening_a_window_neither_cancels_a_block_nor_doubles_a_value() {
     check(&[
         "PING | eu 1 SET k 100 EX 86400 | us 5 SET k 0 PX 10 NX; INCR k | 9 GET k; TTL k | 101; 86400",
