@@ -1,10 +1,12 @@
 //! The receiving side: delivers messages from other nodes to local mailboxes.
 
+use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, mpsc};
+use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -14,6 +16,9 @@ use super::{Delivered, Names, Target, VERSION};
 
 /// The limit on remembered senders. The most recent ones are kept.
 const SENDERS_MAX: usize = 4_096;
+
+/// The interval between empty receipts. It is well below the sender's keepalive interval.
+const HEARTBEAT: Duration = Duration::from_secs(2);
 
 /// Receives messages from other nodes.
 #[derive(Clone)]
@@ -153,7 +158,11 @@ impl Remote for Inbound {
         let (receipts, stream) = mpsc::channel(4);
         let inbound = self.clone();
         tokio::spawn(async move {
-            if let Err(status) = inbound.take(request.into_inner(), receipts.clone()).await {
+            let taken = tokio::select! {
+                taken = inbound.take(request.into_inner(), receipts.clone()) => taken,
+                () = send_heartbeats(&receipts) => Ok(()),
+            };
+            if let Err(status) = taken {
                 // Report the error to the sender if it is still connected.
                 let _gone = receipts.send(Err(status)).await.is_err();
             }
@@ -165,5 +174,16 @@ impl Remote for Inbound {
 impl core::fmt::Debug for Inbound {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         write!(f, "inbound for {} names", self.names.lock().len())
+    }
+}
+
+/// Sends empty receipts until the sender has gone, so that it needs no keepalive ping. On a slow link,
+/// a ping would time out behind a long message, and every new connection would start that again.
+async fn send_heartbeats(receipts: &mpsc::Sender<Result<Receipt, Status>>) {
+    loop {
+        sleep(HEARTBEAT).await;
+        if receipts.send(Ok(Receipt { through: 0 })).await.is_err() {
+            return;
+        }
     }
 }

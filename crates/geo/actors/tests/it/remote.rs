@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use actors::remote::proto::remote_client::RemoteClient;
 use actors::remote::{Node, RemoteError, Wire};
 use actors::{Mailbox, mailbox};
 use bytes::Bytes;
@@ -178,5 +179,17 @@ async fn two_addresses_of_one_node_both_deliver() {
         let remote = node.remote(&address, "numbers").unwrap();
         remote.tell(&Number(number)).unwrap();
         timeout(LIMIT, receiver.expect(number..=number)).await.unwrap();
+    }
+}
+
+/// They replace the sender's pings, which would time out behind a long message on a slow link.
+#[tokio::test]
+async fn receipts_keep_coming_while_no_message_is_complete() {
+    let receiver = Receiver::start("127.0.0.1:0", 1);
+    let endpoint = listen::grpc::endpoint(&receiver.address).unwrap();
+    let mut client = RemoteClient::new(listen::grpc::connect_plaintext(&endpoint).await.unwrap());
+    let mut receipts = client.deliver(tokio_stream::pending()).await.unwrap().into_inner();
+    for _ in 0..2 {
+        assert_eq!(receipts.message().await.unwrap().map(|it| it.through), Some(0));
     }
 }
