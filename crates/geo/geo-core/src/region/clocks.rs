@@ -165,9 +165,12 @@ impl OffsetSamples {
         self.samples.push_back(Sample { trip_ms, ahead_ms });
     }
 
-    /// How far the peer's wall clock is ahead.
+    /// How far the peer's wall clock is ahead. A long round trip may have been spent in one
+    /// direction, so it yields the smallest offset that is possible.
     pub(super) fn ahead_ms(&self) -> Option<i64> {
-        self.best().map(|it| it.ahead_ms)
+        let Sample { trip_ms, ahead_ms } = *self.best()?;
+        let error_ms = if trip_ms > TRIP_MS_MAX { signed(trip_ms / 2) } else { 0 };
+        Some(ahead_ms - ahead_ms.clamp(-error_ms, error_ms))
     }
 
     fn best(&self) -> Option<&Sample> {

@@ -78,6 +78,8 @@ impl Region {
             peer.greet = true;
             return Ok(());
         }
+        let age_ms = echo.and_then(|(left, _)| moment.wall_ms.checked_sub(left));
+        peer.out.echoed = age_ms.map(|ms| (moment.now, Duration::from_millis(ms)));
         peer.on_receipt(moment.now, packet.ack);
         if let Some(data) = packet.data {
             let is_atomic =
@@ -326,7 +328,8 @@ fn compose(
         wall_ms: moment.wall_ms,
         echo: peer.echo.map(|(clock, at)| (clock, held(at))),
         ack: (peer.coming.session, peer.coming.durable),
-        asks,
+        // A prompt answer tells a loss from congestion.
+        asks: asks || peer.is_congested(moment.now),
         hello: greets.then(|| hello(hub, "".into(), peer.reached.clone())),
         hears: hears.to_vec(),
         behind: hub.behind(name, moment.now),
@@ -346,7 +349,8 @@ fn fill(hub: &mut Region, name: &str, moment: Moment) -> Option<Data> {
     if peer.last_packet_at.is_some_and(|at| moment.now.since(at) >= SNAPSHOT_SILENCE) {
         peer.out.snapshot = None;
     }
-    if !peer.is_reachable(moment.now) || is_early(peer, moment.now) {
+    if !peer.is_reachable(moment.now) || is_early(peer, moment.now) || peer.is_congested(moment.now)
+    {
         return None;
     }
     if peer.has_lost(moment.now) {

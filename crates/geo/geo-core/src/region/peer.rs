@@ -8,6 +8,7 @@ use stdx::Instant;
 use crate::change::Key;
 use crate::marks::{Marks, Stage};
 use crate::message::{Data, Hello, Listing, Note, Packet};
+use crate::region::GAP;
 use crate::region::admission::Rival;
 use crate::region::clocks::OffsetSamples;
 use crate::stamp::Incarnation;
@@ -121,6 +122,8 @@ pub(super) struct Outgoing {
     /// The end of the peer's last silence, and the limit on round trips that include it. The silence
     /// was probably an outage. If it was a slow link, the limit doubles each time.
     outage: Option<(Instant, Duration)>,
+    /// The age, at some instant, of the last packet that the peer is known to have received.
+    pub(super) echoed: Option<(Instant, Duration)>,
     /// The previous session, if its packets timed out: their acknowledgements may only be late.
     former: (u64, VecDeque<Flight>),
     /// It has acknowledged everything up to this position, except the writes of these incarnations,
@@ -308,6 +311,15 @@ impl Peer {
         }
     }
 
+    /// Whether an overdue packet may still be queued on the link, because the peer has received no
+    /// later one. Anything that is sent now, also a retransmission, would only lengthen that queue.
+    pub(super) fn is_congested(&self, now: Instant) -> bool {
+        self.out.flights.front().zip(self.out.echoed).is_some_and(|(oldest, (at, age))| {
+            let is_overtaken = at.since(oldest.sent_at) > age + GAP / 2;
+            now.since(oldest.sent_at) > ACK_TIMEOUT_MIN && !is_overtaken
+        })
+    }
+
     /// Whether a packet must have been lost.
     pub(super) fn has_lost(&self, now: Instant) -> bool {
         let timeout = ACK_TIMEOUT_MIN.max(self.out.trip * 2);
@@ -329,6 +341,7 @@ impl Peer {
         // A peer that is back need not wait out the backoff of its absence.
         if !self.is_reachable(now) {
             self.out.losses = 0;
+            self.owes |= !self.out.flights.is_empty();
             self.out.outage = Some((now, ACK_TIMEOUT_MIN.max(self.out.trip * 2)));
         }
         self.last_packet_at = Some(now);

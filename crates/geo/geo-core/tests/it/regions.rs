@@ -145,6 +145,8 @@ pub(crate) struct World {
     pub(crate) is_doubled: bool,
     /// This region receives no packets.
     pub(crate) deaf: Option<&'static str>,
+    /// Larger packets are lost.
+    pub(crate) carried_bytes_max: usize,
     /// The latency, and the packets in flight.
     pub(crate) trip: Duration,
     in_flight: VecDeque<(Instant, Box<str>, Bytes)>,
@@ -169,6 +171,7 @@ impl World {
             partitioned: None,
             is_doubled: false,
             deaf: None,
+            carried_bytes_max: usize::MAX,
             trip: Duration::ZERO,
             in_flight: VecDeque::new(),
             packet_bytes,
@@ -253,7 +256,9 @@ impl World {
                     let both = [&**name, &*to];
                     let are =
                         |[one, other]: [&str; 2]| both == [one, other] || both == [other, one];
-                    let is_lost = self.is_cut || self.deaf == Some(&*to);
+                    let is_lost = self.is_cut
+                        || self.deaf == Some(&*to)
+                        || packet.len() > self.carried_bytes_max;
                     if !is_lost && !self.partitioned.is_some_and(are) {
                         self.in_flight.push_back((due, to, packet));
                     }

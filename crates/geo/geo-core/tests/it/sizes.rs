@@ -113,26 +113,28 @@ fn losing_a_peer_resends_only_that_peers_writes() {
 }
 
 #[test]
-fn retransmissions_back_off() {
-    let mut world = World::new(&["a", "b"]);
-    world.run(Duration::from_secs(3));
-    // The region still sends, so its peers consider it alive.
-    world.deaf = Some("b");
-    world.put("a", "k", Some(&"v".repeat(100_000)));
-    let mut sent = Vec::new();
-    for _ in 0..3 {
-        let sent_so_far = |world: &World| {
-            let status = world.pairs["a"].region.status(world.moment());
-            status.told_bytes.1 / 100_000
-        };
-        let before = sent_so_far(&world);
-        world.run(Duration::from_secs(60));
-        sent.push(sent_so_far(&world) - before);
+fn retransmissions_back_off_and_wait_until_heartbeats_arrive() {
+    for (deaf, expected) in [(None, [5, 2, 2]), (Some("b"), [1, 0, 0])] {
+        let mut world = World::new(&["a", "b"]);
+        world.run(Duration::from_secs(3));
+        // The region still sends, so its peers consider it alive.
+        (world.deaf, world.carried_bytes_max) = (deaf, 100_000);
+        world.put("a", "k", Some(&"v".repeat(100_000)));
+        let mut sent = Vec::new();
+        for _ in 0..3 {
+            let sent_so_far = |world: &World| {
+                let status = world.pairs["a"].region.status(world.moment());
+                status.told_bytes.1 / 100_000
+            };
+            let before = sent_so_far(&world);
+            world.run(Duration::from_secs(60));
+            sent.push(sent_so_far(&world) - before);
+        }
+        assert_eq!(sent, expected);
+        (world.deaf, world.carried_bytes_max) = (None, usize::MAX);
+        world.run(Duration::from_secs(40));
+        assert_eq!(world.pairs["b"].contents().len(), 1);
     }
-    assert_eq!(sent, [5, 2, 2]);
-    world.deaf = None;
-    world.run(Duration::from_secs(40));
-    assert_eq!(world.pairs["b"].contents().len(), 1);
 }
 
 #[test]
