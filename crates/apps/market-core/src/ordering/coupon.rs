@@ -276,6 +276,9 @@ pub(crate) fn claim(
     };
     let mut coupon = Coupon::clone(&found);
     let now = txn.now();
+    // A corrected address or a migration can take an address over its limit. An order that holds a
+    // use keeps it nevertheless, because its buyer may be paying.
+    let holds_use = coupon.pending.iter().any(|it| it.until > now && it.order == *order);
     coupon.pending.retain(|pending| pending.until > now && pending.order != *order);
     let mut used = CouponUse::clone(&*txn.get::<CouponUse>(user)?.unwrap_or_default());
     let mine = coupon.pending.iter().filter(|it| it.buyer == user.1).count();
@@ -287,7 +290,9 @@ pub(crate) fn claim(
     for id in addresses {
         let mut uses = AddressUse::clone(&*txn.get(&id)?.unwrap_or_default());
         uses.pending.retain(|order| coupon.pending.iter().any(|it| it.order == *order));
-        most = most.max(uses.used + uses.pending.len() as u64);
+        if !holds_use {
+            most = most.max(uses.used + uses.pending.len() as u64);
+        }
         match until {
             Some(_) => uses.pending.push(order.clone()),
             None => uses.used += 1,

@@ -224,3 +224,37 @@ async fn staff_correct_an_address_and_the_link_that_went_to_the_wrong_one_ends()
     market.assert_sound().await;
     market.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unpaid_order_keeps_its_coupon_when_its_address_is_corrected_to_one_that_has_used_it() {
+    let (dir, stripe) = (tempfile::tempdir().unwrap(), Arc::default());
+    let market = Running::start_integrated(dir.path(), None, with_stripe(&stripe).await).await;
+    let mut shop = seller(&market, "Shop").await;
+    sell(&mut shop, "Lamp", "10", "5").await;
+    let coupon = [("code", "once"), ("off", "10%"), ("uses", "100"), ("each", "1"), ("days", "9")];
+    assert_eq!(shop.post("/desk/coupons", &coupon).await.status, 303);
+    let mut orders = Vec::new();
+    for email in ["kim@example.org", "kmi@example.org"] {
+        let mut guest = Browser::new(&market.web);
+        let page = redeem(&mut guest, email, "stripe", "once").await.to;
+        orders.push((guest, page));
+    }
+    let (path, key) = orders[1].1.split_once("?key=").unwrap();
+    let buyer = format!("u0:{}", key.split_once('.').unwrap().0);
+    let form =
+        [("buyer", &*buyer), ("order", &path[8..]), ("do", "email"), ("email", "kim@example.org")];
+    assert_eq!(shop.post("/desk/orders", &form).await.status, 303);
+
+    for (mut guest, page) in orders {
+        let path = page.split_once('?').unwrap().0;
+        let pay = guest.get(&format!("{path}/pay")).await;
+        assert!(pay.to.starts_with("https://pay.example/"), "{}", pay.text);
+        stripe.lock().complete("paid");
+        guest.get(&format!("{path}/paid")).await;
+        assert_shows(&guest.get(path).await, "Order confirmed and paid.");
+    }
+    let third = redeem(&mut Browser::new(&market.web), "kim@example.org", "stripe", "once").await;
+    assert_shows(&third, "you have used it");
+    market.assert_sound().await;
+    market.stop().await;
+}
