@@ -8,6 +8,7 @@ mod classic;
 mod guests;
 mod import;
 mod import_shops;
+mod log;
 mod mail;
 mod notifications;
 mod pages;

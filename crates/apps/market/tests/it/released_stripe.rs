@@ -5,6 +5,9 @@
 
 use std::sync::Arc;
 
+use kv::store::{Location, Store, Txn};
+use market_core::Entity as _;
+use market_core::coupon::Coupon;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -12,6 +15,7 @@ use crate::browser::{Answer, Browser};
 use crate::pages::assert_shows;
 use crate::stripe::{NO_PENDING_REFUND, send_event, with_stripe};
 use crate::stripe_api::Account;
+use crate::web::put;
 use crate::world::Running;
 
 const ARCHIVE: &[u8] = include_bytes!("../released/cbb5205/shop.tar.zst");
@@ -127,6 +131,52 @@ async fn a_shop_of_76200ece_keeps_its_books_and_pays_what_it_held_back() {
         Vec::from_iter(made.iter().map(|it| &it["amount"])),
         [&disputed["a_won_dispute_refunds"], &partly["a_cancellation_refunds"]]
     );
+    market.assert_sound().await;
+    market.stop().await;
+}
+
+/// Orders a mug from the shop of cbb5205 as a new guest, with its coupon.
+async fn redeem_as_guest(market: &Running, email: &str) -> Answer {
+    let mut guest = Browser::new(&market.web);
+    put(&mut guest, "1", "1").await;
+    let key = guest.get("/cart").await.field("key");
+    let mut fields = vec![("key", &*key), ("email", email), ("coupon", "KILN")];
+    fields.extend([("recipient", "Kim"), ("address", "1 Quay"), ("city", "Bonn")]);
+    fields.extend([("country", "DE"), ("postal-code", "53111")]);
+    let review = guest.post("/cart/review", &fields).await.text;
+    let (_, rate) = review.split_once("name=\"rate-u:marta\"").unwrap();
+    fields.push(("rate-u:marta", rate.split('"').nth(1).unwrap()));
+    guest.post("/cart/order", &fields).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_migration_counts_a_used_coupon_once_under_its_buyers_address() {
+    let dir = tempfile::tempdir().unwrap();
+    tar::Archive::new(zstd::Decoder::new(ARCHIVE).unwrap()).unpack(dir.path()).unwrap();
+    let (shop, expected) = (dir.path().join("shop"), EXPECTED.parse::<Value>().unwrap());
+    Running::start(&shop).await.stop().await;
+
+    // The migration runs again, as after a crash before its last write. The coupon loses its end,
+    // so that the test does not depend on the date.
+    let store = Store::open(&Location::Directory(shop.clone())).await.unwrap();
+    let key = Coupon::key("KILN");
+    let key = key.as_str().as_bytes();
+    let coupon = serde_json::from_slice(&store.get(key).await.unwrap().unwrap().value).unwrap();
+    let coupon = serde_json::to_vec(&Coupon { until: None, ..coupon }).unwrap();
+    let txn = Txn::new().put(key, &coupon).put(b"market/format", b"4");
+    assert!(store.transact(&txn).await.unwrap().succeeded);
+    store.close().await.unwrap();
+
+    let market = Running::start(&shop).await;
+    assert_shows(&redeem_as_guest(&market, "First@example.org").await, "you have used it");
+    assert_eq!(redeem_as_guest(&market, "second@example.org").await.status, 303);
+
+    // Cancelling the old order returns the only use that its address had.
+    let mut jonas = Browser::new(&market.web);
+    jonas.post("/sign-in", &[("name", "jonas"), ("password", "a long password")]).await;
+    let cancel = format!("/orders/{}/cancel", text(&expected["orders"]["open"]["id"]));
+    assert_eq!(jonas.post(&cancel, &[]).await.status, 303);
+    assert_eq!(redeem_as_guest(&market, "first@example.org").await.status, 303);
     market.assert_sound().await;
     market.stop().await;
 }

@@ -9,6 +9,7 @@ use sha2::Sha256;
 use tokio::task::JoinSet;
 
 use crate::browser::{Answer, Browser};
+use crate::log::with_warnings;
 use crate::world::{Running, bank};
 
 /// A signed-in seller.
@@ -389,7 +390,13 @@ async fn a_provider_gets_whole_francs_from_a_new_shop_and_hundredths_from_an_old
             assert!(store.transact(&txn).await.unwrap().succeeded);
             store.close().await.unwrap();
         }
-        let market = Running::start_with(dir.path(), Some("RWF".parse().unwrap())).await;
+        let start = async |currency| {
+            let (market, log) = with_warnings(Running::start_with(dir.path(), currency)).await;
+            let warnings = log.iter().filter(|it| it.contains("keeps counting RWF in hundredths"));
+            assert_eq!(warnings.count(), usize::from(is_old), "{log:?}");
+            market
+        };
+        let market = start(Some("RWF".parse().unwrap())).await;
         let mut shop = seller(&market, "Shop").await;
         sell(&mut shop, "Lamp", "700", "1").await;
         let mut anna = Browser::join(&market.web, "Anna").await;
@@ -412,5 +419,7 @@ async fn a_provider_gets_whole_francs_from_a_new_shop_and_hundredths_from_an_old
         assert_eq!(serde_json::from_str::<Value>(&owed.text).unwrap()[0]["amount"], amount);
         market.assert_sound().await;
         market.stop().await;
+        // An old shop warns at every start, also without `--currency`.
+        start(None).await.stop().await;
     }
 }
