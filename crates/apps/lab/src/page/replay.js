@@ -218,7 +218,7 @@ function drawState(states) {
     const timer = state.timer ? [`election in ${Math.ceil(state.timer.left / 1000)} ms`] : [];
     return html("tr", { class: state.isUp ? "" : "inactive" },
       html("th", { scope: "row" },
-        html("b", {}, nodes[at].name), " ", html("span", { class: state.role }, state.role),
+        html("b", {}, nodes[at].name), " ", html("span", { class: state.role }, state.role), " ",
         html("small", {}, [...state.facts, ...lease, ...timer].join(", "))),
       strip(shown));
   });
