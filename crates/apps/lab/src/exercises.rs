@@ -22,7 +22,7 @@ pub(crate) struct Exercise {
     pub(crate) lesson: &'static str,
     pub(crate) is_solved: fn(&Run) -> bool,
     /// Says what a run that does not solve it lacks.
-    pub(crate) missing: fn(&Run) -> &'static str,
+    pub(crate) missing: fn(&Run) -> String,
     /// The actions of one solution.
     pub(crate) solution: &'static str,
 }

@@ -51,8 +51,21 @@ fn an_unsolved_run_says_what_it_lacks() {
         ("in-doubt;3 request router transfer a b 5", "The client got its reply"),
         (
             "earlier-write-wins;3 request region1 put x 1;4 request region2 put x 2",
-            "later timestamp",
+            "The value \"1\" was stamped 3000 ms. The value \"2\" was stamped 4000 ms.",
         ),
+        (
+            "earlier-write-wins;2 isolate region1;2 clock region2 -1m;3 request region1 put x 1;4 request region2 put x 2;5 heal",
+            "Setting a clock back does not make its timestamps earlier. The value \"1\" was stamped 3000 ms. The value \"2\" was stamped 4000 ms.",
+        ),
+        (
+            "earlier-write-wins;3 request region1 put x 1;4 request region2 put x 2;5 request region1 delete x",
+            "A delete has won",
+        ),
+        (
+            "earlier-write-wins;2 crash region3;3 request region1 put x 1;4 request region2 put x 2",
+            "All of them must run",
+        ),
+        ("in-doubt;3 request router transfer a b 5;3.001 crash router", "the router must run"),
         ("head-of-line;2 request client1 send 8", "No receiver had to wait"),
     ] {
         let (answer, text) = try_replay(format!("exercise {}", script.replace(';', "\n"))).unwrap();
