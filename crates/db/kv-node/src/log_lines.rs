@@ -6,13 +6,14 @@ use bytes::{Bytes, BytesMut};
 use kv_core::batch::{PayloadHeader, Rules, take_payload_header};
 use kv_core::database::split;
 use kv_core::opcode::{Description, Keys, Shown};
+use kv_core::overlay::{OptimisticCommand, Stored};
 use kv_core::shards::PartStep;
 use kv_core::{
     Batch, Claimant, Command, Condition, DatabaseCommand, Deadline, ExpireCondition, Expiry, Fence,
-    LockCommand, Match, Operand, Relation, RequestName, Returning, Stamp, StringCommand,
+    Kind, LockCommand, Match, Operand, Relation, RequestName, Returning, Stamp, StringCommand,
     Transaction,
 };
-use wal::{EntryText, PayloadText, escape, unescape};
+use wal::{EntryText, PayloadText, unescape};
 
 use crate::log_entry::{KIND_DATA, KIND_MEMBERSHIP, KIND_NOOP};
 use crate::log_text::{describe_migration, describe_part, describe_restore, members};
@@ -85,8 +86,10 @@ fn data(payload: &[u8]) -> Option<(String, String)> {
         let only = if has_calendar { "CALENDAR" } else { "TICK" };
         shown.push(only.to_owned());
     }
-    let note = if plain { show_header(header) } else { hex(payload) };
-    Some((shown.join(SEPARATOR), note))
+    let text = shown.join(SEPARATOR);
+    // The text is parsed only if it is ASCII, as in earlier releases.
+    let note = if plain && text.is_ascii() { show_header(header) } else { hex(payload) };
+    Some((text, note))
 }
 
 /// A payload's header: `1766000000123r2`. A note has letters and digits only.
@@ -144,24 +147,43 @@ fn transaction(transaction: &Transaction<'_>) -> String {
         format!("{of} {} {relation} {with}", key(compare.key))
     });
     let compares: Vec<String> = compares.collect();
-    let otherwise = list(&transaction.otherwise);
-    format!("IF {} THEN {then} ELSE {otherwise}", compares.join(" , "))
+    let text = format!("IF {} THEN {then}", compares.join(" , "));
+    match &transaction.otherwise[..] {
+        [] => text,
+        otherwise => format!("{text} ELSE {}", list(otherwise)),
+    }
 }
 
-/// A lock command in Redis syntax.
+/// A lock command, with a name before each number.
 fn lock(command: &LockCommand<'_>) -> String {
     match *command {
         LockCommand::Acquire { name, owner, ttl_ms, wait_ms } => {
-            format!("LOCK {} {} {ttl_ms} {wait_ms}", word(name), word(owner))
+            format!("LOCK {} OWNER {} PX {ttl_ms} WAIT {wait_ms}", word(name), word(owner))
         }
         LockCommand::Renew { fence: Fence { name, token }, ttl_ms } => {
-            format!("EXTEND {} {token} {ttl_ms}", word(name))
+            format!("EXTEND {} TOKEN {token} PX {ttl_ms}", word(name))
         }
         LockCommand::Release { name, who } => match who {
-            Claimant::Token(token) => format!("UNLOCK {} {token}", word(name)),
+            Claimant::Token(token) => format!("UNLOCK {} TOKEN {token}", word(name)),
             Claimant::Owner(owner) => format!("UNLOCK {} OWNER {}", word(name), word(owner)),
         },
     }
+}
+
+/// Escapes bytes, except for the printable characters of any script.
+fn escape(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            let is_printable = character.escape_debug().len() == 1 && !character.is_whitespace();
+            match is_printable {
+                true => text.push(character),
+                false => text += &wal::escape(character.encode_utf8(&mut [0; 4]).as_bytes()),
+            }
+        }
+        text += &wal::escape(chunk.invalid());
+    }
+    text
 }
 
 /// Escapes bytes as one word.
@@ -242,6 +264,11 @@ fn with_options(command: &Command<'_>) -> Option<String> {
         Command::String(StringCommand::BeginWrite { key: name, offset, length }) => {
             format!("SETRANGE {} {offset} ({length} bytes follow)", key(name))
         }
+        Command::Increment { key: name, by: 1 } => format!("INCR {}", key(name)),
+        Command::Increment { key: name, by: -1 } => format!("DECR {}", key(name)),
+        Command::Optimistic(OptimisticCommand::Store { key: name, page: [], record }) => {
+            effect(name, record.as_deref())
+        }
         Command::DeleteIf { key: name, condition: when } => {
             format!("DELEX {}{}", key(name), condition(*when))
         }
@@ -259,6 +286,9 @@ fn with_options(command: &Command<'_>) -> Option<String> {
             };
             match deadline {
                 Deadline::At(ms) => format!("PEXPIREAT {} {ms}{condition}", key(name)),
+                Deadline::After(ms) if ms % 1_000 == 0 => {
+                    format!("EXPIRE {} {}{condition}", key(name), ms / 1_000)
+                }
                 Deadline::After(ms) => format!("PEXPIRE {} {ms}{condition}", key(name)),
             }
         }
@@ -277,6 +307,21 @@ fn with_options(command: &Command<'_>) -> Option<String> {
         }
         _ => return None,
     })
+}
+
+/// What a script has done to a key.
+fn effect(name: &[u8], record: Option<&Stored<'_>>) -> String {
+    let Some(record) = record else { return format!("DEL {}", key(name)) };
+    let until = match (record.expires_ms, record.counted_from_ms) {
+        (0, _) => Expiry::Clear,
+        (_, 0) => Expiry::Keep,
+        (end, start) => Expiry::Set(Deadline::After(end.saturating_sub(start))),
+    };
+    let until = expiry(until, " (with an expiry)", "");
+    match record.kind {
+        Kind::String => format!("SET {} {}{until}", key(name), value(record.value)),
+        kind => format!("STORE {} (a changed {}){until}", key(name), kind.name()),
+    }
 }
 
 /// A condition, after a space.
@@ -301,6 +346,7 @@ fn expiry(expiry: Expiry, keep: &str, clear: &str) -> String {
         Expiry::Keep => keep.to_owned(),
         Expiry::Clear => clear.to_owned(),
         Expiry::Set(Deadline::At(ms)) => format!(" PXAT {ms}"),
+        Expiry::Set(Deadline::After(ms)) if ms % 1_000 == 0 => format!(" EX {}", ms / 1_000),
         Expiry::Set(Deadline::After(ms)) => format!(" PX {ms}"),
     }
 }
@@ -411,6 +457,10 @@ mod tests {
         };
         let (expiry, condition) = (Expiry::Set(Deadline::After(900)), Condition::IfAbsent);
         let other = qualify(3, b"k");
+        let (kind, clock) = (Kind::String, None);
+        let stored = Stored { kind, expires_ms: 9_005, counted_from_ms: 5, clock, value: b"1" };
+        let record = Some(Box::new(stored));
+        let effect = OptimisticCommand::Store { key: b"k", page: b"", record };
         for (command, expected) in [
             (named(b"\x01\xab"), "SET name1 X (request 01ab/7)"),
             (named(b"job-1"), "SET name1 X (request job-1/7)"),
@@ -423,6 +473,12 @@ mod tests {
             (
                 Command::DeleteIf { key: b"k", condition: Condition::IfValue(b"v") },
                 "DELEX k IFEQ v",
+            ),
+            (Command::Optimistic(effect), "SET k 1 EX 9"),
+            (Command::Increment { key: b"k", by: 1 }, "INCR k"),
+            (
+                Command::Put(Put::new(b"k", "Zo\u{eb}\u{202e}".as_bytes())),
+                "SET k Zo\u{eb}\\xe2\\x80\\xae",
             ),
             (Command::SetRange { key: b"k", offset: 2, value: b"v" }, "SETRANGE k 2 v"),
             (Command::GetExpire { key: b"k", expiry: Expiry::Clear }, "GETEX k PERSIST"),

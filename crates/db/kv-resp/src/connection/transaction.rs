@@ -241,7 +241,7 @@ impl Connection {
         if changes_tracking {
             // Those commands ran after the reads.
             self.for_each_admitted(&queue, |spec, it| {
-                revoke(&self.frontend, &self.client, spec, it)
+                revoke(&self.frontend, &self.client, spec, it);
             });
         }
     }
