@@ -66,6 +66,10 @@ pub(crate) struct Cache {
 struct Marks(LazyLock<Box<[AtomicU8]>>);
 
 impl Cache {
+    pub(crate) fn of(store: &Store) -> Self {
+        Self { is_partial: AtomicBool::new(!store.complete), ..Self::default() }
+    }
+
     pub(crate) fn evictions(&self) -> u64 {
         self.evictions.load(Ordering::Relaxed)
     }

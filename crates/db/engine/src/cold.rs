@@ -8,8 +8,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_core::collections::{Call, is_whole};
+use kv_core::collections::{Call, dry_run_removal, is_whole};
 use kv_core::cost::is_bounded;
+use kv_core::database::Qualified;
 use kv_core::layout::split_value;
 use kv_core::once::answer_key;
 use kv_core::opcode::{Found, Records};
@@ -34,6 +35,9 @@ const HITS_MAX: usize = 64;
 const BYTES_MAX: usize = 4 << 20;
 const HEADS_MAX: usize = 16;
 
+/// The part of a cached block that a small record is charged.
+const RECORD_BYTES: usize = 2 << 10;
+
 /// A dry run starts again if its collection changes, and then finds its earlier pages cached.
 const ATTEMPTS_MAX: usize = 16;
 
@@ -53,9 +57,11 @@ enum Target {
     Record(Box<[u8]>),
     /// The records of one collection command.
     Call(Batch),
+    /// A record that a sweep removes, and those that go with it.
+    Removal(Box<[u8]>),
 }
 
-impl ColdRecords<'_> {
+impl<'e> ColdRecords<'e> {
     /// The fetches for some encoded commands. Never blocks.
     #[must_use]
     pub fn plan(self, mut commands: &[u8]) -> Vec<Fetch> {
@@ -74,12 +80,19 @@ impl ColdRecords<'_> {
         plan.fetches
     }
 
+    /// The fetches for the keys that an entry names for its sweep. Never blocks.
+    #[must_use]
+    pub fn plan_removals<'k>(self, keys: impl Iterator<Item = &'k [u8]>) -> Vec<Fetch> {
+        keys.map(|key| Fetch(Target::Removal(key.into()))).collect()
+    }
+
     /// Whether some encoded commands use only their keys' own records, and those are in memory or
     /// have just been fetched. Never blocks.
     #[must_use]
     pub fn are_available(self, mut commands: &[u8]) -> bool {
         let Some(state) = self.0.spin_for_state() else { return false };
-        let (store, mut are_all) = (&state.store, true);
+        // A write first settles its key in all databases of a remap.
+        let (store, mut are_all) = (&state.store, state.machine.remap().is_none());
         let has_no_pages = |(meta, value): (Meta, &[u8])| is_whole(meta.kind, value);
         let is_available = |key: Located<'_>| {
             if let Some(entry) = store.slots.find(key) {
@@ -110,10 +123,24 @@ impl ColdRecords<'_> {
     ///
     /// When storage cannot be read.
     pub fn fetch(self, fetch: &Fetch) -> Result<u64, EngineError> {
+        self.run(fetch).map(|it| it.disk_reads)
+    }
+
+    /// Runs a fetch, and returns about how much of the caches its records take.
+    ///
+    /// # Errors
+    ///
+    /// When storage cannot be read.
+    pub fn fetch_and_weigh(self, fetch: &Fetch) -> Result<usize, EngineError> {
+        self.run(fetch).map(|it| it.seen.bytes + it.seen.records * RECORD_BYTES)
+    }
+
+    fn run(self, fetch: &Fetch) -> Result<DryRun<'e>, EngineError> {
         let mut run = DryRun::new(self.0, Wait::Block);
         for _ in 0..ATTEMPTS_MAX {
             let outcome = match &fetch.0 {
                 Target::Record(key) => run.key(key),
+                Target::Removal(key) => run.removal(key),
                 Target::Call(batch) => match batch.each().next() {
                     Some((Command::Call(call), _)) => run.call(&call, true),
                     _ => Ok(()),
@@ -125,7 +152,7 @@ impl ColdRecords<'_> {
                 Ok(()) | Err(Stop::Enough | Stop::WouldBlock) => break,
             }
         }
-        Ok(run.disk_reads)
+        Ok(run)
     }
 }
 
@@ -226,8 +253,11 @@ struct Seen {
     time: ClusterTime,
     /// The generation on disk and the number of checkpoints.
     epoch: Option<(u64, u64)>,
+    /// The record of a key may be stored in another database, or have to be removed first.
+    has_remap: bool,
     heads: Vec<Head>,
     hits: usize,
+    records: usize,
     bytes: usize,
 }
 
@@ -244,13 +274,35 @@ impl<'e> DryRun<'e> {
 
     fn key(&mut self, key: &[u8]) -> Result<(), Stop> {
         self.seen = Seen::default();
-        self.look_up(key, |_, _| ()).map(drop)
+        self.look_up(key, |_, _| ())?;
+        self.look_up_namesakes(key)
+    }
+
+    fn look_up_namesakes(&mut self, key: &[u8]) -> Result<(), Stop> {
+        if !self.seen.has_remap {
+            return Ok(());
+        }
+        let mut others = self.namesakes(key)?.into_iter().filter(|it| **it != *key);
+        others.try_for_each(|key| self.look_up(&key, |_, _| ()).map(drop))
+    }
+
+    /// The keys that are settled together with this one, itself included.
+    fn namesakes(&mut self, key: &[u8]) -> Result<Vec<Qualified>, Stop> {
+        let state = self.lock()?;
+        let remap = state.machine.remap().filter(|it| it.covers(key));
+        Ok(remap.map_or_else(|| vec![key.into()], |it| it.namesakes(key)))
+    }
+
+    fn removal(&mut self, key: &[u8]) -> Result<(), Stop> {
+        self.seen = Seen::default();
+        self.namesakes(key)?.iter().try_for_each(|key| dry_run_removal(self, key))
     }
 
     fn call(&mut self, call: &Call<'_>, may_run: bool) -> Result<(), Stop> {
         self.seen = Seen::default();
         for key in call.keys() {
             self.look_up(key, |_, _| ())?;
+            self.look_up_namesakes(key)?;
         }
         match (self.seen.heads.is_empty(), may_run) {
             (true, _) => Ok(()),
@@ -306,6 +358,7 @@ impl Seen {
         self.hits = if was_resident { self.hits + 1 } else { 0 };
         let Some((meta, value)) = record else { return };
         self.bytes += value.len();
+        self.records += 1;
         if !is_whole(meta.kind, value) && self.heads.iter().all(|head| *head.key != *key) {
             self.heads.push(Head { key: key.into(), version: meta.version, was_resident });
         }
@@ -319,6 +372,7 @@ impl Seen {
         let epoch = (store.disk.generation, store.checkpoints_ended);
         if self.epoch.is_none() {
             (self.epoch, self.time) = (Some(epoch), machine.time());
+            self.has_remap = machine.remap().is_some();
         }
         let holds = |head: &Head| match store.slots.find(Located::new(&head.key)).map(Entry::value)
         {

@@ -95,7 +95,11 @@ impl FjallEngine {
         Ok(())
     }
 
-    fn reopen(&self, disk: &mut Disk, state: &mut CheckpointState) -> Result<(), EngineError> {
+    pub(crate) fn reopen(
+        &self,
+        disk: &mut Disk,
+        state: &mut CheckpointState,
+    ) -> Result<(), EngineError> {
         disk.reopen(&self.options).map_err(|error| match error {
             // Fatal: there is nothing left to read from.
             EngineError::DiskFull { path, .. } => EngineError::File {

@@ -6,6 +6,7 @@
 
 mod rebuild;
 
+use std::borrow::Cow;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -97,26 +98,33 @@ impl Deadlines {
         Ok(self.window.first().filter(|first| first.0 <= now_ms))
     }
 
-    /// The `wanted` keys that have a deadline. It reads all of the index beyond the window.
-    pub(crate) fn keys(
+    /// Visits the deadlines up to a time in order, until `visit` returns false.
+    pub(crate) fn for_each(
         &self,
         disk: &Disk,
-        wanted: fn(&[u8]) -> bool,
-    ) -> Result<Vec<Box<[u8]>>, EngineError> {
-        let mut found: BTreeSet<_> =
-            self.window.iter().filter(|it| wanted(&it.1)).cloned().collect();
-        if let Some(from) = self.horizon.as_ref().filter(|_| !self.is_index_obsolete) {
-            for deadline in disk.deadlines(from, None)? {
-                found.extend(Some(deadline?).filter(|it| wanted(&it.1)));
+        last_ms: u64,
+        mut visit: impl FnMut(&[u8]) -> Result<bool, EngineError>,
+    ) -> Result<(), EngineError> {
+        let (mut chunk, mut next) = (Cow::Borrowed(&self.window), self.horizon.clone());
+        loop {
+            for (deadline_ms, key) in chunk.iter() {
+                if *deadline_ms > last_ms || !visit(key)? {
+                    return Ok(());
+                }
             }
+            let Some(from) = next.filter(|it| it.0 <= last_ms) else { return Ok(()) };
+            let (live, end) = self.merge(Chunk::read(disk, from, last_ms.checked_add(1))?);
+            (chunk, next) = (Cow::Owned(live), end);
         }
-        for (deadline, exists) in self.layers().flat_map(Changes::iter) {
-            match exists && wanted(&deadline.1) {
-                true => found.insert(deadline.clone()),
-                false => found.remove(deadline),
-            };
-        }
-        Ok(found.into_iter().map(|(_, key)| key).collect())
+    }
+
+    /// The keys that are due, as far as their removal leaves the window with some deadlines.
+    pub(crate) fn due_in_window(&self, now_ms: u64) -> impl Iterator<Item = &[u8]> {
+        let count = match self.horizon {
+            Some(_) => self.window.len().div_ceil(2),
+            None => self.window.len(),
+        };
+        self.window.iter().take(count).take_while(move |it| it.0 <= now_ms).map(|it| &*it.1)
     }
 
     pub(crate) fn insert(&mut self, deadline_ms: u64, key: &[u8]) {
@@ -344,8 +352,16 @@ mod tests {
                     }
                 },
                 82 => {
-                    let keys = real.keys(&disk, |key| key[0] < b'c').unwrap();
-                    assert!(keys.iter().eq(model.iter().map(|it| &it.1).filter(|it| it[0] < b'c')));
+                    let (mut keys, last_ms) =
+                        (Vec::<Box<[u8]>>::new(), now_ms + 100 * prng.below(60));
+                    let visit = |key: &[u8]| {
+                        keys.push(key.into());
+                        Ok(true)
+                    };
+                    real.for_each(&disk, last_ms, visit).unwrap();
+                    assert!(
+                        keys.iter().eq(model.iter().filter(|it| it.0 <= last_ms).map(|it| &it.1))
+                    );
                 }
                 _ => {
                     if let Some(chunk) = chunk.take() {

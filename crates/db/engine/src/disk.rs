@@ -14,6 +14,7 @@
 //! two thirds of the CPU time of write batches, and correctness does not depend on the journal.
 
 pub(crate) mod manifest;
+mod prune;
 mod runs;
 mod sink;
 mod tables;
@@ -34,6 +35,7 @@ use kv_core::layout::{
 };
 use stdx::{LogIndex, Term};
 
+pub(crate) use self::prune::{Pass, Room};
 pub(crate) use self::runs::{Merge, RUNS_MAX};
 pub(crate) use self::sink::{STORABLE_KEY_BYTES_MAX, Sink};
 use crate::compactor::Compactor;
@@ -262,8 +264,12 @@ impl Disk {
 
     /// Whether writes should pause so that compaction catches up, which an idle one would not.
     pub(crate) fn pauses_writes(&self) -> bool {
-        self.lsm.as_ref().is_some_and(|it| it.backlog.pauses_writes())
-            && self.compactor.as_ref().is_some_and(Compactor::is_busy)
+        self.lsm.as_ref().is_some_and(|it| it.backlog.pauses_writes()) && self.is_compacting()
+    }
+
+    /// Whether background compaction is running or due. Only a checkpoint starts it.
+    pub(crate) fn is_compacting(&self) -> bool {
+        self.compactor.as_ref().is_some_and(Compactor::is_busy)
     }
 
     /// Waits for the running compaction, and runs one more. False if compaction is paused or failed.

@@ -193,6 +193,13 @@ pub trait Engine: Send + Sync {
         None
     }
 
+    /// Whether a tick at this cluster time should move no records of a swap, because the disk holds
+    /// too many of their old copies. Never blocks. Internal.
+    #[doc(hidden)]
+    fn pauses_moves(&self, _now_ms: u64) -> bool {
+        false
+    }
+
     /// Changes the memory budget. An engine with a disk evicts records to meet it.
     fn set_budget(&self, budget: Budget) {
         self.history().limit(budget.history_bytes_max);
@@ -218,7 +225,8 @@ pub struct EngineStats {
     pub history_bytes: u64,
     /// Bytes changed since the last checkpoint.
     pub dirty_bytes: u64,
-    /// The next checkpoint frees everything on disk, for instance after all keys were cleared.
+    /// The next checkpoint should not wait, because it frees disk space: everything after all keys
+    /// were cleared, or the old copies of the records that a swap has moved.
     pub cleared: bool,
     /// The applied index of the last checkpoint.
     pub checkpoint_index: u64,

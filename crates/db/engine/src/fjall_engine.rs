@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use kv_core::batch::SweptKeys;
 use kv_core::eviction::{ExpiringKeys, ExpiryCursor};
 use kv_core::machine::{EXPIRE_CHUNK, Sweep};
 use kv_core::once::answer_key;
@@ -31,6 +32,7 @@ use crate::marker::markers;
 use crate::memory_snapshot::MemorySnapshot;
 use crate::options::{Budget, Options};
 use crate::preparation::{BackgroundBuild, Preparation};
+use crate::pruner::Pruner;
 use crate::rendezvous::{Rendezvous, Waiting};
 use crate::reply_limit::ReplyLimit;
 use crate::slots::{Located, Slot, WARM_COUNT};
@@ -74,6 +76,7 @@ pub struct FjallEngine {
     /// See [`Budget`].
     memory_bytes_max: AtomicU64,
     pub(crate) cache: Cache,
+    pub(crate) pruner: Pruner,
     expired: AtomicU64,
     /// A copy of `CheckpointState::index`, readable during a checkpoint.
     checkpoint_index: AtomicU64,
@@ -126,25 +129,28 @@ impl FjallEngine {
     ) -> Result<Self, EngineError> {
         let disk = Arc::new(Disk::open(dir, &options)?);
         let (store, saved) = load(disk, &options, eager_bytes_max.get())?;
+        let cache = Cache::of(&store);
         let checkpointed = saved.applied;
         let history = History::new(options.history_bytes_max, checkpointed);
         let mut applier = Applier::default();
         let machine = &saved.machine;
         let is_quiet = machine.shifts().is_empty();
         applier.changes.begin(machine.slots(), is_quiet);
+        let state = Arc::new(RwLock::new(State::new(store, saved)));
         Ok(Self {
             dir: dir.to_owned(),
             options,
             checkpoint: Mutex::new(CheckpointState { index: checkpointed, has_leftovers: false }),
             fetches: RwLock::default(),
             apply_lock: Mutex::new(applier),
-            state: Arc::new(RwLock::new(State::new(store, saved))),
+            pruner: Pruner::new(&state),
+            state,
             applied: AtomicU64::new(checkpointed.get()),
             last_stats: Mutex::default(),
             poisoned: AtomicBool::new(false),
             disk_full: AtomicBool::new(false),
             memory_bytes_max: AtomicU64::new(options.memory_bytes_max.get()),
-            cache: Cache::default(),
+            cache,
             expired: AtomicU64::new(0),
             checkpoint_index: AtomicU64::new(checkpointed.get()),
             checkpoints: AtomicU64::new(0),
@@ -179,6 +185,12 @@ impl FjallEngine {
         let state = self.state.read();
         let budget = state.store.disk.budget();
         budget.store(bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    /// For tests: the look-ups of commands and sweeps that no fetch had done for them.
+    #[doc(hidden)]
+    pub fn unfetched_reads(&self) -> u64 {
+        self.state.read().store.disk.lsm().map_or(0, |it| it.tables.unfetched_reads())
     }
 
     /// Records that a checkpoint is on disk.
@@ -244,6 +256,9 @@ impl FjallEngine {
         (state.applied, state.term, state.is_applying) = (index, term, false);
         self.applied.store(index.get(), Ordering::Release);
         state.store.lock_bytes = kv_core::staged_lock_bytes(&state.machine);
+        if !payload.is_empty() {
+            self.count_moves(&state);
+        }
         evict_after_entry(self, &mut state.store);
         let hides = (was_restoring, state.machine.is_restoring());
         if self.barriers.is_open() {
@@ -383,6 +398,15 @@ impl FjallEngine {
         let live = &mut *state;
         live.is_applying = true;
         let commands = live.machine.begin(&live.store, payload)?;
+        for (nth, key) in (1..).zip(SweptKeys::of(payload).into_iter().flat_map(SweptKeys::keys)) {
+            let live = &mut *state;
+            let mut table = Recorded { table: &mut live.store, changes };
+            let was_due = live.machine.sweep_key(&mut table, key)?;
+            self.expired.fetch_add(was_due.into(), Ordering::Relaxed);
+            if nth % EXPIRE_CHUNK == 0 {
+                RwLockWriteGuard::bump(&mut state);
+            }
+        }
         self.sweep(state, &mut sweep, changes)?;
         Ok((commands, sweep))
     }
@@ -447,9 +471,14 @@ impl FjallEngine {
         mut checkpoint: MutexGuard<'_, CheckpointState>,
     ) -> Result<LogIndex, EngineError> {
         self.check_poisoned()?;
+        self.poison_on_error(self.commit_pruning(&mut checkpoint))?;
+        let moved_bytes = self.pruner.moved_bytes();
         let written = self.poison_on_error(self.checkpoint_locked(&mut checkpoint));
         let disk_full = written.as_ref().is_err_and(EngineError::is_disk_full);
         self.disk_full.store(disk_full, Ordering::Release);
+        if written.is_ok() || disk_full {
+            self.continue_pruning(if disk_full { 0 } else { moved_bytes })?;
+        }
         let index = written?;
         self.evict_to_limit();
         Ok(index)
@@ -631,7 +660,7 @@ impl Engine for FjallEngine {
             state.store.recent_replies.earliest_ms(),
             state.machine.next_lock_end(),
             state.machine.restores_until(),
-            state.machine.remap().map(|_| state.machine.now_ms()),
+            self.pruner.next_tick_ms(&state.machine),
         ];
         key.into_iter().chain(others.into_iter().flatten()).min()
     }
@@ -657,6 +686,10 @@ impl Engine for FjallEngine {
 
     fn cold_records(&self) -> Option<ColdRecords<'_>> {
         self.cache.is_partial().then_some(ColdRecords(self))
+    }
+
+    fn pauses_moves(&self, now_ms: u64) -> bool {
+        self.pruner.pauses_moves(now_ms)
     }
 
     fn set_budget(&self, budget: Budget) {
@@ -685,6 +718,7 @@ impl Engine for FjallEngine {
             stats.disk_reads = store.disk.reads();
             stats.disk_bytes = store.disk.bytes();
             stats.damaged = store.disk.is_damaged();
+            stats.cleared |= self.pruner.needs_checkpoint(&store.disk);
         }
         EngineStats {
             expired_keys: self.expired.load(Ordering::Relaxed),

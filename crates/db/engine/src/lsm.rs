@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
 use fjall::compaction::Leveled;
@@ -42,6 +43,8 @@ pub(crate) struct Lsm {
     pub(crate) database: Database,
     pub(crate) keyspace: Keyspace,
     pub(crate) backlog: Backlog,
+    /// Pruned tables wait for a new manifest. The next open deletes those that it does not name.
+    pub(crate) has_pruned: AtomicBool,
     /// [`TABLE_BYTES`], except in tests.
     table_bytes: u64,
     /// The tables that compaction has replaced, until their files are gone. Held during a refresh.
@@ -73,6 +76,7 @@ impl Lsm {
             database,
             keyspace,
             backlog: Backlog::new(),
+            has_pruned: AtomicBool::new(false),
             table_bytes,
             replaced: Mutex::default(),
             probing: Mutex::new(()),

@@ -351,6 +351,11 @@ impl Table for Records {
         Ok(due.map(|(_, key)| key.clone()))
     }
 
+    fn due_keys(&mut self, now_ms: u64, count_max: usize) -> Result<Vec<Box<[u8]>>, Self::Error> {
+        let due = self.deadlines.iter().take_while(|it| it.0 <= now_ms);
+        Ok(due.take(count_max).map(|(_, key)| key.clone()).collect())
+    }
+
     fn expire(
         &mut self,
         now_ms: u64,

@@ -17,7 +17,8 @@ pub struct Options {
     /// quarters the engine [is saturated](crate::Engine::is_saturated). Default 512 MiB.
     pub dirty_bytes_max: ByteSize,
     /// A checkpoint rewrites all records when the disk holds this much more than twice their size,
-    /// provided that all are in memory and take at most half of `dirty_bytes_max`. Default 16 MiB.
+    /// provided that all are in memory and take at most half of `dirty_bytes_max`. A swap may leave
+    /// as much behind. Default 16 MiB.
     pub outdated_bytes_max: ByteSize,
     /// Snapshots are read from memory if all records are resident and within this size, otherwise
     /// from the last checkpoint. A slowly read one may hold as much memory again. Default 512 MiB.

@@ -22,7 +22,9 @@ use kv_core::database::Counts;
 use kv_core::layout::split_value;
 use kv_core::once::may_be_answer;
 use kv_core::table::{KeyRange, Uncached};
-use kv_core::{Kind, ListPage, ListQuery, Meta, Patch, Record, SlotSet, Splice, Table};
+use kv_core::{
+    Kind, ListPage, ListQuery, Meta, Patch, Record, SlotSet, Splice, StateMachine, Table,
+};
 use parking_lot::Mutex;
 
 pub(crate) use self::answers::Answers;
@@ -169,6 +171,14 @@ impl Store {
     pub(crate) fn settle_answers(&mut self) {
         for (key, meta, value) in std::mem::take(&mut self.recent_replies).iter() {
             self.write(Located::new(key), value, |_| meta);
+        }
+    }
+
+    /// Replicas differ in which replies are recent, and must expire records in the same order.
+    #[inline]
+    fn settle_due_answers(&mut self, now_ms: u64) {
+        if self.recent_replies.earliest_ms().is_some_and(|it| it <= now_ms) {
+            self.settle_answers();
         }
     }
 
@@ -482,6 +492,16 @@ impl Table for Store {
         self.page(query, None)
     }
 
+    fn list_unexpired(
+        &mut self,
+        query: &ListQuery<'_>,
+        now_ms: u64,
+    ) -> Result<ListPage, Self::Error> {
+        self.lacks_index |= self.needs_index(query.slot()) && !self.index.is_built();
+        let clock = StateMachine::new(now_ms);
+        ListPage::filtered(query, |it| !it.meta.is_due(now_ms), |it| self.page(it, Some(&clock)))
+    }
+
     fn count(&self) -> u64 {
         self.keys - self.answers.count - self.answers.pages
     }
@@ -521,7 +541,15 @@ impl Table for Store {
             let entries = self.slots.iter().flat_map(crate::slots::Slot::iter);
             entries.map(Entry::key).filter(|key| may_be_answer(key)).map(Box::from).collect()
         } else {
-            self.deadlines.keys(&self.disk, may_be_answer)?
+            let mut keys = Vec::new();
+            self.deadlines.for_each(&self.disk, u64::MAX, |key| {
+                let found = may_be_answer(key).then(|| self.find(Located::new(key))).transpose()?;
+                keys.extend(
+                    found.flatten().filter(|it| it.meta.kind == Kind::Answer).map(|_| key.into()),
+                );
+                Ok((keys.len() as u64) < self.answers.count)
+            })?;
+            keys
         };
         keys.extend(self.recent_replies.iter().map(|(key, ..)| Box::from(key)));
         Ok(keys)
@@ -662,12 +690,20 @@ impl Table for Store {
     }
 
     fn first_due(&mut self, now_ms: u64) -> Result<Option<Box<[u8]>>, EngineError> {
-        // Replicas differ in which replies are recent, and must expire records in the same order.
-        if self.recent_replies.earliest_ms().is_some_and(|it| it <= now_ms) {
-            self.settle_answers();
-        }
+        self.settle_due_answers(now_ms);
         let first = self.deadlines.first_due(now_ms, &self.disk)?;
         Ok(first.map(|(_, key)| key.clone()))
+    }
+
+    fn due_keys(&mut self, now_ms: u64, count_max: usize) -> Result<Vec<Box<[u8]>>, Self::Error> {
+        self.settle_due_answers(now_ms);
+        let mut keys = Vec::new();
+        self.deadlines.for_each(&self.disk, now_ms, |key| {
+            keys.push(key.into());
+            Ok(keys.len() < count_max)
+        })?;
+        keys.truncate(count_max);
+        Ok(keys)
     }
 
     fn expire_key(&mut self, key: Located<'_>) -> Result<Option<u64>, EngineError> {

@@ -30,6 +30,7 @@ pub(crate) struct TableSet {
     filter_bytes_max: AtomicU64,
     filter_bytes: Arc<AtomicU64>,
     disk_bytes: AtomicU64,
+    unfetched_reads: AtomicU64,
 }
 
 #[derive(Default)]
@@ -68,6 +69,7 @@ impl TableSet {
             filter_bytes_max: AtomicU64::new(memory_bytes_max / FILTERS_PART),
             filter_bytes: Arc::default(),
             disk_bytes: AtomicU64::new(0),
+            unfetched_reads: AtomicU64::new(0),
         }
     }
 
@@ -82,6 +84,8 @@ impl TableSet {
         read_latency::record(began.elapsed());
         if purpose == Purpose::Fetch {
             fetched::keep(list.number, &probe, stored.as_deref());
+        } else if stored.is_some() {
+            self.unfetched_reads.fetch_add(1, Ordering::Relaxed);
         }
         Ok(stored)
     }
@@ -89,6 +93,11 @@ impl TableSet {
     /// The result of a recent fetch, if it still holds.
     pub(crate) fn fetched(&self, key: &[u8]) -> Option<Fetched> {
         fetched::find(self.list.read().number, &Probe::new(key))
+    }
+
+    /// The records that commands have read without a fetch before.
+    pub(crate) fn unfetched_reads(&self) -> u64 {
+        self.unfetched_reads.load(Ordering::Relaxed)
     }
 
     pub(crate) fn disk_bytes(&self) -> u64 {

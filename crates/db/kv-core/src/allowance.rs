@@ -28,11 +28,21 @@ const COUNTED_REPLY_BYTES_MIN: usize = 8 << 10;
 
 /// The bytes that the rest of the current entry may create.
 #[derive(Clone, Copy, Debug, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct Allowance {
     /// The rules of the entry.
     pub(crate) rules: Rules,
     /// See [`crate::machine::Sweep::scaled_down`].
     pub(crate) is_scaled_down: bool,
+    /// The entry names its swept keys, so the leader has records that are only on disk. Work on
+    /// records that no command names is then left to later entries.
+    pub(crate) is_cold: bool,
+    /// Expired records may be stored that no command of the entry has freed.
+    pub(crate) has_backlog: bool,
+    /// The current command may come across such records.
+    pub(crate) hides_expired: bool,
+    /// See [`crate::StateMachine::moved_bytes`].
+    pub(crate) moved_bytes: u64,
     pub(crate) reply: ReplyState,
     /// The bytes that writes may return before the entry is full.
     pub(crate) reply_room: usize,
@@ -69,7 +79,17 @@ impl Allowance {
             false => usize::MAX,
         };
         let (reply, reply_room) = (ReplyState::default(), BATCH_REPLY_BYTES_MAX);
-        Self { rules, is_scaled_down: false, reply, reply_room, bytes }
+        Self {
+            rules,
+            is_scaled_down: false,
+            is_cold: false,
+            has_backlog: false,
+            hides_expired: false,
+            moved_bytes: 0,
+            reply,
+            reply_room,
+            bytes,
+        }
     }
 
     /// Counts the reply of a write. The size must not depend on whether this replica builds it.

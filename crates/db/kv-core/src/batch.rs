@@ -6,6 +6,8 @@
 //! ```text
 //! entry payload     rules u8 | count in ms u64 LE | commands ..
 //!   with calendar   128 + rules u8 | count in ms u64 LE | calendar ahead of it in ms i64 LE | commands ..
+//!   with a sweep    64 + the first byte | the rest of the header | number of keys | keys | commands ..
+//!   without moves   32 + the first byte | the rest of the header
 //! forwarded batch   version u8 | count u32 LE | commands ..
 //! forwarded replies version u8 | count u32 LE | replies ..
 //! ```
@@ -26,7 +28,7 @@ use crate::codec::once::put_name;
 use crate::codec::transaction::put_compares;
 use crate::collections::{Call, Op};
 use crate::command::{Command, Put};
-use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, STAGED_COMMANDS_MAX};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, STAGED_COMMANDS_MAX, SWEPT_KEYS_MAX};
 use crate::lock::Fence;
 use crate::once::RequestName;
 use crate::opcode::{CALL, TRANSACTION};
@@ -35,13 +37,19 @@ pub use crate::rules::Rules;
 use crate::time::Stamp;
 use crate::transaction::Compare;
 use crate::types::strings::{StringCommand, encode_put};
-use crate::wire::{DecodeError, put_number, put_string};
+use crate::wire::{DecodeError, put_number, put_string, take_count_up_to, take_key};
 
 /// The version of the format of batches and replies between nodes.
 pub const FORMAT_VERSION: u8 = 1;
 
 /// Added to the rules of an entry that carries a wall-clock offset.
 pub const WITH_CALENDAR: u8 = 128;
+
+/// Added to the rules of an entry that names the records which its sweep removes.
+const WITH_SWEPT_KEYS: u8 = 64;
+
+/// Added to the rules of a tick that leaves the records of a flush or a swap where they are.
+const WITHOUT_MOVES: u8 = 32;
 
 /// The bytes before the commands of a log entry's payload.
 pub const PAYLOAD_HEADER_BYTES: usize = 9;
@@ -294,19 +302,80 @@ impl PayloadHeader {
     }
 }
 
+/// The keys that an entry names for its sweep. Internal.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct SweptKeys<'a>(&'a [u8]);
+
+impl<'a> SweptKeys<'a> {
+    /// Ends a payload's header with the only records that its sweep may remove. Needs
+    /// [`Rules::Level12`].
+    ///
+    /// # Panics
+    ///
+    /// When there are more than [`SWEPT_KEYS_MAX`].
+    pub fn append(header: &mut BytesMut, keys: &[Box<[u8]>]) {
+        assert!(keys.len() <= SWEPT_KEYS_MAX, "no replica could decode the entry");
+        header[0] |= WITH_SWEPT_KEYS;
+        put_number(header, keys.len() as u64);
+        keys.iter().for_each(|key| put_string(header, key));
+    }
+
+    /// `None` if the state machine chooses the records itself.
+    #[inline]
+    #[must_use]
+    pub fn of(mut payload: &'a [u8]) -> Option<Self> {
+        if payload.first()? & WITH_SWEPT_KEYS == 0 {
+            return None;
+        }
+        take_header_and_keys(&mut payload).ok()?.1
+    }
+
+    /// The keys.
+    pub fn keys(mut self) -> impl Iterator<Item = &'a [u8]> {
+        core::iter::from_fn(move || take_key(&mut self.0).ok())
+    }
+
+    fn take(input: &mut &'a [u8]) -> Result<Self, DecodeError> {
+        let count = take_count_up_to(input, "swept keys", SWEPT_KEYS_MAX)?;
+        let keys = *input;
+        (0..count).try_for_each(|_| take_key(input).map(drop))?;
+        Ok(Self(&keys[..keys.len() - input.len()]))
+    }
+}
+
+/// Makes the sweep of a tick take no step of a [remap](crate::remap). Needs [`Rules::Level12`].
+/// Internal.
+#[doc(hidden)]
+pub const fn pause_moves(header: &mut [u8]) {
+    header[0] |= WITHOUT_MOVES;
+}
+
+pub(crate) fn pauses_moves(payload: &[u8]) -> bool {
+    payload.first().is_some_and(|first| first & WITHOUT_MOVES != 0)
+}
+
 /// Takes the header off a payload.
 ///
 /// # Errors
 ///
 /// When it is shorter than a header or of an unknown version.
 pub fn take_payload_header(input: &mut &[u8]) -> Result<PayloadHeader, DecodeError> {
+    take_header_and_keys(input).map(|(header, _)| header)
+}
+
+fn take_header_and_keys<'a>(
+    input: &mut &'a [u8],
+) -> Result<(PayloadHeader, Option<SweptKeys<'a>>), DecodeError> {
     let truncated = DecodeError::Truncated { what: "a payload header" };
     let Some((header, mut rest)) = input.split_first_chunk::<PAYLOAD_HEADER_BYTES>() else {
         return Err(truncated);
     };
     let [first, count @ ..] = header;
     let number = *first & !WITH_CALENDAR;
-    let Some(rules) = Rules::from_u8(number) else {
+    let flags = number & (WITH_SWEPT_KEYS | WITHOUT_MOVES);
+    let rules = Rules::from_u8(number & !flags);
+    let Some(rules) = rules.filter(|it| flags == 0 || *it >= Rules::Level12) else {
         return Err(DecodeError::Unknown {
             what: "rules of an entry, perhaps of a newer release: number",
             value: u64::from(number),
@@ -318,9 +387,10 @@ pub fn take_payload_header(input: &mut &[u8]) -> Result<PayloadHeader, DecodeErr
         calendar_ahead_ms = Some(i64::from_le_bytes(*ahead));
         rest = after;
     }
+    let swept = (flags & WITH_SWEPT_KEYS != 0).then(|| SweptKeys::take(&mut rest)).transpose()?;
     *input = rest;
     let stamp = Stamp { now_ms: u64::from_le_bytes(*count), calendar_ahead_ms };
-    Ok(PayloadHeader { rules, stamp })
+    Ok((PayloadHeader { rules, stamp }, swept))
 }
 
 /// Appends replies in the form that [`decode_replies`] reads.

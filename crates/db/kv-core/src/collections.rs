@@ -76,6 +76,8 @@ pub use self::pages::is_reserved;
 pub(crate) use self::pages::{alarm_key, is_alarm};
 #[doc(hidden)]
 pub use self::pages::{page_count, split_page_key};
+#[doc(hidden)]
+pub use self::reclaim::dry_run_removal;
 pub(crate) use self::run::run_length;
 pub(crate) use self::spill::PIECE_BYTES;
 use crate::value::Kind;

@@ -146,6 +146,21 @@ impl<T: Table> Execution<'_, T> {
         Ok(removed.is_some())
     }
 
+    /// The record of a key, wherever a remap has left it.
+    #[inline]
+    fn find(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, T::Error> {
+        let Some(remap) = Versions::remap(self.versions.as_ref()) else {
+            return self.page(key);
+        };
+        let (table, version) = (&mut *self.table, remap.version());
+        let stored = |key: &[u8]| table.get(table.key(key)).map(|it| it.map(|it| it.meta));
+        Ok(match remap.locate(key, stored)? {
+            Location::Settled => self.page(key)?,
+            Location::Old(key) => self.page(&key)?.map(|it| (Meta { version, ..it.0 }, it.1)),
+            Location::Absent => None,
+        })
+    }
+
     /// Resolves an expiry against the entry's time.
     pub(crate) fn resolve(&self, expiry: Expiry) -> Result<NewDeadline, ReplyError> {
         let now_ms = self.time.now_ms();
@@ -173,16 +188,11 @@ impl<T: Table> Records for Execution<'_, T> {
     }
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, T::Error> {
-        let Some(remap) = Versions::remap(self.versions.as_ref()) else {
-            return self.page(key);
-        };
-        let (table, version) = (&mut *self.table, remap.version());
-        let stored = |key: &[u8]| table.get(table.key(key)).map(|it| it.map(|it| it.meta));
-        Ok(match remap.locate(key, stored)? {
-            Location::Settled => self.page(key)?,
-            Location::Old(key) => self.page(&key)?.map(|it| (Meta { version, ..it.0 }, it.1)),
-            Location::Absent => None,
-        })
+        if self.allowance.hides_expired {
+            let now_ms = self.time.now_ms();
+            return Ok(self.find(key)?.filter(|(meta, _)| !meta.is_due(now_ms)));
+        }
+        self.find(key)
     }
 
     fn page(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, T::Error> {

@@ -30,6 +30,10 @@ pub const STAGED_COMMANDS_MAX: usize = 1 << 24;
 #[doc(hidden)]
 pub const STAGED_KEYS_MAX: usize = 1 << 23;
 
+/// The most keys that an entry names for its sweep.
+#[doc(hidden)]
+pub const SWEPT_KEYS_MAX: usize = 2_048;
+
 /// The most keys that one `Delete` or `MultiPut` names.
 pub const COMMAND_KEYS_MAX: usize = 1 << 20;
 

@@ -28,7 +28,7 @@ use self::restore::{Restorer, Restoring};
 use self::shards::Shards;
 pub use self::shards::{staged_bytes, staged_lock_bytes};
 use crate::allowance::{Allowance, ReplyState};
-use crate::batch::{Rules, take_payload_header};
+use crate::batch::{Rules, SweptKeys, take_payload_header};
 use crate::collections::{is_reserved, run_length};
 use crate::command::Command;
 use crate::execution::{Execution, overwrite};
@@ -240,6 +240,13 @@ impl StateMachine {
         Versions::remap(self.versions.as_ref())
     }
 
+    /// The size of the records that the last entry has moved to another database. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn moved_bytes(&self) -> u64 {
+        self.allowance.moved_bytes
+    }
+
     pub(crate) const fn versions(&self) -> Option<&Versions> {
         self.versions.as_ref()
     }
@@ -280,7 +287,8 @@ impl StateMachine {
     }
 
     /// Takes the header off an entry's payload and advances the time. Before the first command,
-    /// call [`Self::sweep`] until the entry's [`Sweep`] is done.
+    /// call [`Self::sweep_key`] for each key that the header names, and then [`Self::sweep`] until
+    /// the entry's [`Sweep`] is done.
     ///
     /// # Errors
     ///
@@ -294,6 +302,7 @@ impl StateMachine {
         let header = take_payload_header(&mut commands).map_err(ApplyError::Decode)?;
         self.time.advance(header.stamp);
         self.allowance = Allowance::new(header.rules);
+        self.allowance.is_cold = SweptKeys::of(payload).is_some();
         if header.rules >= Rules::Versions && self.versions.is_none() {
             let peak = table.version_max().map_err(ApplyError::Table)?;
             self.versions = Some(Versions::since(peak));
@@ -336,6 +345,9 @@ impl StateMachine {
             return Ok(());
         }
         let mut commands = self.begin(table, payload)?;
+        for key in SweptKeys::of(payload).into_iter().flat_map(SweptKeys::keys) {
+            self.sweep_key(table, key).map_err(ApplyError::Table)?;
+        }
         while !sweep.is_done() {
             self.sweep(table, &mut sweep).map_err(ApplyError::Table)?;
         }
@@ -392,7 +404,9 @@ impl StateMachine {
             return Restorer { machine: self, table }.execute(command);
         }
         if self.allowance.is_full() && (key.is_some() || command.is_keyspace_wide())
-            || self.remap().is_some_and(|remap| settle::must_wait(remap, table.records(), command))
+            || self.remap().is_some_and(|remap| {
+                settle::must_wait(remap, (table.records(), self.allowance.is_cold), command)
+            })
         {
             return Ok(Reply::Error(ReplyError::Held));
         }

@@ -145,6 +145,13 @@ impl Table for MapTable {
         Ok(first.map(|(key, _)| key[..].into()))
     }
 
+    fn due_keys(&mut self, now_ms: u64, count_max: usize) -> Result<Vec<Box<[u8]>>, Self::Error> {
+        let due = self.0.iter().filter(|(_, (meta, _))| meta.is_due(now_ms));
+        let mut due: Vec<_> = due.map(|(key, (meta, _))| (meta.expires_ms, &key[..])).collect();
+        due.sort_unstable();
+        Ok(due.into_iter().take(count_max).map(|(_, key)| key.into()).collect())
+    }
+
     fn expire(
         &mut self,
         now_ms: u64,

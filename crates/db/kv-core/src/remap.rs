@@ -3,7 +3,7 @@
 //! The command only notes a *fence*, the highest version so far, and where each database goes. A
 //! record of these databases with a version up to the fence is *old*: it is deleted, or belongs to
 //! another key. Reads are redirected ([`Remap::locate`]). A write first *settles* its key: it moves
-//! or removes the old records of that name in all databases. Every log entry settles some more.
+//! or removes the old records of that name in all databases. Every tick settles some more.
 //!
 //! A further command adds a *layer* with its own fence. A record passes through all layers whose
 //! fences it is below, so no command has to wait for the records of an earlier one.
@@ -168,12 +168,15 @@ impl Remap {
         !self.slots.is_disjoint(slots)
     }
 
-    pub(crate) fn covers(&self, key: &[u8]) -> bool {
+    /// Returns true if a key, or a record that is stored under it, may be affected.
+    #[must_use]
+    pub fn covers(&self, key: &[u8]) -> bool {
         self.affects(split(key).0) && self.slots.contains(hash_slot(key))
     }
 
     /// The number of old records that are stored in each database.
-    pub(crate) fn old(&self) -> Counts {
+    #[must_use]
+    pub fn old(&self) -> Counts {
         let mut counts = Counts::default();
         for (database, old) in
             self.layers.iter().flat_map(|it| it.databases.into_iter().zip(it.old))
@@ -181,6 +184,12 @@ impl Remap {
             counts[usize::from(database)] += old;
         }
         counts
+    }
+
+    /// Returns true if a stored record has yet to be settled.
+    #[must_use]
+    pub fn is_old(&self, key: &[u8], meta: Meta) -> bool {
+        self.first_layer(key, meta).is_some()
     }
 
     /// Counts a record as settled. Returns false if it is not old.
@@ -198,7 +207,8 @@ impl Remap {
     }
 
     /// The keys that are settled together with this one, itself included.
-    pub(crate) fn namesakes(&self, key: &[u8]) -> Vec<Qualified> {
+    #[must_use]
+    pub fn namesakes(&self, key: &[u8]) -> Vec<Qualified> {
         let databases = (0..DATABASES).filter(|it| self.affects(*it));
         match is_movable(key) {
             true => databases.map(|it| qualify(it, split(key).1)).collect(),

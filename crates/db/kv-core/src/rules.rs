@@ -23,8 +23,9 @@ pub enum Rules {
     /// come and go. Saved replies have no limit of their own, and a coordinator can free those of
     /// its parts. A write or transaction returns up to 1 GiB.
     RecentRemovals = 7,
-    /// The rules of feature level 12. `FLUSHDB` keeps the saved replies, a flush beside a slot
-    /// migration is lazy, and a restore takes the backup's settings.
+    /// The rules of feature level 12. Flushes keep the saved replies, a flush beside a slot
+    /// migration is lazy, and a restore takes the backup's settings. An entry may name the records
+    /// that it sweeps, only ticks work off a flush or a swap, and commands skip expired keys.
     Level12 = 8,
 }
 

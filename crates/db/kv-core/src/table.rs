@@ -96,6 +96,20 @@ pub trait Table {
     /// When the storage can't be read.
     fn list(&mut self, query: &ListQuery<'_>) -> Result<ListPage, Self::Error>;
 
+    /// As [`Self::list`], without the keys whose deadline is at or before `now_ms`. Internal.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read.
+    #[doc(hidden)]
+    fn list_unexpired(
+        &mut self,
+        query: &ListQuery<'_>,
+        now_ms: u64,
+    ) -> Result<ListPage, Self::Error> {
+        ListPage::filtered(query, |it| !it.meta.is_due(now_ms), |query| self.list(query))
+    }
+
     /// The number of keys, hidden records not counted.
     fn count(&self) -> u64;
 
@@ -308,6 +322,16 @@ pub trait Table {
     /// When the storage can't be read.
     fn first_due(&mut self, _now_ms: u64) -> Result<Option<Box<[u8]>>, Self::Error> {
         Ok(None)
+    }
+
+    /// The first `count_max` keys that [`Self::expire`] would remove. Internal.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read.
+    #[doc(hidden)]
+    fn due_keys(&mut self, _now_ms: u64, _count_max: usize) -> Result<Vec<Box<[u8]>>, Self::Error> {
+        Ok(Vec::new())
     }
 
     /// Removes one record that is due, and returns its version if it existed.

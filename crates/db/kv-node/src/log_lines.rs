@@ -3,7 +3,7 @@
 use core::iter::once;
 
 use bytes::{Bytes, BytesMut};
-use kv_core::batch::{PayloadHeader, Rules, take_payload_header};
+use kv_core::batch::{PAYLOAD_HEADER_BYTES, PayloadHeader, Rules, take_payload_header};
 use kv_core::database::split;
 use kv_core::opcode::{Description, Keys, Shown};
 use kv_core::overlay::{OptimisticCommand, Stored};
@@ -75,7 +75,8 @@ fn data(payload: &[u8]) -> Option<(String, String)> {
     let mut rest = payload;
     let header = take_payload_header(&mut rest).ok()?;
     let has_calendar = header.stamp.calendar_ahead_ms.is_some();
-    let (mut shown, mut plain) = (Vec::new(), !rest.is_empty() && !has_calendar);
+    let has_plain_header = payload.len() - rest.len() == PAYLOAD_HEADER_BYTES;
+    let (mut shown, mut plain) = (Vec::new(), !rest.is_empty() && has_plain_header);
     while !rest.is_empty() {
         let command = Command::decode(&mut rest).ok()?;
         plain &= matches!(&command, Command::Put(put) if put.is_plain() && split(put.key).0 == 0);

@@ -50,6 +50,7 @@ pub(crate) mod staleness;
 pub(crate) mod start;
 pub(crate) mod status;
 pub(crate) mod summary;
+mod sweeper;
 mod telemetry;
 pub(crate) mod timekeeping;
 mod upgrade;

@@ -4,7 +4,7 @@ use core::convert::Infallible;
 use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use kv_core::batch::{Rules, take_payload_header};
+use kv_core::batch::{Rules, SweptKeys, take_payload_header};
 use kv_core::database::Qualified;
 use kv_core::machine::Sweep;
 use kv_core::opcode::Found;
@@ -91,6 +91,25 @@ impl Replica {
         // There are no watches.
         drop(self.changes.take());
         self.applied += 1;
+    }
+
+    /// An entry as a leader with records on disk writes it, if its rules allow that. It names one
+    /// record that is due or old, and one that is probably not.
+    fn with_swept_keys(&self, entry: Bytes) -> Bytes {
+        let (mut commands, mut payload) = (&entry[..], BytesMut::new());
+        let header = take_payload_header(&mut commands).expect("it was encoded here");
+        if header.rules < Rules::Level12 {
+            return entry;
+        }
+        let swept = self.table.0.iter().find(|(key, (meta, _))| {
+            meta.is_due(header.stamp.now_ms)
+                || self.machine.remap().is_some_and(|it| it.is_old(key, *meta))
+        });
+        let named = swept.into_iter().chain(self.table.0.last_key_value());
+        header.encode(&mut payload);
+        SweptKeys::append(&mut payload, &Vec::from_iter(named.map(|it| Box::from(&it.0[..]))));
+        payload.extend_from_slice(commands);
+        payload.freeze()
     }
 
     /// The unexpired records of users, as they are stored.
@@ -227,6 +246,8 @@ impl Group {
 
     /// Adds an entry to the log; the leader applies it.
     pub(crate) fn append(&mut self, entry: Bytes) -> Vec<Reply> {
+        let is_cold = self.log.len() % 8 >= 6;
+        let entry = if is_cold { self.led().with_swept_keys(entry) } else { entry };
         let mut replies = Vec::new();
         self.replicas[self.front].apply(&entry, Some(&mut replies));
         self.log.push(entry);

@@ -103,6 +103,22 @@ impl Manifest {
         self.runs.iter().chain(self.lower_levels.iter().flatten()).flatten()
     }
 
+    /// Puts a table with a subset of its keys in the place of a table, or else removes that.
+    /// Returns false if it is not listed.
+    pub(super) fn replace_table(&mut self, id: u64, subset: Option<TableEntry>) -> bool {
+        let mut is_listed = false;
+        for level in [&mut self.runs].into_iter().chain(&mut self.lower_levels) {
+            for run in &mut *level {
+                if let Some(at) = run.iter().position(|it| it.id == id) {
+                    run.splice(at..=at, subset);
+                    is_listed = true;
+                }
+            }
+            level.retain(|run| !run.is_empty());
+        }
+        is_listed
+    }
+
     pub(super) fn table_path(&self, id: u64) -> PathBuf {
         self.directory.join("tables").join(id.to_string())
     }

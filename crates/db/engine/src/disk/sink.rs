@@ -15,6 +15,7 @@ const YIELD_PERIOD: usize = 64;
 
 /// Up to this many runs, compaction waits for the end of a staged transaction. It would rewrite
 /// chunks that are about to be deleted. Those of 512 MiB and their result take 16 checkpoints.
+/// It also waits for the switch to pruned tables, which it would postpone.
 const STAGING_RUNS_MAX: usize = 24;
 
 /// lsm-tree panics on a stored key of 64 KiB. Those of the deadline index are the longest.
@@ -121,8 +122,9 @@ impl Disk {
         ingestion.finish().map_err(self.failed("finish a checkpoint"))?;
         self.lsm()?.refresh();
         // Now and then the LSM merges several checkpoints.
+        let may_wait = saved.machine.is_staging() || self.has_pruned();
         if let Some(compactor) = &self.compactor
-            && !(saved.machine.is_staging() && self.runs() < STAGING_RUNS_MAX)
+            && !(may_wait && self.runs() < STAGING_RUNS_MAX)
         {
             compactor.request();
         }

@@ -27,7 +27,7 @@ fn open(dir: &Path) -> FjallEngine {
 }
 
 /// An incompressible value.
-fn value(number: u64) -> Vec<u8> {
+pub(crate) fn value(number: u64) -> Vec<u8> {
     let mut value = vec![0; 1_000];
     Prng::from_seed(number).fill(&mut value);
     value
@@ -58,7 +58,7 @@ fn fill_and_delete(engine: &FjallEngine) {
     engine.checkpoint().unwrap();
 }
 
-fn table_bytes(dir: &Path) -> u64 {
+pub(crate) fn table_bytes(dir: &Path) -> u64 {
     let files = files(dir).into_iter();
     let tables = files.filter(|file| file.parent().unwrap().ends_with("tables"));
     // A compaction may have removed a table since it was listed.

@@ -4,8 +4,10 @@ use bytes::BytesMut;
 use engine::{Engine, FjallEngine, MemoryEngine, Options};
 use kv_core::batch::{PayloadHeader, Rules};
 use kv_core::collections::{Call, Op};
+use kv_core::database::qualify;
 use kv_core::eviction::ExpiryCursor;
 use kv_core::machine::SWEEP_RECORDS_MIN;
+use kv_core::shards::{Shift, ShiftStep};
 use kv_core::{
     Batch, Command, DatabaseCommand, Deadline, Expiry, ListQuery, Once, Put, Reply, RequestName,
     Stamp, Transaction,
@@ -13,6 +15,7 @@ use kv_core::{
 use stdx::{ByteSize, Prng, Term};
 
 use crate::snapshots::bytes_of;
+use crate::sweep::batch_of;
 use crate::workload::temporary;
 
 const KEYS: usize = 5 * SWEEP_RECORDS_MIN;
@@ -177,7 +180,7 @@ fn deadlines_count_against_the_budget_until_they_are_on_disk() {
 fn a_flush_leaves_the_expired_keys_of_other_databases_to_later_entries() {
     for (rules, leaves_some) in [(Rules::LazyIndex, false), (Rules::RecentRemovals, true)] {
         let (dir, mut batch, mut flush) = (temporary(), expiring_keys(), Batch::new());
-        let (real, other) = (open(dir.path()), kv_core::database::qualify(1, b"key"));
+        let (real, other) = (open(dir.path()), qualify(1, b"key"));
         batch.put(&other, b"");
         apply_under(rules, &real, 0, &batch);
         flush.push(&Command::Database(DatabaseCommand::Flush(1)));
@@ -185,6 +188,56 @@ fn a_flush_leaves_the_expired_keys_of_other_databases_to_later_entries() {
         assert!(!real.view().exists(&other).unwrap());
         assert_eq!(real.stats().keys > KEYS as u64 / 2, leaves_some, "{rules:?}");
     }
+}
+
+#[test]
+fn no_command_frees_the_whole_backlog_and_none_sees_it() {
+    let call = |line: &'static str| {
+        let mut words = line.split(' ');
+        let op = Op::named(words.next().unwrap());
+        Command::Call(Call::new(op, words.map(str::as_bytes), 0))
+    };
+    let dir = temporary();
+    for engine in [&open(dir.path()) as &dyn Engine, &MemoryEngine::new()] {
+        let mut batch = expiring_keys();
+        batch.push(&call("rpush list 09999"));
+        apply_under(Rules::NEWEST, engine, 0, &batch);
+        let run = |command| {
+            apply_under(Rules::NEWEST, engine, DEADLINE_MS, &batch_of(&[command])).remove(0)
+        };
+        for listing in
+            [Command::List(ListQuery::new(b"", None, 5)), Command::Keys { pattern: b"*" }]
+        {
+            let Reply::Listing(page) = run(listing) else { panic!("it was refused") };
+            assert!(page.items.iter().map(|it| &it.key).eq(["list"]));
+        }
+        run(call("sort list GET * STORE sorted"));
+        assert_eq!(run(call("lpos sorted 7")), run(call("lpos list 7")), "it got no value");
+        let moved = qualify(1, &key(KEYS - 2));
+        let swap = Command::Database(DatabaseCommand::Swap(0, 1));
+        let then = vec![swap, Command::Get { key: &moved }];
+        let swapped = run(Command::Transaction(Box::new(Transaction { then, ..<_>::default() })));
+        let Reply::Transaction(done) = swapped else { panic!("it was refused") };
+        assert_eq!(done.replies, [Reply::Ok, Reply::Value(None)]);
+        assert!(engine.stats().expiring_keys > KEYS as u64 * 3 / 4);
+    }
+}
+
+#[test]
+fn a_freeze_waits_for_a_large_backlog_and_then_expires_only_its_own_keys() {
+    let dir = temporary();
+    let (engine, last) = (open(dir.path()), key(KEYS - 1));
+    apply_under(Rules::NEWEST, &engine, 0, &expiring_keys());
+    let step = ShiftStep::Freeze { slots: [kv_core::hash_slot(&last)].into_iter().collect() };
+    let freeze = batch_of(&[Command::Shift(Box::new(Shift { id: 1, step }))]);
+    assert_eq!(apply_under(Rules::NEWEST, &engine, DEADLINE_MS, &freeze), [Reply::Integer(0)]);
+    for _ in 0..2 {
+        apply_under(Rules::NEWEST, &engine, DEADLINE_MS, &Batch::new());
+    }
+    assert!(engine.view().get_page(&last).unwrap().is_some());
+    assert_eq!(apply_under(Rules::NEWEST, &engine, DEADLINE_MS, &freeze), [Reply::Ok]);
+    assert!(engine.view().get_page(&last).unwrap().is_none());
+    assert!(engine.stats().expiring_keys > KEYS as u64 / 2);
 }
 
 #[test]

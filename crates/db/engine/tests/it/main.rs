@@ -24,5 +24,7 @@ mod remap;
 mod runs;
 mod scan;
 mod snapshots;
+mod swap;
+mod sweep;
 mod warm_up;
 mod workload;

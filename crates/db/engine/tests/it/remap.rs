@@ -137,7 +137,10 @@ fn only_the_33rd_command_waits_until_little_of_a_large_swap_is_left() {
     assert!(apply_under(Rules::NEWEST, &engine, 1, &swap).iter().all(|it| *it == Reply::Ok));
     assert_eq!(engine.next_deadline(), Some(1), "an idle leader proposes ticks");
     let held = [Reply::Error(ReplyError::Held)];
-    let refusals = (0..50).take_while(|_| apply_under(Rules::NEWEST, &engine, 1, &flush) == held);
+    let refusals = (0..50).take_while(|_| {
+        apply_under(Rules::NEWEST, &engine, 1, &Batch::new());
+        apply_under(Rules::NEWEST, &engine, 1, &flush) == held
+    });
     assert!((2..10).contains(&refusals.count()));
     assert_eq!(engine.view().database_sizes().unwrap()[0][..2], [0, 53_000]);
 }

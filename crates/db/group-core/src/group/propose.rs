@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use bytes::BytesMut;
-use kv_core::batch::{PAYLOAD_HEADER_BYTES, PayloadHeader};
+use kv_core::batch::{PAYLOAD_HEADER_BYTES, PayloadHeader, Rules, SweptKeys, pause_moves};
 use kv_core::{Batch, Stamp};
 use raft::{LeasePolicy, ProposeError};
 use stdx::Instant;
@@ -199,10 +199,39 @@ impl<H: Host> Group<H> {
 
     /// Each payload has its own allocation, so the log cache's count is what it keeps alive.
     pub(super) fn begin_payload(&self, bytes: usize, calendar_ahead_ms: Option<i64>) -> BytesMut {
-        let mut payload = BytesMut::with_capacity(bytes + PAYLOAD_HEADER_BYTES);
-        let stamp = Stamp { now_ms: self.host.now_ms(), calendar_ahead_ms };
         let rules = self.host.rules();
+        let swept = self.names_swept_keys(rules).then_some(&[][..]);
+        self.payload_with(bytes, (rules, calendar_ahead_ms), swept)
+    }
+
+    /// The payload of a tick. Only ticks name keys, so that no write waits for their removal.
+    pub(super) fn tick_payload(&mut self) -> BytesMut {
+        let rules = self.host.rules();
+        let swept = if self.names_swept_keys(rules) { self.host.take_swept_keys() } else { None };
+        let mut payload = self.payload_with(0, (rules, None), swept.as_deref());
+        if rules >= Rules::Level12 && self.host.pauses_moves() {
+            pause_moves(&mut payload);
+        }
+        payload
+    }
+
+    fn names_swept_keys(&self, rules: Rules) -> bool {
+        rules >= Rules::Level12 && self.host.is_cold()
+    }
+
+    fn payload_with(
+        &self,
+        bytes: usize,
+        (rules, calendar_ahead_ms): (Rules, Option<i64>),
+        swept: Option<&[Box<[u8]>]>,
+    ) -> BytesMut {
+        let header_bytes = PAYLOAD_HEADER_BYTES + usize::from(swept.is_some());
+        let mut payload = BytesMut::with_capacity(bytes + header_bytes);
+        let stamp = Stamp { now_ms: self.host.now_ms(), calendar_ahead_ms };
         PayloadHeader { rules, stamp }.encode(&mut payload);
+        if let Some(keys) = swept {
+            SweptKeys::append(&mut payload, keys);
+        }
         payload
     }
 

@@ -29,7 +29,7 @@ impl<H: Host> Group<H> {
                 return;
             }
         }
-        let payload = self.begin_payload(0, None).freeze();
+        let payload = self.tick_payload().freeze();
         self.tick_not_before = now.after(TICK_PAUSE);
         // A refusal is fine: expiry waits for the next proposal or check.
         self.tick = self.raft.propose(now, payload).ok().map(|proposed| proposed.index);

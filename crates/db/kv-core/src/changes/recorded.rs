@@ -70,6 +70,14 @@ impl<T: Table> Table for Recorded<'_, T> {
         self.table.list(query)
     }
 
+    fn list_unexpired(
+        &mut self,
+        query: &ListQuery<'_>,
+        now_ms: u64,
+    ) -> Result<ListPage, Self::Error> {
+        self.table.list_unexpired(query, now_ms)
+    }
+
     fn count(&self) -> u64 {
         self.table.count()
     }
@@ -221,6 +229,10 @@ impl<T: Table> Table for Recorded<'_, T> {
 
     fn first_due(&mut self, now_ms: u64) -> Result<Option<Box<[u8]>>, Self::Error> {
         self.table.first_due(now_ms)
+    }
+
+    fn due_keys(&mut self, now_ms: u64, count_max: usize) -> Result<Vec<Box<[u8]>>, Self::Error> {
+        self.table.due_keys(now_ms, count_max)
     }
 
     fn expire_key(&mut self, key: Self::Key<'_>) -> Result<Option<u64>, Self::Error> {

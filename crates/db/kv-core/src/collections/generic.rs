@@ -7,7 +7,7 @@ use super::{
     integer, is, length, sets, with_content,
 };
 use crate::eviction::RECORD_BYTES;
-use crate::limits::COMPACT_ELEMENTS_MAX;
+use crate::limits::{COMPACT_ELEMENTS_MAX, ELEMENT_BYTES_MAX};
 use crate::types::strings;
 use crate::value::Kind;
 
@@ -128,15 +128,20 @@ fn memory_usage(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) 
     Ok(())
 }
 
-fn estimate(keyspace: &mut Keyspace<'_>, collection: Collection) -> Result<u64, Failure> {
+pub(super) fn estimate(
+    keyspace: &mut Keyspace<'_>,
+    collection: Collection,
+) -> Result<u64, Failure> {
     let mut total = 0;
     for map in (0..MAPS_MAX).map(|number| collection.map(number)) {
-        let (len, mut bytes) = (keyspace.len(map), 0);
+        let (len, mut bytes, mut samples) = (keyspace.len(map), 0, 0);
         keyspace.scan(map, 0..SAMPLES, Direction::Forward, |key, value| {
             bytes += (key.len() + value.len()) as u64 + ELEMENT_BYTES;
-            true
+            samples += 1;
+            // Each further one could take another 512 MiB to read.
+            key.len() + value.len() <= ELEMENT_BYTES_MAX
         })?;
-        total += bytes.saturating_mul(len) / len.clamp(1, SAMPLES);
+        total += bytes.saturating_mul(len) / u64::max(samples, 1);
     }
     Ok(total)
 }

@@ -3,13 +3,14 @@
 
 use super::call::transact;
 use super::failure::{Done, Failure};
-use super::head::Head;
+use super::head::{Head, is_whole};
 use super::keyspace::Keyspace;
 use super::node::NodeRef;
 use super::on_alarm;
-use super::pages::{alarm_key, id_in};
+use super::pages::{Id, alarm_key, id_in, page_key};
 use crate::execution::Execution;
 use crate::limits::ALARM_ELEMENTS_MAX;
+use crate::opcode::Records;
 use crate::table::Table;
 use crate::value::{Kind, Meta};
 
@@ -93,6 +94,35 @@ impl<T: Table> Execution<'_, T> {
     ) -> Result<(), T::Error> {
         transact(self, work)?.map_or(Ok(()), |writes| writes.apply(self))
     }
+}
+
+/// Looks up the records that a sweep needs to remove the record of a key. Internal.
+///
+/// # Errors
+///
+/// The first error of `records`.
+pub fn dry_run_removal<R: Records>(records: &mut R, key: &[u8]) -> Result<(), R::Error> {
+    let record = records.page(key)?;
+    let record =
+        record.filter(|(meta, value)| meta.kind == Kind::Page || !is_whole(meta.kind, value));
+    let Some((meta, value)) = record.map(|(meta, value)| (meta, value.into_owned())) else {
+        return Ok(());
+    };
+    let mut needed = Vec::new();
+    let mut add_children = |id: &Id, node: NodeRef<'_>| {
+        needed.extend(node.children().map(|(_, child)| page_key(id, child.page)));
+    };
+    if let Some(id) = id_in(key) {
+        add_children(&id, NodeRef(&value));
+    } else if meta.kind == Kind::Page {
+        return transact(records, &mut |keyspace| ring(keyspace, &value).map(drop)).map(drop);
+    } else if let Some(head) = Head::decode(meta.kind, &value) {
+        if let Some(id) = &head.id {
+            head.maps.iter().for_each(|(_, root)| add_children(id, root.view()));
+        }
+        needed.extend((head.alarm_ms != 0).then(|| alarm_key(key)));
+    }
+    needed.iter().try_for_each(|key| records.page(key).map(drop))
 }
 
 /// Runs an alarm, and returns the number of elements that it has removed one by one.

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use stdx::Prng;
 
+use super::generic::estimate;
 use super::{Direction, Done, Failure, Keyspace, Map, is_reserved, transact};
 use crate::allowance::Allowance;
 use crate::batch::Rules;
 use crate::execution::Execution;
+use crate::limits::ELEMENT_BYTES_MAX;
 use crate::shards::{Shift, ShiftStep};
 use crate::versions::Versions;
 use crate::{
@@ -289,6 +291,21 @@ fn renaming_and_copying_keep_the_elements_in_the_slot_of_the_key() {
         replica.table.0.retain(|it, _| hash_slot(it) != hash_slot(KEY));
         assert_eq!(replica.elements(key), elements);
     }
+}
+
+#[test]
+fn a_size_estimate_reads_no_element_after_a_long_one() {
+    let (mut replica, long) = (Replica::default(), vec![0; ELEMENT_BYTES_MAX + 1]);
+    replica.on_map(KEY, |keyspace, map| {
+        let mut elements = (0..).zip([&b"a"[..], &long, b"b", b"c"]);
+        elements.try_for_each(|(rank, value)| keyspace.insert_at(map, rank, b"", value))
+    });
+    let mut estimated = 0;
+    replica.on_map(KEY, |keyspace, _| {
+        let list = keyspace.open_or_create(KEY, Kind::List)?;
+        estimate(keyspace, list).map(|bytes| estimated = bytes)
+    });
+    assert_eq!(estimated / long.len() as u64, 2, "half of the samples are long");
 }
 
 #[test]

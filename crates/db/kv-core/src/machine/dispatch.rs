@@ -49,12 +49,18 @@ impl<T: Table> Execution<'_, T> {
             // Only the replica that replies needs to read.
             read if !self.wanted && read.is_read() => Ok(Reply::Ok),
             data if names_a_reserved_key(data) => Ok(Reply::Error(ReplyError::WrongType)),
-            data => match types::execute(data, &mut self) {
-                Ok(Reply::Error(ReplyError::AnswerTooLarge)) => {
-                    rerun(&mut self, data.is_read(), |it| types::execute(data, it))
-                }
-                reply => reply,
-            },
+            data => {
+                self.allowance.hides_expired =
+                    self.allowance.has_backlog && data.reads_unnamed_keys();
+                let reply = match types::execute(data, &mut self) {
+                    Ok(Reply::Error(ReplyError::AnswerTooLarge)) => {
+                        rerun(&mut self, data.is_read(), |it| types::execute(data, it))
+                    }
+                    reply => reply,
+                };
+                self.allowance.hides_expired = false;
+                reply
+            }
         }
     }
 }

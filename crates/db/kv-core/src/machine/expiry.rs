@@ -4,18 +4,25 @@
 //! the sweep has a budget, so that many keys with one deadline do not stall the group. What it
 //! leaves is the *backlog*. Views hide the backlog, and a command first expires the keys that it
 //! uses, so only counts can tell that they are still stored.
+//!
+//! A sweep reads the records that it removes. So a leader with records that are only on disk reads
+//! them ahead, and its entries name them (`SweptKeys`). Such an entry sweeps no other record.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::restore::Restorer;
 use super::{Shards, StateMachine};
-use crate::batch::{Rules, take_payload_header};
+use crate::batch::{Rules, pauses_moves, take_payload_header};
 use crate::collections::{alarm_key, is_reserved};
 use crate::command::Command;
+use crate::database::{Qualified, qualify, split};
 use crate::effects::Effect;
 use crate::execution::Execution;
 use crate::limits::KEY_BYTES_MAX;
-use crate::shards::{Decision, PartStep, ShiftStep, StagedStep};
+use crate::shards::{Decision, PartStep, ShiftStep, StagedStep, is_staged};
+use crate::slot::hash_slot;
+use crate::slot_set::SlotSet;
 use crate::table::Table;
 use crate::transaction::Transaction;
 use crate::types::databases::{DatabaseCommand, settle};
@@ -39,13 +46,19 @@ const BYTES_PER_RECORD: usize = 16;
 /// copying, so that it frees pages faster than they replace them.
 const CREATED_BYTES_PER_RECORD: usize = 128;
 
+/// From this backlog on, a migration waits for the sweep instead of expiring the keys of its slots.
+const FREEZE_BACKLOG_MAX: usize = 4 * SWEEP_RECORDS_MIN;
+
+/// It also waits while its own slots have more, if those may be only on disk.
+const COLD_FREEZE_BACKLOG_MAX: usize = 256;
+
 /// The progress of one entry's sweep.
 #[derive(Clone, Copy, Debug)]
 pub struct Sweep {
     /// The remaining budget, if there is one.
     left: Option<usize>,
     is_done: bool,
-    /// It has taken its step of a [remap](crate::remap).
+    /// It has taken its step of a [remap](crate::remap), or takes none.
     has_settled: bool,
     is_scaled_down: bool,
 }
@@ -66,7 +79,8 @@ impl Sweep {
         Self {
             left: is_bounded.then_some(least + payload.len() / BYTES_PER_RECORD),
             is_done: false,
-            has_settled: false,
+            // No client waits for a step, and the leader sets their pace.
+            has_settled: rules >= Rules::Level12 && (!is_tick || pauses_moves(payload)),
             is_scaled_down: false,
         }
     }
@@ -120,6 +134,12 @@ impl StateMachine {
             sweep.left = sweep.left.map(|_| 0);
         }
         self.allowance.is_scaled_down |= sweep.is_scaled_down;
+        if self.allowance.is_cold {
+            self.expire_in_order(table, 0, true, false)?;
+            let has_backlog = table.first_due(self.now_ms())?.is_some();
+            (sweep.left, sweep.is_done) = (has_backlog.then_some(0), true);
+            return Ok(0);
+        }
         if self.remap().is_some() && !core::mem::replace(&mut sweep.has_settled, true) {
             settle::step(&mut self.execution(table))?;
         }
@@ -132,11 +152,50 @@ impl StateMachine {
         Ok(count)
     }
 
+    /// Removes a record that the entry names, if it is flushed or due. Returns true if it was due.
+    /// Internal.
+    ///
+    /// # Errors
+    ///
+    /// When the storage fails.
+    #[doc(hidden)]
+    pub fn sweep_key<T: Table>(&mut self, table: &mut T, key: &[u8]) -> Result<bool, T::Error> {
+        if self.is_restoring() {
+            return Ok(false);
+        }
+        settle::key(&mut self.execution(table), key)?;
+        let is_due = table.get(table.key(key))?.is_some_and(|it| it.meta.is_due(self.now_ms()));
+        if is_due {
+            self.expire_record(table, key, true)?;
+        }
+        Ok(is_due)
+    }
+
+    /// Expires the backlog of slots that are about to migrate, because their target would give
+    /// those keys some more time. Returns false, and does nothing, while the backlog is large.
+    pub(super) fn expire_slots<T: Table>(
+        &mut self,
+        table: &mut T,
+        slots: &SlotSet,
+    ) -> Result<bool, T::Error> {
+        let mut due = table.due_keys(self.now_ms(), FREEZE_BACKLOG_MAX)?;
+        let is_large = due.len() == FREEZE_BACKLOG_MAX;
+        due.retain(|key| slots.contains(hash_slot(key)));
+        if is_large || self.allowance.is_cold && due.len() > COLD_FREEZE_BACKLOG_MAX {
+            return Ok(false);
+        }
+        for key in &due {
+            self.sweep_key(table, key)?;
+        }
+        Ok(true)
+    }
+
     /// Resumes a sweep that has a backlog after the entry's commands, if they have earned it more
     /// budget. Call [`Self::sweep`] again until it is done.
     pub fn extend_sweep(&self, sweep: &mut Sweep) {
         let earned = self.allowance.spent() / CREATED_BYTES_PER_RECORD;
-        if self.allowance.rules >= Rules::BoundedCleanup && sweep.has_backlog() && earned > 0 {
+        let may_resume = self.allowance.rules >= Rules::BoundedCleanup && !self.allowance.is_cold;
+        if may_resume && sweep.has_backlog() && earned > 0 {
             *sweep = Sweep::at_most(earned);
         }
     }
@@ -170,13 +229,25 @@ impl StateMachine {
         let part = part.map(|it| Command::Transaction(Box::new(it)));
         // A prepare evaluates only the compares, and a cross-shard read goes no further.
         let prepares = matches!(command, Command::Part(it) if is_prepare(&it.step));
+        let is_chunk = matches!(command, Command::Part(it) if is_staged(it.id));
         let command = part.as_ref().unwrap_or(command);
-        if !prepares && needs_all(command, self.allowance.rules) {
+        let (rules, mut swapped) = (self.allowance.rules, BTreeSet::new());
+        self.allowance.has_backlog = rules >= Rules::Level12;
+        let frees_all = if rules >= Rules::Level12 {
+            add_swapped(command, &mut swapped);
+            // The keys that later chunks name are not known yet.
+            is_chunk && !swapped.is_empty()
+        } else {
+            !prepares && needs_all(command, rules)
+        };
+        if frees_all {
             return Ok(self.expire_in_order(table, EXPIRE_CHUNK, true, false)?.0);
         }
         let (mut keys, mut count) = (Vec::new(), 0);
-        command.for_each_key(&mut |key| keys.extend((key.len() <= KEY_BYTES_MAX).then_some(key)));
-        for key in keys {
+        command.for_each_key(&mut |key| keys.push(key));
+        let namesakes = namesakes_in(&swapped, &keys);
+        keys.extend(namesakes.iter().map(|it| &it[..]));
+        for key in keys.into_iter().filter(|key| key.len() <= KEY_BYTES_MAX) {
             settle::key(&mut self.execution(table), key)?;
             while let Some(due) = first_due_of(table, key, self.now_ms())? {
                 self.expire_record(table, &due, true)?;
@@ -269,6 +340,23 @@ impl StateMachine {
     }
 }
 
+/// Collects the databases that a command swaps.
+fn add_swapped(command: &Command<'_>, swapped: &mut BTreeSet<u8>) {
+    match command {
+        Command::Transaction(it) => it.commands().for_each(|it| add_swapped(it, swapped)),
+        Command::Once(once) => add_swapped(&once.command, swapped),
+        Command::Fenced(fenced) => add_swapped(&fenced.command, swapped),
+        Command::Database(DatabaseCommand::Swap(first, second)) => swapped.extend([first, second]),
+        _ => {}
+    }
+}
+
+/// The keys whose records the swaps of a transaction may bring under some of its keys.
+fn namesakes_in(swapped: &BTreeSet<u8>, keys: &[&[u8]]) -> Vec<Qualified> {
+    let names = keys.iter().map(|key| split(key)).filter(|it| swapped.contains(&it.0));
+    names.flat_map(|(_, name)| swapped.iter().map(move |it| qualify(*it, name))).collect()
+}
+
 /// A key or its alarm, whichever a sweep would reach first, if that is due.
 fn first_due_of<T: Table>(
     table: &mut T,
@@ -317,7 +405,8 @@ fn is_kept(shards: Option<&Shards>, key: &[u8], due: Meta) -> bool {
         .is_some_and(|it| it.refusal_of(key).is_some() && !it.was_locked_after(key, due.expires_ms))
 }
 
-/// Returns true if a command could see keys of the backlog that it does not name.
+/// Returns true if a command could see keys of the backlog that it does not name. From
+/// [`Rules::Level12`] on, such commands skip them instead.
 fn needs_all(command: &Command<'_>, rules: Rules) -> bool {
     match command {
         Command::Transaction(transaction) => transaction.commands().any(|it| needs_all(it, rules)),

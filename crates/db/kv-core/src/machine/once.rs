@@ -47,7 +47,7 @@ impl<T: Table> Execution<'_, T> {
         // Every replica saves the reply, so each must compute it.
         let reply = self.run_part(command, true)?;
         let saved = self.allowance.reply.saved(&reply);
-        // `Clear` removed the other saved replies; its own is kept.
+        // Below level 12, `Clear` has removed the other saved replies; its own is kept.
         let is_pop = is_session && matches!(command, Command::Call(_));
         if is_pop && saved.payload_bytes() <= POP_REPLY_KEPT_BYTES_MAX {
             self.answers()

@@ -349,6 +349,10 @@ impl Shards {
         Some((held, lock))
     }
 
+    fn has_locks(&self) -> bool {
+        !self.keys.is_empty() || self.has_slot_locks() || self.stage.is_some()
+    }
+
     /// Clears the served slots when records of other slots are present. Records of an incoming
     /// migration are kept.
     fn clear_here<T: Table>(
@@ -356,14 +360,14 @@ impl Shards {
         table: &mut T,
         versions: Option<&mut Versions>,
     ) -> Result<Option<Reply>, T::Error> {
-        if !self.keys.is_empty() || self.has_slot_locks() || self.stage.is_some() {
+        if self.has_locks() {
             return Ok(Some(Reply::Error(ReplyError::Held)));
         }
         if self.in_flight.is_empty() {
             return Ok(None);
         }
         if let Some(versions) = versions {
-            versions.before_clear(table, Some(&self.here))?;
+            versions.before_clear(table, Some(&self.here), false)?;
             versions.cleared_slots(&self.here);
         }
         while table.remove_slots(&self.here, CLEAR_CHUNK)? == CLEAR_CHUNK {}
@@ -536,6 +540,17 @@ impl StateMachine {
                 Ok(Some(reply))
             }
             Command::Clear => match &self.shards {
+                // Under a lock of the served slots, it keeps the saved replies and can be lazy.
+                Some(shards)
+                    if self.allowance.rules >= Rules::Level12
+                        && !shards.has_locks()
+                        && !shards.in_flight.is_empty() =>
+                {
+                    let lock = SlotLock { slots: shards.here.clone(), request: Box::default() };
+                    let clear =
+                        Transaction { then: vec![Command::Clear], ..Transaction::default() };
+                    lock.run(self, table, &clear).map(|_| Some(Reply::Ok))
+                }
                 Some(shards) => shards.clear_here(table, self.versions.as_mut()),
                 None => Ok(None),
             },
@@ -620,7 +635,7 @@ impl<T: Table> Migration<'_, T> {
             {
                 Reply::Integer(0)
             }
-            ShiftStep::Freeze { slots } => self.machine.shards_mut().freeze(id, slots),
+            ShiftStep::Freeze { slots } => self.freeze(slots)?,
             ShiftStep::Thaw => done(self.machine.shards_mut().serve(id, Phase::Frozen)),
             ShiftStep::Drop { count_max } => {
                 let shards = self.machine.shards_mut();
@@ -638,6 +653,17 @@ impl<T: Table> Migration<'_, T> {
                 Reply::Ok
             }
         })
+    }
+
+    fn freeze(&mut self, slots: &SlotSet) -> Result<Reply, T::Error> {
+        let is_served = self.machine.slots().is_none_or(|here| slots.is_subset(here));
+        if self.machine.allowance.rules >= Rules::Level12
+            && is_served
+            && !self.machine.expire_slots(self.table, slots)?
+        {
+            return Ok(Reply::Integer(0));
+        }
+        Ok(self.machine.shards_mut().freeze(self.id, slots))
     }
 
     fn seal(&mut self, floors: &[(u16, u64)], removals: Option<&SlotRemovals>) -> Reply {

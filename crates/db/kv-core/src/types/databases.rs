@@ -29,9 +29,12 @@ use crate::wire::{DecodeError, Field};
 const EAGER_KEYS_MAX: u64 = 1_024;
 const EAGER_BYTES_MAX: usize = 16 << 20;
 
-/// A flush of the only database clears the table, and writes the saved replies back, if they are at
-/// most this many and [`EAGER_BYTES_MAX`] in all.
-const KEPT_REPLIES_MAX: u64 = 4_096;
+/// A flush of all keys clears the table, and writes the saved replies back, if they are at most
+/// this many and [`EAGER_BYTES_MAX`] in all.
+const KEPT_REPLIES_MAX: u64 = 16_384;
+
+/// The same while the replies may be only on disk.
+const COLD_KEPT_REPLIES_MAX: u64 = 256;
 
 opcodes! {
     on execution {
@@ -86,8 +89,8 @@ fn counts<T: Table>(execution: &mut Execution<'_, T>) -> Result<Counts, T::Error
 
 /// `FLUSHALL`.
 pub(super) fn flush_all<T: Table>(execution: &mut Execution<'_, T>) -> Result<Reply, T::Error> {
-    if !execution.clears_slowly() {
-        return execution.clear();
+    if execution.clears_quickly() {
+        return execution.clear_keys();
     }
     for (database, count) in (0..).zip(counts(execution)?) {
         if count > 0 {
@@ -127,10 +130,11 @@ fn is_quick<T: Table>(
     second: Option<u8>,
 ) -> Result<bool, T::Error> {
     let counts = counts(execution)?;
-    let (total, mut bytes) = (counts.iter().sum::<u64>(), 0);
+    let is_small = !execution.allowance.is_cold && counts.iter().sum::<u64>() <= EAGER_KEYS_MAX;
+    let mut bytes = 0;
     let second = match second {
-        None => return Ok(total <= EAGER_KEYS_MAX || execution.may_clear(&counts, first)),
-        Some(_) if total > EAGER_KEYS_MAX => return Ok(false),
+        None => return Ok(is_small || execution.may_clear(&counts, first)),
+        Some(_) if !is_small => return Ok(false),
         Some(second) => second,
     };
     for key in [execution.keys_of(&counts, first)?, execution.keys_of(&counts, second)?].concat() {
@@ -154,21 +158,20 @@ impl<T: Table> Execution<'_, T> {
         Ok(Reply::Ok)
     }
 
-    /// Whether clearing the table would stall its group, which has the records of migrating slots
-    /// beside its own. From level 12 on, it flushes in the background then.
-    fn clears_slowly(&self) -> bool {
-        self.allowance.rules >= Rules::Level12
-            && !self.table.clears_at_once()
-            && self.table.count() > EAGER_KEYS_MAX
+    /// Returns false if clearing the table would stall its group, because of many saved replies or
+    /// of the records of migrating slots. From level 12 on, it flushes in the background then.
+    fn clears_quickly(&self) -> bool {
+        let ((replies, bytes), is_cold) = (self.table.answers(), self.allowance.is_cold);
+        let replies_max = if is_cold { COLD_KEPT_REPLIES_MAX } else { KEPT_REPLIES_MAX };
+        let has_few_replies = replies <= replies_max && bytes <= EAGER_BYTES_MAX as u64;
+        let has_few_keys = !is_cold && self.table.count() <= EAGER_KEYS_MAX;
+        self.allowance.rules < Rules::Level12
+            || has_few_replies && (self.table.clears_at_once() || has_few_keys)
     }
 
     /// Whether a database is flushed fastest by clearing the whole table.
     fn may_clear(&self, counts: &Counts, database: u8) -> bool {
-        let (replies, bytes) = self.table.answers();
-        let has_few_replies = replies <= KEPT_REPLIES_MAX && bytes <= EAGER_BYTES_MAX as u64;
-        let is_the_only_one = counts[usize::from(database)] == counts.iter().sum();
-        let may_drop_replies = self.allowance.rules < Rules::Level12;
-        is_the_only_one && (has_few_replies || may_drop_replies) && !self.clears_slowly()
+        counts[usize::from(database)] == counts.iter().sum() && self.clears_quickly()
     }
 
     /// Clears the table. Saved replies belong to no database, so from level 12 on they stay: a

@@ -124,6 +124,9 @@ fn matching<T: Table>(execution: &mut Execution<'_, T>, pattern: &[u8]) -> Resul
     let databases: Vec<_> = (0..DATABASES).collect();
     let (glob, mut after, mut bytes) = (Glob::for_keys(pattern), None::<Box<[u8]>>, 0);
     let mut page = ListPage { time: execution.time, ..ListPage::default() };
+    let now_ms = execution.time.now_ms();
+    let has_backlog = execution.allowance.rules >= Rules::Level12
+        && !execution.table.due_keys(now_ms, 1)?.is_empty();
     loop {
         let first = after.as_deref().map_or(0, hash_slot);
         let slots = &slots[slots.partition_point(|slot| *slot < first)..];
@@ -131,6 +134,10 @@ fn matching<T: Table>(execution: &mut Execution<'_, T>, pattern: &[u8]) -> Resul
         let keys = execution.table.first_keys(&range, MATCHED_KEYS_AIM)?;
         after = keys.get(MATCHED_KEYS_AIM - 1).cloned();
         for key in keys.into_iter().filter(|key| glob.matches(key)) {
+            let table = &mut *execution.table;
+            if has_backlog && table.get(table.key(&key))?.is_some_and(|it| it.meta.is_due(now_ms)) {
+                continue;
+            }
             bytes += key.len() + MATCHED_KEY_BYTES;
             page.items.push(ListItem::of_key(key.into()));
         }
@@ -197,7 +204,10 @@ impl<T: Table> Execution<'_, T> {
             return Ok(Reply::Ok);
         }
         let time = self.time;
-        let page = self.table.list(query)?;
+        let page = match self.allowance.rules >= Rules::Level12 {
+            true => self.table.list_unexpired(query, time.now_ms())?,
+            false => self.table.list(query)?,
+        };
         Ok(Reply::Listing(Box::new(ListPage { time, ..page })))
     }
 
@@ -215,7 +225,7 @@ impl<T: Table> Execution<'_, T> {
 
     pub(super) fn clear(&mut self) -> Result<Reply, T::Error> {
         if let Some(versions) = self.versions {
-            versions.before_clear(self.table, None)?;
+            versions.before_clear(self.table, None, self.allowance.is_cold)?;
         }
         self.table.clear()?;
         if let Some(versions) = self.versions {

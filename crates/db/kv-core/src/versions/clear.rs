@@ -11,11 +11,12 @@ use crate::table::Table;
 
 impl Versions {
     /// Notes the keys of a table, or of some of its slots, that are about to be removed at once. If
-    /// they are too many to list, every key counts as removed.
+    /// they are too many to list, or may be on disk, every key counts as removed.
     pub(crate) fn before_clear<T: Table>(
         &mut self,
         table: &mut T,
         slots: Option<&SlotSet>,
+        is_cold: bool,
     ) -> Result<(), T::Error> {
         if !self.has_removals() {
             return Ok(());
@@ -25,7 +26,7 @@ impl Versions {
         let Some(removals) = &mut self.removals else {
             return Ok(());
         };
-        if table.records() > CLEARED_RECORDS_NOTED_MAX as u64 {
+        if is_cold || table.records() > CLEARED_RECORDS_NOTED_MAX as u64 {
             **removals = Removals::after(Floors::flat(self.peak));
             return Ok(());
         }

@@ -273,17 +273,21 @@ fn from_level_12_on_a_flush_of_the_only_database_keeps_the_saved_replies() {
     for (rules, requests, is_kept) in [
         (Rules::RecentRemovals, 1, false),
         (Rules::Level12, 1, true),
-        (Rules::Level12, 5_000, true),
+        (Rules::Level12, 17_000, true),
     ] {
         let mut replica = Replica::default();
-        let mut apply = |command: &Command<'_>| replica.apply_by(rules, 0, command, true);
         let tokens: Vec<_> = (0..requests).map(|it: u32| it.to_le_bytes()).collect();
         let request = |bytes| {
             let name = RequestName { bytes, sequence: 0, previous: None, keep_ms: 600_000 };
             let command = Command::Increment { key: b"counter", by: 1 };
             Command::Once(Box::new(Once { name, command }))
         };
-        tokens.iter().for_each(|token| drop(apply(&request(token))));
+        let mut entry = BytesMut::new();
+        PayloadHeader { rules, stamp: Stamp { now_ms: 0, calendar_ahead_ms: None } }
+            .encode(&mut entry);
+        tokens.iter().for_each(|token| request(token).encode(&mut entry));
+        replica.0.apply_entry(&mut replica.1, &entry, None).unwrap();
+        let mut apply = |command: &Command<'_>| replica.apply_by(rules, 0, command, true);
         assert_eq!(apply(&Command::Database(DatabaseCommand::Flush(0))), Some(Reply::Ok));
         assert_eq!(apply(&request(&tokens[0])), Some(Reply::Integer(1)));
         assert_eq!(apply(&Command::Count), Some(Reply::Integer((!is_kept).into())), "{rules:?}");

@@ -9,6 +9,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use engine::{ColdRecords, Fetch};
+use kv_core::batch::{SweptKeys, take_payload_header};
 use listen::Boxed;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -36,6 +37,17 @@ impl Fetching {
     #[inline]
     pub(crate) fn of_commands(replica: &Arc<Replica>, commands: &[u8]) -> Option<Self> {
         Self::start(replica, cold_records(replica)?.plan(commands))
+    }
+
+    /// The same for the commands and the swept keys of an entry.
+    pub(super) fn of_entry(replica: &Arc<Replica>, payload: &[u8]) -> Option<Self> {
+        let (records, mut commands) = (cold_records(replica)?, payload);
+        take_payload_header(&mut commands).ok()?;
+        let mut fetches = records.plan(commands);
+        fetches.extend(
+            records.plan_removals(SweptKeys::of(payload).into_iter().flat_map(SweptKeys::keys)),
+        );
+        Self::start(replica, fetches)
     }
 
     /// The same for some keys.

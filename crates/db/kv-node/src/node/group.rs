@@ -7,7 +7,8 @@ use std::sync::atomic::Ordering;
 
 use group_core::{ApplyTask, Host, InFlight, Leadership, Notice, Outcome};
 use kv_core::batch::Rules;
-use kv_core::{Batch, ClusterTime, Reply, SystemChange};
+use kv_core::remap::Remap;
+use kv_core::{Batch, ClusterTime, Effects, Reply, SystemChange};
 use raft::{Committed, Entry, Membership, Payload, Raft};
 use shard_core::CONTROLLER;
 use stdx::{Instant, LogIndex, NodeId};
@@ -18,6 +19,7 @@ use crate::config::LogFormat;
 use crate::error::{AdminError, ExecuteError, ReadError, describe};
 use crate::ids::HOME_GROUP;
 use crate::node::replica::Replica;
+use crate::node::sweeper::Sweeper;
 use crate::node::timekeeping::describe_error;
 use crate::trace::Record;
 use crate::transport::reply::ReplyBatch;
@@ -43,9 +45,26 @@ pub(crate) struct Shell {
     pub(crate) replies: ReplyBatch<LocalOutcome>,
     /// The time of its tasks since it last reserved a sweep.
     task_time: Duration,
+    sweeper: Sweeper,
+    /// The [`Remap::version`] of the last flush or swap for which blocked clients were woken.
+    remap_version: Option<u64>,
 }
 
 impl Shell {
+    /// Wakes the blocked clients after a large flush or swap, which reports the change of a key only
+    /// when it reaches its record.
+    fn wake_after_remap(&mut self) {
+        let replica = &self.replica;
+        if !replica.summary.lock().is_remapping {
+            self.remap_version = None;
+            return;
+        }
+        let version = replica.data.blocking_view().machine().remap().map(Remap::version);
+        if core::mem::replace(&mut self.remap_version, version) != version {
+            replica.node.push.applied(&Effects::reset(replica.engine.applied()));
+        }
+    }
+
     /// Tells the rest of the node of the system records, which may have changed. Only the home
     /// group and group 0 have such records.
     pub(crate) fn tell_system(&self) {
@@ -117,6 +136,22 @@ impl Host for Shell {
         let start = now.max(*until);
         *until = start.after(length);
         start
+    }
+
+    /// On a full disk only deletions are accepted, and `FLUSHALL` must clear the table at once.
+    fn is_cold(&self) -> bool {
+        let node = &self.replica.node;
+        self.replica.engine.cold_records().is_some()
+            && node.config.threads.io > 0
+            && !node.full_disk.is_any_full()
+    }
+
+    fn take_swept_keys(&mut self) -> Option<Vec<Box<[u8]>>> {
+        self.sweeper.take_keys(&self.replica)
+    }
+
+    fn pauses_moves(&self) -> bool {
+        self.replica.engine.pauses_moves(self.replica.time.now_ms())
     }
 
     fn publish_system_changes(&mut self, index: LogIndex, changes: &[SystemChange<'_>]) -> bool {
@@ -234,6 +269,8 @@ pub(crate) fn on_replica(raft: Raft, replica: Arc<Replica>) -> Group {
         commit_shown: LogIndex::ZERO,
         replies: ReplyBatch::new(),
         task_time: Duration::ZERO,
+        sweeper: Sweeper::default(),
+        remap_version: None,
     };
     Group::new(shell.replica.group, raft, config, shell)
 }
@@ -288,7 +325,8 @@ fn trace_apply(group: &mut Group, committed: &Committed) {
     });
 }
 
-fn after_apply(group: &Group, count: usize, took: Duration) {
+fn after_apply(group: &mut Group, count: usize, took: Duration) {
+    group.host.wake_after_remap();
     let replica = &group.host.replica;
     let total = group.applied_bytes();
     let bytes = total - replica.applied_bytes.swap(total, Ordering::Relaxed);

@@ -11,7 +11,7 @@ use std::panic::catch_unwind;
 use std::sync::Arc;
 
 use group_core::ApplyTask;
-use kv_core::batch::take_payload_header;
+use kv_core::batch::{SweptKeys, take_payload_header};
 use kv_core::cost::count_if_bounded;
 use raft::{Committed, Entry, Payload};
 use stdx::{GroupId, Instant, LogIndex};
@@ -73,7 +73,10 @@ impl Reason {
         let records = cold_records(replica)?;
         let is_available = |mut payload: &[u8]| {
             // A sweep reads the records that it removes.
-            let due_ms = replica.engine.next_deadline().unwrap_or(u64::MAX);
+            let due_ms = match SweptKeys::of(payload) {
+                Some(swept) => swept.keys().next().map_or(u64::MAX, |_| 0),
+                None => replica.engine.next_deadline().unwrap_or(u64::MAX),
+            };
             take_payload_header(&mut payload).is_ok_and(|it| it.stamp.now_ms < due_ms)
                 && records.are_available(payload)
         };
@@ -178,9 +181,7 @@ fn submit(replica: Arc<Replica>, mut task: ApplyTask) {
 }
 
 fn fetch(replica: &Arc<Replica>, entry: &Entry) -> Option<Fetching> {
-    let mut commands = payload_of(entry)?;
-    take_payload_header(&mut commands).ok()?;
-    Fetching::of_commands(replica, commands)
+    Fetching::of_entry(replica, payload_of(entry)?)
 }
 
 fn payload_of(entry: &Entry) -> Option<&[u8]> {

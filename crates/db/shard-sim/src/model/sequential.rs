@@ -22,6 +22,8 @@ pub(super) enum Outcome {
 pub(super) struct Model {
     table: MapTable,
     saved: BTreeMap<Token, Reply>,
+    /// The replies from before a `Clear`, which only groups at feature level 12 have kept.
+    cleared: BTreeMap<Token, Reply>,
 }
 
 impl Model {
@@ -43,6 +45,13 @@ impl Model {
         let mut next = self.clone();
         if next.allows(request, reply)
             && let Some(end) = next.search(rest, pending)
+        {
+            return Some(end);
+        }
+        let kept = request.token.and_then(|token| self.cleared.get(&token));
+        let is_not_kept = *reply == Reply::Error(ReplyError::AnswerNotKept);
+        if kept.is_some_and(|kept| is_not_kept || *kept == normalized(reply.clone()))
+            && let Some(end) = self.search(rest, pending)
         {
             return Some(end);
         }
@@ -83,7 +92,7 @@ impl Model {
             _ => *command == Command::Clear,
         };
         if has_cleared {
-            self.saved.clear();
+            self.cleared.append(&mut self.saved);
         }
         let reply = normalized(reply);
         self.saved.extend(request.token.map(|token| (token, reply.clone())));

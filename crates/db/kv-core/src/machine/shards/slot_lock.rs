@@ -167,6 +167,14 @@ impl<T: Table> Table for Scoped<'_, T> {
         ListPage::excluding(query, &self.foreign, |query| self.table.list(query))
     }
 
+    fn list_unexpired(
+        &mut self,
+        query: &ListQuery<'_>,
+        now_ms: u64,
+    ) -> Result<ListPage, Self::Error> {
+        ListPage::excluding(query, &self.foreign, |query| self.table.list_unexpired(query, now_ms))
+    }
+
     fn count(&self) -> u64 {
         self.table.count().saturating_sub(self.foreign_keys)
     }
@@ -291,6 +299,10 @@ impl<T: Table> Table for Scoped<'_, T> {
 
     fn id_salt(&self) -> u64 {
         self.table.id_salt()
+    }
+
+    fn due_keys(&mut self, now_ms: u64, count_max: usize) -> Result<Vec<Box<[u8]>>, Self::Error> {
+        self.table.due_keys(now_ms, count_max)
     }
 
     fn expire(

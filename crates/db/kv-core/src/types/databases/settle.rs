@@ -24,6 +24,9 @@ const PASSED_PER_RECORD: u64 = 16;
 /// The most work that a command may cause because it needs an earlier remap to be finished.
 const FORCED_RECORDS_MAX: u64 = 50_000;
 
+/// The same while the records may be only on disk.
+const COLD_FORCED_RECORDS_MAX: u64 = 64;
+
 /// An old record that belongs to `target`, with the metadata of its alarm.
 struct Move {
     target: Qualified,
@@ -33,8 +36,12 @@ struct Move {
 }
 
 /// Returns true if a command must be refused until the sweep has done more.
-pub(crate) fn must_wait(remap: &Remap, records: u64, command: &Command<'_>) -> bool {
-    let waits = |inner: &Command<'_>| must_wait(remap, records, inner);
+pub(crate) fn must_wait(
+    remap: &Remap,
+    (records, is_cold): (u64, bool),
+    command: &Command<'_>,
+) -> bool {
+    let waits = |inner: &Command<'_>| must_wait(remap, (records, is_cold), inner);
     match command {
         Command::Transaction(transaction) => return transaction.commands().any(waits),
         Command::Once(once) => return waits(&once.command),
@@ -64,7 +71,8 @@ pub(crate) fn must_wait(remap: &Remap, records: u64, command: &Command<'_>) -> b
     }
     let old: u64 = remap.old().iter().sum();
     let passed = old.min(remap.slots.len() as u64).saturating_mul(records / u64::from(SLOT_COUNT));
-    old + passed / PASSED_PER_RECORD > FORCED_RECORDS_MAX
+    old + passed / PASSED_PER_RECORD
+        > if is_cold { COLD_FORCED_RECORDS_MAX } else { FORCED_RECORDS_MAX }
 }
 
 /// Flushes a database, or swaps it with another, in constant time.
@@ -153,6 +161,7 @@ pub(crate) fn key<T: Table>(
         }
     }
     for Move { target, meta, value, alarm } in moves {
+        execution.allowance.moved_bytes += (target.len() + value.len()) as u64;
         execution.put_record(execution.table.key(&target), meta, &value)?;
         if let Some(alarm) = alarm {
             execution.table.put(execution.table.key(&alarm_key(&target)), alarm, &target)?;

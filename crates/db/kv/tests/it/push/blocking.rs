@@ -11,7 +11,7 @@ use crate::cluster::{TestCluster, n, within};
 use crate::shards::{change, group};
 
 /// Sends a command on a new connection, and waits until it has blocked.
-async fn blocked(site: &Site, id: NodeId, line: &str) -> Client {
+pub(super) async fn blocked(site: &Site, id: NodeId, line: &str) -> Client {
     let mut client = site.connect(id).await;
     let list = format!("CLIENT LIST ID {}", client.call("CLIENT ID").await);
     client.send(line).await;

@@ -1,8 +1,10 @@
 //! The sizes of databases, and `FLUSHDB` and `SWAPDB` beside many keys.
 
+use kv_core::{SLOT_COUNT, hash_slot};
 use tokio::io::AsyncWriteExt as _;
 
 use super::Site;
+use super::blocking::blocked;
 use crate::cluster::{TestCluster, n};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -24,6 +26,27 @@ async fn info_counts_each_database_without_hidden_records() {
     site.listen(n(1));
     let mut client = site.connect(n(1)).await;
     client.until("INFO keyspace", expected).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_swap_wakes_a_blocked_client_before_its_record_has_moved() {
+    let site = Site::of(1).await;
+    crate::staging::enabled(&site.cluster).await;
+    let mut client = site.connect(n(1)).await;
+    // Records move in the order of their slots.
+    let mut names = (0..).map(|it| format!("queue{it}"));
+    let queue = names.find(|it| hash_slot(it.as_bytes()) == SLOT_COUNT - 1).unwrap();
+    assert_eq!(client.call("SELECT 1").await, "OK");
+    for part in 0..20 {
+        let pairs: Vec<_> = (0..5_000).map(|key| format!("{part}:{key} v")).collect();
+        assert_eq!(client.retry(&format!("MSET {}", pairs.join(" "))).await, "OK");
+    }
+    assert_eq!(client.write(&format!("RPUSH {queue} job")).await, "1");
+    let mut worker = blocked(&site, n(1), &format!("BLPOP {queue} 0")).await;
+    assert_eq!(client.write("SWAPDB 0 1").await, "OK");
+    assert_eq!(worker.next().await, format!("[{queue} job]"));
+    let info = client.call("INFO memory").await;
+    assert!(info.contains("lazyfree_pending_objects:1"), "{info}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

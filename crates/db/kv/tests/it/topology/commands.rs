@@ -284,12 +284,7 @@ impl Model {
 
     fn remove(&mut self, name: &str, arguments: &[Bytes]) -> Outcome {
         if name.starts_with("flush") {
-            // Saved replies belong to no database.
-            let saved = (self.saved_replies.clone(), self.saved_results.clone());
             self.clear();
-            if name == "flushdb" {
-                (self.saved_replies, self.saved_results) = saved;
-            }
             return Ok(Expect::OK);
         }
         if matches!(name, "del" | "unlink") {

@@ -146,8 +146,6 @@ impl Model {
     pub(super) fn clear(&mut self) {
         let records = std::mem::take(&mut self.records).into_iter();
         self.deleted.extend(records.map(|(key, record)| (key, record.version)));
-        self.saved_replies.clear();
-        self.saved_results.clear();
     }
 
     /// The fencing token that acquiring a lock must return, if it succeeds. A new one is learnt
