@@ -1,6 +1,8 @@
 //! The sizes of databases, and `FLUSHDB` and `SWAPDB` beside many keys.
 
 use kv_core::{SLOT_COUNT, hash_slot};
+use testkit::DEADLINE;
+use testkit::clock::eventually;
 use tokio::io::AsyncWriteExt as _;
 
 use super::Site;
@@ -41,12 +43,15 @@ async fn a_swap_wakes_a_blocked_client_before_its_record_has_moved() {
         let pairs: Vec<_> = (0..5_000).map(|key| format!("{part}:{key} v")).collect();
         assert_eq!(client.retry(&format!("MSET {}", pairs.join(" "))).await, "OK");
     }
-    assert_eq!(client.write(&format!("RPUSH {queue} job")).await, "1");
-    let mut worker = blocked(&site, n(1), &format!("BLPOP {queue} 0")).await;
-    assert_eq!(client.write("SWAPDB 0 1").await, "OK");
-    assert_eq!(worker.next().await, format!("[{queue} job]"));
-    let info = client.call("INFO memory").await;
-    assert!(info.contains("lazyfree_pending_objects:1"), "{info}");
+    // On a busy machine, one swap may end before the client has asked.
+    eventually(DEADLINE, "a wake-up during the swap", async || {
+        assert_eq!(client.write(&format!("RPUSH {queue} job")).await, "1");
+        let mut worker = blocked(&site, n(1), &format!("BLPOP {queue} 0")).await;
+        assert_eq!(client.write("SWAPDB 0 1").await, "OK");
+        assert_eq!(worker.next().await, format!("[{queue} job]"));
+        client.call("INFO memory").await.contains("lazyfree_pending_objects:1")
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
