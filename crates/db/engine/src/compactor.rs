@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use fjall::AbstractTree as _;
 use parking_lot::Mutex;
 
 use crate::lsm::Lsm;
@@ -32,16 +31,12 @@ struct Shared {
 impl Compactor {
     pub(crate) fn new(lsm: &Arc<Lsm>) -> Self {
         let owned = Arc::clone(lsm);
-        let compactor = Self(Arc::new(Shared {
+        Self(Arc::new(Shared {
             compact: Mutex::new(Some(Box::new(move || compact(&owned)))),
             requests: AtomicUsize::new(0),
             is_cancelled: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
-        }));
-        if lsm.keyspace.tree.l0_run_count() > 0 {
-            compactor.request();
-        }
-        compactor
+        }))
     }
 
     pub(crate) fn request(&self) {

@@ -54,6 +54,10 @@ const STAGED: &str = "CURRENT.new";
 /// The number of attempts to reopen an LSM that was just closed, and the pause between them.
 const REOPEN_ATTEMPTS: u32 = 200;
 const REOPEN_PAUSE: Duration = Duration::from_millis(10);
+/// Up to this many runs, compaction waits for the switch to pruned tables, for a swap, and for the
+/// end of a staged transaction. It would rewrite chunks that are about to be deleted. Those of
+/// 512 MiB and their result take 16 checkpoints.
+const POSTPONED_RUNS_MAX: usize = 24;
 /// The version byte of the group's state. In version 1 the third of five numbers was the
 /// replicated time, and nothing followed them.
 const STATE_VERSION: u8 = 2;
@@ -123,6 +127,8 @@ pub(crate) struct Disk {
     retired: AtomicBool,
     reads: AtomicU64,
     damage: Damage,
+    /// After a swap, background compaction waits until the tables take this much.
+    pub(crate) compacts_from_bytes: AtomicU64,
     /// While background compaction is paused: the free bytes at which it resumes.
     pub(crate) resume_at_free_bytes: Option<AtomicU64>,
 }
@@ -220,7 +226,7 @@ impl Disk {
         let path = generation_path(dir, generation);
         runs::repair(&path)?;
         let lsm = open_lsm(&path, options)?;
-        Ok(Self {
+        let disk = Self {
             group: options.group,
             compactor: Some(Compactor::new(&lsm)),
             lsm: Some(lsm),
@@ -228,10 +234,13 @@ impl Disk {
             retired: AtomicBool::new(false),
             reads: AtomicU64::new(0),
             damage: Damage::new(dir),
+            compacts_from_bytes: AtomicU64::new(0),
             resume_at_free_bytes: None,
             generation,
             path,
-        })
+        };
+        disk.request_compaction(false);
+        Ok(disk)
     }
 
     /// Closes and opens the LSM, which removes what failed checkpoints and compactions left
@@ -245,6 +254,7 @@ impl Disk {
                     let compacts = self.resume_at_free_bytes.is_none();
                     self.compactor = compacts.then(|| Compactor::new(&lsm));
                     self.lsm = Some(lsm);
+                    self.request_compaction(false);
                     return Ok(());
                 }
                 // A process that is being spawned may still share the lock.
@@ -254,6 +264,18 @@ impl Disk {
                 }
                 Err(error) => return Err(error),
             }
+        }
+    }
+
+    /// Lets the LSM merge checkpoints if it has enough, unless that should wait.
+    fn request_compaction(&self, is_staging: bool) {
+        let follows_swap = self.bytes() < self.compacts_from_bytes.load(Ordering::Relaxed);
+        let may_wait = is_staging || follows_swap || self.has_pruned();
+        if let Some(compactor) = &self.compactor
+            && self.runs() >= if may_wait { POSTPONED_RUNS_MAX } else { 1 }
+        {
+            self.compacts_from_bytes.store(0, Ordering::Relaxed);
+            compactor.request();
         }
     }
 

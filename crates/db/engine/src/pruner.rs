@@ -33,6 +33,10 @@ const LAST_MOVED_PART: u64 = 16;
 /// The part of the dirty limit that an ordinary checkpoint writes.
 const CHECKPOINT_PART: u64 = 8;
 
+/// Up to this size, a background compaction copies most of the data. The checkpoints of a swap must
+/// not start one.
+const COPIED_BYTES_MAX: u64 = 1 << 30;
+
 /// While a pass is due, records move once in this many milliseconds. A backup that waits for the
 /// swap gives up unless it sees progress.
 const MOVE_PAUSE_MS: u64 = 500;
@@ -178,17 +182,21 @@ impl FjallEngine {
     #[inline]
     pub(crate) fn count_moves(&self, State { machine, store, .. }: &State) {
         if machine.moved_bytes() > 0 || machine.remap().is_some() {
-            self.pace_moves(machine, store.data_bytes);
+            self.pace_moves(machine, &store.disk, store.data_bytes);
         }
     }
 
     #[cold]
-    fn pace_moves(&self, machine: &StateMachine, data_bytes: u64) {
+    fn pace_moves(&self, machine: &StateMachine, disk: &Disk, data_bytes: u64) {
         let (moved, remap) = (machine.moved_bytes(), machine.remap().filter(|it| it.has_moves()));
         let bytes_max = (moved > 0).then(|| self.moved_bytes_max(data_bytes, remap));
         let mut progress = self.pruner.shared.progress.lock();
         progress.moved_bytes += moved;
         progress.moved_bytes_max = bytes_max.or(progress.moved_bytes_max);
+        let is_large = progress.moved_bytes >= self.options.outdated_bytes_max.get();
+        if moved > 0 && is_large && data_bytes <= COPIED_BYTES_MAX {
+            disk.compacts_from_bytes.store(2 * data_bytes, Ordering::Relaxed);
+        }
         let until_ms = match remap.filter(|_| progress.is_due()) {
             None => 0,
             // The deletions of a flush may be the only way to get room.

@@ -13,11 +13,6 @@ use crate::yielder::Yielder;
 /// Deadlines that are written between two reads of the clock.
 const YIELD_PERIOD: usize = 64;
 
-/// Up to this many runs, compaction waits for the end of a staged transaction. It would rewrite
-/// chunks that are about to be deleted. Those of 512 MiB and their result take 16 checkpoints.
-/// It also waits for the switch to pruned tables, which it would postpone.
-const STAGING_RUNS_MAX: usize = 24;
-
 /// lsm-tree panics on a stored key of 64 KiB. Those of the deadline index are the longest.
 pub(crate) const STORABLE_KEY_BYTES_MAX: usize =
     u16::MAX as usize - PREFIX_BYTES - size_of::<u64>();
@@ -121,13 +116,7 @@ impl Disk {
         state.map_err(self.failed("write a checkpoint"))?;
         ingestion.finish().map_err(self.failed("finish a checkpoint"))?;
         self.lsm()?.refresh();
-        // Now and then the LSM merges several checkpoints.
-        let may_wait = saved.machine.is_staging() || self.has_pruned();
-        if let Some(compactor) = &self.compactor
-            && !(may_wait && self.runs() < STAGING_RUNS_MAX)
-        {
-            compactor.request();
-        }
+        self.request_compaction(saved.machine.is_staging());
         Ok(Some(saved))
     }
 }

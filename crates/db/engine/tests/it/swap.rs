@@ -79,12 +79,12 @@ impl Pair {
         }
     }
 
-    /// Returns the peak size of the tables that were in use.
+    /// Returns the peak size of all tables.
     fn finish(self, dir: &Path, bytes_max: u64) -> u64 {
         let mut peak = 0;
         eventually("the end of the swap", || {
             self.step();
-            peak = peak.max(self.leader.stats().disk_bytes);
+            peak = peak.max(table_bytes(dir));
             let is_swapping = self.leader.next_deadline().is_some();
             let stats = self.leader.stats();
             !is_swapping && stats.dirty_bytes < 1 << 20 && stats.disk_bytes < bytes_max
@@ -102,7 +102,7 @@ fn a_swap_does_not_double_the_disk_space() {
     let pair = Pair::swapped(dir.path());
     let before = table_bytes(dir.path());
     let peak = pair.finish(dir.path(), before / 4 * 5);
-    assert!(peak < before / 2 * 3, "{peak} after {before} bytes");
+    assert!(peak < before / 4 * 7, "{peak} after {before} bytes");
 }
 
 #[test]
