@@ -1,18 +1,18 @@
 //! The production engine: records in memory, checkpoints in an LSM.
 
+mod sweep;
+
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use kv_core::batch::SweptKeys;
 use kv_core::eviction::{ExpiringKeys, ExpiryCursor};
-use kv_core::machine::{EXPIRE_CHUNK, Sweep};
 use kv_core::once::answer_key;
 use kv_core::value::may_be_hidden;
 use kv_core::{Command, Effects, Recorded, Recording, Reply, SlotSet, Touched};
-use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use stdx::{ByteSize, LogIndex, Term};
 
 use crate::cache::{Cache, evict_after_entry, limit_filters};
@@ -350,81 +350,6 @@ impl FjallEngine {
                 if let Some(replies) = &mut replies {
                     replies.push(reply);
                 }
-            }
-        }
-        Ok(())
-    }
-
-    /// Runs commands one by one, each after the expiry of the keys that it could see.
-    #[cold]
-    fn run_with_backlog(
-        &self,
-        (mut commands, mut sweep): (&[u8], Sweep),
-        changes: &mut Recording,
-        mut replies: Option<&mut Vec<Reply>>,
-    ) -> Result<(), EngineError> {
-        let mut limit = ReplyLimit::default();
-        while !commands.is_empty() {
-            let command = Command::decode(&mut commands).map_err(EngineError::Entry)?;
-            let mut state = self.state.write();
-            let reply = loop {
-                let State { machine, store, .. } = &mut *state;
-                let table = &mut Recorded { table: store, changes };
-                let expired = machine.expire_for(table, &command)?;
-                self.expired.fetch_add(expired as u64, Ordering::Relaxed);
-                if expired < EXPIRE_CHUNK {
-                    break machine.execute(table, &command, replies.is_some())?;
-                }
-                RwLockWriteGuard::bump(&mut state);
-            };
-            if let Some(replies) = &mut replies {
-                replies.push(reply);
-                limit.enforce(replies);
-            }
-        }
-        let state = self.state.write();
-        state.machine.extend_sweep(&mut sweep);
-        self.sweep(state, &mut sweep, changes)
-    }
-
-    /// Advances the time and removes expired records. Returns the entry's commands, and its
-    /// finished sweep.
-    fn begin<'p>(
-        &self,
-        payload: &'p [u8],
-        changes: &mut Recording,
-    ) -> Result<(&'p [u8], Sweep), EngineError> {
-        let (mut state, mut sweep) = (self.state.write(), Sweep::of(payload));
-        let live = &mut *state;
-        live.is_applying = true;
-        let commands = live.machine.begin(&live.store, payload)?;
-        for (nth, key) in (1..).zip(SweptKeys::of(payload).into_iter().flat_map(SweptKeys::keys)) {
-            let live = &mut *state;
-            let mut table = Recorded { table: &mut live.store, changes };
-            let was_due = live.machine.sweep_key(&mut table, key)?;
-            self.expired.fetch_add(was_due.into(), Ordering::Relaxed);
-            if nth % EXPIRE_CHUNK == 0 {
-                RwLockWriteGuard::bump(&mut state);
-            }
-        }
-        self.sweep(state, &mut sweep, changes)?;
-        Ok((commands, sweep))
-    }
-
-    /// Finishes a sweep, letting readers in between.
-    fn sweep(
-        &self,
-        mut state: RwLockWriteGuard<'_, State>,
-        sweep: &mut Sweep,
-        changes: &mut Recording,
-    ) -> Result<(), EngineError> {
-        while !sweep.is_done() {
-            let live = &mut *state;
-            let mut table = Recorded { table: &mut live.store, changes };
-            let expired = live.machine.sweep(&mut table, sweep)?;
-            self.expired.fetch_add(expired as u64, Ordering::Relaxed);
-            if !sweep.is_done() {
-                RwLockWriteGuard::bump(&mut state);
             }
         }
         Ok(())

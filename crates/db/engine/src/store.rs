@@ -13,6 +13,7 @@
 mod answers;
 mod changed;
 mod in_place;
+mod saved_replies;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +21,6 @@ use std::sync::Arc;
 use kv_core::collections::is_reserved;
 use kv_core::database::Counts;
 use kv_core::layout::split_value;
-use kv_core::once::may_be_answer;
 use kv_core::table::{KeyRange, Uncached};
 use kv_core::{
     Kind, ListPage, ListQuery, Meta, Patch, Record, SlotSet, Splice, StateMachine, Table,
@@ -45,9 +45,6 @@ use crate::slot_removal::SlotRemoval;
 use crate::slots::{Located, Slots};
 use crate::snapshot_images::SnapshotImages;
 use crate::summary::Summary;
-
-/// Reading a deadline from disk takes about as long as visiting this many entries in memory.
-const INDEX_READ_COST: u64 = 16;
 
 /// The status of a checkpoint.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -165,21 +162,6 @@ impl Store {
             + self.deadlines.memory_bytes()
             + self.index.memory_bytes()
             + self.disk.memory_bytes()
-    }
-
-    /// Turns the recent replies into ordinary records.
-    pub(crate) fn settle_answers(&mut self) {
-        for (key, meta, value) in std::mem::take(&mut self.recent_replies).iter() {
-            self.write(Located::new(key), value, |_| meta);
-        }
-    }
-
-    /// Replicas differ in which replies are recent, and must expire records in the same order.
-    #[inline]
-    fn settle_due_answers(&mut self, now_ms: u64) {
-        if self.recent_replies.earliest_ms().is_some_and(|it| it <= now_ms) {
-            self.settle_answers();
-        }
     }
 
     /// Must be called before a record changes.
@@ -533,26 +515,8 @@ impl Table for Store {
         Ok(self.counts.of_databases(self.count(), excluded))
     }
 
-    /// Every saved reply has a deadline, so the records on disk need not be scanned.
     fn answer_keys(&mut self) -> Result<Vec<Box<[u8]>>, EngineError> {
-        let mut keys: Vec<Box<[u8]>> = if self.answers.count == 0 {
-            Vec::new()
-        } else if self.complete && self.resident_keys < INDEX_READ_COST * self.deadlines.count() {
-            let entries = self.slots.iter().flat_map(crate::slots::Slot::iter);
-            entries.map(Entry::key).filter(|key| may_be_answer(key)).map(Box::from).collect()
-        } else {
-            let mut keys = Vec::new();
-            self.deadlines.for_each(&self.disk, u64::MAX, |key| {
-                let found = may_be_answer(key).then(|| self.find(Located::new(key))).transpose()?;
-                keys.extend(
-                    found.flatten().filter(|it| it.meta.kind == Kind::Answer).map(|_| key.into()),
-                );
-                Ok((keys.len() as u64) < self.answers.count)
-            })?;
-            keys
-        };
-        keys.extend(self.recent_replies.iter().map(|(key, ..)| Box::from(key)));
-        Ok(keys)
+        self.saved_reply_keys()
     }
 
     fn put(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) -> Result<(), EngineError> {

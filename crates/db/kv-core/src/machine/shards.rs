@@ -349,10 +349,6 @@ impl Shards {
         Some((held, lock))
     }
 
-    fn has_locks(&self) -> bool {
-        !self.keys.is_empty() || self.has_slot_locks() || self.stage.is_some()
-    }
-
     /// Clears the served slots when records of other slots are present. Records of an incoming
     /// migration are kept.
     fn clear_here<T: Table>(
@@ -540,16 +536,8 @@ impl StateMachine {
                 Ok(Some(reply))
             }
             Command::Clear => match &self.shards {
-                // Under a lock of the served slots, it keeps the saved replies and can be lazy.
-                Some(shards)
-                    if self.allowance.rules >= Rules::Level12
-                        && !shards.has_locks()
-                        && !shards.in_flight.is_empty() =>
-                {
-                    let lock = SlotLock { slots: shards.here.clone(), request: Box::default() };
-                    let clear =
-                        Transaction { then: vec![Command::Clear], ..Transaction::default() };
-                    lock.run(self, table, &clear).map(|_| Some(Reply::Ok))
+                Some(shards) if self.clears_under_lock(shards) => {
+                    self.clear_under_lock(table, shards.here.clone()).map(Some)
                 }
                 Some(shards) => shards.clear_here(table, self.versions.as_mut()),
                 None => Ok(None),

@@ -147,7 +147,7 @@ impl Host for Shell {
     }
 
     fn take_swept_keys(&mut self) -> Option<Vec<Box<[u8]>>> {
-        self.sweeper.take_keys(&self.replica)
+        self.sweeper.take_keys(self.replica.time.now_ms())
     }
 
     fn pauses_moves(&self) -> bool {
@@ -263,13 +263,15 @@ pub(crate) fn on_replica(raft: Raft, replica: Arc<Replica>) -> Group {
         log_keep: node.log_keep.get(),
         mark_bytes: MARK_BYTES,
     };
+    let (engine, io_pool) = (Arc::clone(&replica.engine), Arc::clone(&replica.node.io_pool));
+    let sweeper = Sweeper::new(engine, io_pool, node.threads.io);
     let shell = Shell {
         replica,
         notes: Vec::new(),
         commit_shown: LogIndex::ZERO,
         replies: ReplyBatch::new(),
         task_time: Duration::ZERO,
-        sweeper: Sweeper::default(),
+        sweeper,
         remap_version: None,
     };
     Group::new(shell.replica.group, raft, config, shell)

@@ -6,10 +6,10 @@
 use core::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
 
-use engine::{Fetch, SweepCursor};
+use engine::{Engine, Fetch, SweepCursor};
 use parking_lot::Mutex;
 
-use crate::node::replica::Replica;
+use crate::node::pool::Pool;
 
 /// A round ends once its records take this much of the caches, which must keep them for its tick.
 const ROUND_BYTES_MAX: usize = 6 << 20;
@@ -23,8 +23,14 @@ const JOB_FETCHES_MAX: usize = 4;
 type Keys = Vec<Box<[u8]>>;
 
 /// The rounds of one group.
-#[derive(Default)]
-pub(super) struct Sweeper(Arc<Mutex<State>>);
+#[derive(Clone)]
+pub(super) struct Sweeper {
+    engine: Arc<dyn Engine>,
+    pool: Arc<Pool>,
+    /// The most threads of the pool that a round uses.
+    threads: usize,
+    state: Arc<Mutex<State>>,
+}
 
 enum State {
     Idle(SweepCursor),
@@ -41,8 +47,7 @@ impl Default for State {
 
 /// It ends when the last of its jobs drops it.
 struct Round {
-    replica: Arc<Replica>,
-    state: Arc<Mutex<State>>,
+    sweeper: Sweeper,
     cursor: SweepCursor,
     keys: Option<Keys>,
     /// One for each key. Those before `next` have begun.
@@ -52,9 +57,13 @@ struct Round {
 }
 
 impl Sweeper {
+    pub(super) fn new(engine: Arc<dyn Engine>, pool: Arc<Pool>, io_threads: usize) -> Self {
+        Self { engine, pool, threads: io_threads.div_ceil(2), state: Arc::default() }
+    }
+
     /// See [`group_core::Host::take_swept_keys`].
-    pub(super) fn take_keys(&self, replica: &Arc<Replica>) -> Option<Keys> {
-        let mut state = self.0.lock();
+    pub(super) fn take_keys(&self, now_ms: u64) -> Option<Keys> {
+        let mut state = self.state.lock();
         match core::mem::replace(&mut *state, State::Running) {
             State::Running => {}
             State::Ended(cursor, keys) => {
@@ -64,8 +73,7 @@ impl Sweeper {
             State::Idle(cursor) => {
                 drop(state);
                 let round = Round {
-                    replica: Arc::clone(replica),
-                    state: Arc::clone(&self.0),
+                    sweeper: self.clone(),
                     cursor,
                     keys: Some(Vec::new()),
                     fetches: Vec::new(),
@@ -73,7 +81,7 @@ impl Sweeper {
                     bytes: AtomicUsize::new(0),
                 };
                 // A round that is refused ends without keys, and a later tick starts another.
-                drop(replica.node.io_pool.submit(Box::new(move || round.begin())));
+                drop(self.pool.submit(Box::new(move || round.begin(now_ms))));
             }
         }
         Some(Vec::new())
@@ -81,10 +89,10 @@ impl Sweeper {
 }
 
 impl Round {
-    fn begin(mut self) {
-        let replica = Arc::clone(&self.replica);
-        let Some(records) = replica.engine.cold_records() else { return };
-        self.keys = self.cursor.list(records, replica.time.now_ms()).unwrap_or_else(|error| {
+    fn begin(mut self, now_ms: u64) {
+        let engine = Arc::clone(&self.sweeper.engine);
+        let Some(records) = engine.cold_records() else { return };
+        self.keys = self.cursor.list(records, now_ms).unwrap_or_else(|error| {
             // An ordinary sweep meets the same error, and reports it.
             tracing::debug!("cannot list the records to sweep: {error}");
             None
@@ -96,19 +104,19 @@ impl Round {
             fits
         });
         self.fetches = records.plan_removals(keys);
-        let threads = self.fetches.len().min(replica.node.config.threads.io.div_ceil(2));
+        let threads = self.fetches.len().min(self.sweeper.threads);
         core::iter::repeat_n(Arc::new(self), threads).for_each(Self::queue);
     }
 
     fn queue(self: Arc<Self>) {
-        let pool = Arc::clone(&self.replica.node.io_pool);
+        let pool = Arc::clone(&self.sweeper.pool);
         // A job that is refused ends the round early.
         drop(pool.submit(Box::new(move || self.run())));
     }
 
     fn run(self: Arc<Self>) {
         for _ in 0..JOB_FETCHES_MAX {
-            let Some(records) = self.replica.engine.cold_records() else { return };
+            let Some(records) = self.sweeper.engine.cold_records() else { return };
             if self.bytes.load(Ordering::Relaxed) >= ROUND_BYTES_MAX {
                 return;
             }
@@ -132,6 +140,7 @@ impl Drop for Round {
         if let Some(keys) = &mut self.keys {
             keys.truncate(count);
         }
-        *self.state.lock() = State::Ended(core::mem::take(&mut self.cursor), self.keys.take());
+        *self.sweeper.state.lock() =
+            State::Ended(core::mem::take(&mut self.cursor), self.keys.take());
     }
 }

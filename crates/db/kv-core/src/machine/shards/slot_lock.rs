@@ -15,10 +15,12 @@ use crate::limits::{PART_NAME_BYTES_MAX, REQUEST_NAME_BYTES_MAX};
 use crate::listing::{ListPage, ListQuery};
 use crate::machine::StateMachine;
 use crate::once::name_in;
-use crate::reply::ReplyError;
+use crate::reply::{Reply, ReplyError};
+use crate::rules::Rules;
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::table::{KeyRange, Patch, Record, Table, Uncached};
+use crate::transaction::Transaction;
 use crate::value::{Kind, Meta};
 use crate::wire::{DecodeError, put_number, put_string, take_number, take_string};
 
@@ -34,6 +36,10 @@ pub(super) struct SlotLock {
 impl Shards {
     pub(in crate::machine) fn has_slot_locks(&self) -> bool {
         !self.slot_locks.is_empty()
+    }
+
+    pub(super) fn has_locks(&self) -> bool {
+        !self.keys.is_empty() || self.has_slot_locks() || self.stage.is_some()
     }
 
     pub(in crate::machine) fn has_prepared_matching(&self) -> bool {
@@ -102,6 +108,23 @@ impl Shards {
 }
 
 impl StateMachine {
+    /// Whether a `Clear` beside migrating slots runs as under a lock of the served ones, where it
+    /// keeps the saved replies and can be lazy.
+    pub(super) fn clears_under_lock(&self, shards: &Shards) -> bool {
+        self.allowance.rules >= Rules::Level12
+            && !shards.has_locks()
+            && !shards.in_flight.is_empty()
+    }
+
+    pub(super) fn clear_under_lock<T: Table>(
+        &mut self,
+        table: &mut T,
+        slots: SlotSet,
+    ) -> Result<Reply, T::Error> {
+        let clear = Transaction { then: vec![Command::Clear], ..Transaction::default() };
+        SlotLock { slots, request: Box::default() }.run(self, table, &clear).map(|_| Reply::Ok)
+    }
+
     /// The slots outside `slots` that may have records here: served ones, and migrating ones.
     pub(crate) fn foreign_slots(&self, slots: &SlotSet) -> SlotSet {
         let mut foreign = self.slots().cloned().unwrap_or_else(SlotSet::all);
