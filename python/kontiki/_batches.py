@@ -909,22 +909,17 @@ class Task:
         (directory / "files.json").write_text(json.dumps(files))
 
     def collect(self, results: Iterable[pa.Table | None]) -> None:
-        """Writes the reducer's results. They wait on disk if large, as the last may widen them."""
+        """Writes the reducer's results, which wait in a file because the last may widen them.
+
+        In memory, even a small result could keep the whole batch that it shares a column with.
+        """
         agreement = schemas.Agreement()
-        held: list[pa.Table] = []
-        size = 0
         with tempfile.TemporaryFile(dir=".") as spill:
             for table in (self.finished(result) for result in results if result is not None):
                 agreement.add(table)
-                if size < self.batch_bytes:
-                    held.append(table)
-                    size += table.nbytes
-                else:
-                    _write_table(spill, 0, table)
+                _write_table(spill, 0, table)
             spill.seek(0)
-            spilled = (table for _, table in _read_tables(pipes.read_frames(spill)))
-            first = (held.pop(0) for _ in range(len(held)))
-            self.write(itertools.chain(first, spilled), agreement)
+            self.write((it for _, it in _read_tables(pipes.read_frames(spill))), agreement)
 
     def recast(self, directory: Path) -> None:
         """Writes this task's earlier result again, in the schema of all reduce tasks."""

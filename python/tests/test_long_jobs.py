@@ -12,6 +12,7 @@ import signal
 import subprocess
 import sys
 import time
+import tracemalloc
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -258,6 +259,25 @@ class Calls(Job):
         found = self.job(memory, input=path, batch_bytes=4 << 20, workers=1, options=[]).to_pydict()
         self.assertEqual(sum(found["rows"]), len(table))
         self.assertLess(max(found["worker"] + found["arrow"]), 64 << 20, found)
+
+    def test_a_narrow_result_does_not_keep_its_wide_batch_in_memory(self) -> None:
+        count = 48 << 10
+        blobs = pa.py_buffer(np.random.default_rng(1).bytes(count << 10))
+        column = pa.Array.from_buffers(pa.binary(1_024), count, [None, blobs])
+        self.parquet("wide", id=np.arange(count), blob=column)
+
+        def ids(rows: pa.Table) -> Any:
+            if not tracemalloc.is_tracing():
+                tracemalloc.start()
+            held, _ = tracemalloc.get_traced_memory()
+            return {"id": rows["id"], "held": np.full(len(rows), held)}
+
+        arguments = dict(partition_by="id", reduces=1, batch_bytes=4 << 20, options=ONCE[1:])
+        found = self.job(None, ids, **arguments)
+        self.assertEqual(len(found), count)
+        # The first call's result imports modules.
+        held = found["held"].unique().to_numpy()[1:]
+        self.assertLess(held.max() - held.min(), 16 << 20)
 
     def test_a_call_that_computes_outlasts_the_task_timeout(self) -> None:
         def compute(rows: pa.Table) -> Any:
