@@ -95,6 +95,27 @@ def _read_tables(frames: Frames, stride: int = 1) -> Iterator[Part]:
         yield number // stride, pa.ipc.open_stream(data).read_all()
 
 
+def _joined(parts: Iterable[Part]) -> Iterator[Part]:
+    """Joins small neighbors, so that dividing them again and again does not leave single rows."""
+    for (number, _), run in itertools.groupby(parts, lambda it: (it[0], it[1].schema)):
+        for table in _coalesced((it for _, it in run), pipes.FRAME_BYTES):
+            yield number, table
+
+
+def _coalesced(tables: Iterable[pa.Table], size_min: int) -> Iterator[pa.Table]:
+    """Joins tables of one schema until they have this many bytes."""
+    held: list[pa.Table] = []
+    size = 0
+    for table in tables:
+        held.append(table)
+        size += table.nbytes
+        if size >= size_min:
+            yield pa.concat_tables(held)
+            held, size = [], 0
+    if held:
+        yield pa.concat_tables(held)
+
+
 def _arrow_type(planned: dict[str, Any], kind: str = "text") -> pa.DataType:
     match name := planned["name"]:
         case "inferred":
@@ -842,7 +863,8 @@ class Task:
             empty: dict[int, pa.Table] = {}
             # A few hashes of each file's keys. A file with only one cannot be divided.
             seen: list[set[int]] = [set() for _ in files]
-            for number, table in itertools.chain((held.pop(0) for _ in range(len(held))), parts):
+            first = (held.pop(0) for _ in range(len(held)))
+            for number, table in _joined(itertools.chain(first, parts)):
                 keys = self.keys[number]
                 if len(table) or number not in empty:
                     empty[number] = pa.Table.from_batches([], table.schema)
@@ -917,7 +939,9 @@ class Task:
         with tempfile.TemporaryFile(dir=".") as spill:
             for table in (self.finished(result) for result in results if result is not None):
                 agreement.add(table)
-                _write_table(spill, 0, table)
+                if len(table):
+                    # The copy has one chunk. Small chunks take far more memory than their rows.
+                    _write_table(spill, 0, partition(table, [], 1)[0])
             spill.seek(0)
             self.write((it for _, it in _read_tables(pipes.read_frames(spill))), agreement)
 
@@ -936,22 +960,11 @@ class Task:
         agreement.add(self.finished(pa.table({})))
         schema, file, rows = agreement.schema, pipes.OutputFile(self.out), 0
         with pq.ParquetWriter(file, schema) as writer:
-            for table in self.coalesced(schemas.conform(it, schema) for it in tables if len(it)):
+            conformed = (schemas.conform(it, schema) for it in tables if len(it))
+            # Each small table would become a row group.
+            for table in _coalesced(conformed, self.batch_bytes):
                 writer.write_table(table, DECODED_ROWS_MAX)
                 pipes.write_frame(self.out, len(table), b"")
                 rows += len(table)
             writer.add_key_value_metadata({schemas.EVIDENCE: agreement.evidence()})
         return file.size, rows
-
-    def coalesced(self, tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
-        """Joins small tables, which would each become a row group."""
-        held: list[pa.Table] = []
-        size = 0
-        for table in tables:
-            held.append(table)
-            size += table.nbytes
-            if size >= self.batch_bytes:
-                yield pa.concat_tables(held)
-                held, size = [], 0
-        if held:
-            yield pa.concat_tables(held)

@@ -279,6 +279,18 @@ class Calls(Job):
         held = found["held"].unique().to_numpy()[1:]
         self.assertLess(held.max() - held.min(), 16 << 20)
 
+    def test_dividing_a_partition_twice_leaves_no_tiny_chunks(self) -> None:
+        for name in range(40):
+            self.parquet(f"{name}", id=np.arange(1_000) + 1_000 * name)
+
+        def chunks(rows: pa.Table) -> Any:
+            return {"rows": [len(rows)], "chunks": [rows["id"].num_chunks]}
+
+        arguments = dict(partition_by="id", reduces=1, batch_bytes=10_000, options=ONCE[1:])
+        found = self.job(None, chunks, **arguments).to_pydict()
+        self.assertEqual((sum(found["rows"]), len(found["rows"])), (40_000, 256))
+        self.assertLessEqual(max(found["chunks"]), 2)
+
     def test_a_call_that_computes_outlasts_the_task_timeout(self) -> None:
         def compute(rows: pa.Table) -> Any:
             # A child does the work, so the function's own thread is as idle as one that hangs.
