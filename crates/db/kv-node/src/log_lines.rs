@@ -316,7 +316,7 @@ fn effect(name: &[u8], record: Option<&Stored<'_>>) -> String {
     let until = match (record.expires_ms, record.counted_from_ms) {
         (0, _) => Expiry::Clear,
         (_, 0) => Expiry::Keep,
-        (end, start) => Expiry::Set(Deadline::After(end.saturating_sub(start))),
+        (end, start) => Expiry::Set(Deadline::After(end.saturating_sub(start).cast_signed())),
     };
     let until = expiry(until, " (with an expiry)", "");
     match record.kind {

@@ -74,7 +74,7 @@ impl ReplicaHandle {
         self.node().shards.was_sharded()
     }
 
-    /// Whether keys are in several groups. Then [`Self::view`] has only some of them.
+    /// Whether keys are in several groups. Then this replica has only some of them.
     pub(crate) fn is_sharded(&self) -> bool {
         self.node().shards.is_sharded()
     }

@@ -77,7 +77,7 @@ impl ReplicaHandle {
         is_proven
     }
 
-    /// Waits until [`Self::view`] is fresh enough for a read that has just arrived. It is then
+    /// Waits until this replica is fresh enough for a read that has just arrived. It is then
     /// linearizable.
     ///
     /// # Errors
