@@ -273,6 +273,13 @@ impl Walk {
         self.cursor
     }
 
+    /// Whether a scan that returns this cursor has passed all of the walk's slots. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn ends_at(&self, next: u64) -> bool {
+        next == 0 || self.position_from(next).is_none()
+    }
+
     /// Writes the reply of a complete walk.
     pub fn write(&self, out: &mut Encoder<'_>) {
         match self.listing.goal {
@@ -371,15 +378,17 @@ impl Walk {
 
     /// Moves to the first listed slot at or after a cursor, or ends the walk if there is none.
     fn seek(&mut self, from: Option<u64>) {
-        let position = from.and_then(|cursor| {
-            let mut slots = slot_of_cursor(cursor)?..SLOT_COUNT;
-            let slot = slots.find(|slot| self.slots.contains(*slot))?;
-            Some(cursor.max(cursor_of_slot(slot)))
-        });
+        let position = from.and_then(|cursor| self.position_from(cursor));
         if position.is_none() && core::mem::take(&mut self.may_wrap) {
             return self.seek(Some(0));
         }
         self.cursor = position.unwrap_or(0);
         self.is_done = position.is_none();
+    }
+
+    fn position_from(&self, cursor: u64) -> Option<u64> {
+        let mut slots = slot_of_cursor(cursor)?..SLOT_COUNT;
+        let slot = slots.find(|slot| self.slots.contains(*slot))?;
+        Some(cursor.max(cursor_of_slot(slot)))
     }
 }

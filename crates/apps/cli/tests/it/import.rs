@@ -201,7 +201,7 @@ fn whatever_is_left_out_or_differs_is_named() {
     let cluster = Cluster::start(&dir.path("cluster"), 1);
     source.run(
         "SELECT 19|SET far v|SELECT 0|SETRANGE long 17000000 v\
-         |EVAL return(redis.call('rpush','huge',redis.call('get','long'))) 0|MSET string v gone v timed v\
+         |EVAL return(redis.call('sadd','huge',redis.call('get','long'))) 0|MSET string v gone v timed v\
          |RPUSH list a|SADD set a|ZADD zset 1 a|HSET hash f v|XADD stream 1 f v\
          |XGROUP CREATE stream g 0|XREADGROUP GROUP g c STREAMS stream >",
     );

@@ -463,7 +463,7 @@ impl Host {
                 return Ok(Ok(()));
             };
             let mut reply = self.node().read_listing(&read, name)?;
-            add_writes(&self.overlay, self.database, &read, &mut reply);
+            add_writes(&self.overlay, self.database, &walk, &read, &mut reply);
             drop(read);
             if let Err(error) = walk.feed(&reply, &is_visible) {
                 return Ok(Err(error));

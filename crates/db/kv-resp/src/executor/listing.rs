@@ -2,14 +2,21 @@
 //! writes into their replies.
 
 use bytes::Bytes;
+use kv_commands::Walk;
 use kv_core::database::split;
 use kv_core::glob::Glob;
 use kv_core::overlay::Overlay;
 use kv_core::view::key_only;
 use kv_core::{Command, Reply};
 
-/// Corrects the reply to one read of a [`kv_commands::Walk`] in a database.
-pub(super) fn add_writes(overlay: &Overlay, database: u8, read: &Command<'_>, reply: &mut Reply) {
+/// Corrects the reply to one read of a walk in a database.
+pub(super) fn add_writes(
+    overlay: &Overlay,
+    database: u8,
+    walk: &Walk,
+    read: &Command<'_>,
+    reply: &mut Reply,
+) {
     let written = || overlay.written_keys().filter(|it| split(it.0).0 == database);
     let parts = match reply {
         Reply::Transaction(done) => &mut done.replies[..],
@@ -22,7 +29,7 @@ pub(super) fn add_writes(overlay: &Overlay, database: u8, read: &Command<'_>, re
             *count += changes.sum::<i64>();
             return;
         }
-        (_, [Reply::Version(next), Reply::Listing(page)]) => (*next == 0, page),
+        (_, [Reply::Version(next), Reply::Listing(page)]) => (walk.ends_at(*next), page),
         (_, [Reply::Listing(page)]) => (true, page),
         _ => return,
     };

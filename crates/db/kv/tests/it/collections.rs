@@ -166,7 +166,8 @@ async fn a_collection_migrates_while_it_is_written_and_is_restored_from_a_backup
     assert_fields(&new.handle(), count).await;
     assert_eq!(run(&new.handle(), &Command::Count).await, Reply::Integer(2));
     assert_eq!(run(&new.handle(), &Command::Clear).await, Reply::Ok);
-    assert_eq!(back_up(&new.client).await.count, 0);
+    // No page is left. The restore's outcome is a saved reply, which a flush keeps.
+    assert_eq!(back_up(&new.client).await.count, 1);
 }
 
 fn refusal(name: &str) -> String {

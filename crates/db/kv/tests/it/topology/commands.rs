@@ -331,7 +331,7 @@ impl Model {
 }
 
 /// Whether a command returns key names from the whole keyspace.
-fn is_listing(name: &str) -> bool {
+pub(super) fn is_listing(name: &str) -> bool {
     matches!(name, "keys" | "scan" | "randomkey") || name.ends_with("keysinslot")
 }
 

@@ -89,6 +89,25 @@ impl Model {
         }
     }
 
+    /// The last version of every key that has existed.
+    pub(super) fn versions(&self) -> BTreeMap<Bytes, u64> {
+        let stored = self.records.iter().map(|(key, record)| (key.clone(), record.version));
+        self.deleted.clone().into_iter().chain(stored).collect()
+    }
+
+    /// Notes that all writes to a key since these versions may have been stored as one.
+    pub(super) fn merge_writes(&mut self, versions: &BTreeMap<Bytes, u64>) {
+        let before = |key: &Bytes| versions.get(key).copied().unwrap_or(0);
+        for (key, record) in &mut self.records {
+            if record.version > before(key) + 1 {
+                (record.version, record.is_version_exact) = (before(key) + 1, false);
+            }
+        }
+        for (key, version) in &mut self.deleted {
+            *version = before(key).min(*version);
+        }
+    }
+
     /// Writes a key, or deletes it if its deadline has passed.
     pub(super) fn put(&mut self, key: &Bytes, value: Bytes, deadline_ms: Option<i64>) {
         if deadline_ms.is_some_and(|it| it <= now_ms()) {

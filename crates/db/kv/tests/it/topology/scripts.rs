@@ -336,7 +336,7 @@ async fn errors_limits_watches_and_permissions() {
     let deployment = Deployment::start(Shape::OneNode, Transport::Plain).await;
     let client = &mut connect(&deployment, 0).await;
     let huge = "EVAL|local text = ('x'):rep(6e6) redis.call('set', 'big1', text)
-        for i = 1, 6 do redis.call('publish', 'news', text) end|0";
+        for i = 1, 7 do redis.call('publish', 'news', text) end|0";
     let set = "EVAL|return redis.call('set', ARGV[1], 1)|0|";
     let (mine, theirs) = (format!("{set}mine"), format!("{set}theirs"));
     let elsewhere = "EVAL|redis.call('select', 2) return redis.call('incr', 'db')|0";
@@ -357,6 +357,8 @@ async fn errors_limits_watches_and_permissions() {
             &["EVAL|return tostring(redis.call('xread', 'block', 0, 'streams', 's', '$'))|0"],
             "false",
         ),
+        (&["EVAL|for i = 1, 999 do redis.call('set', 'k' .. i, 1) end|0", "EXISTS b"], ":0"),
+        (&["MULTI", "SET b 1", "CLUSTER COUNTKEYSINSLOT 3300", "EXEC"], "*2 +OK :1"),
         (&["EVAL|return 1|2|k"], "greater than number of args"),
         (&["WATCH k", "INCR k", "MULTI", &mine, "EXEC", "EXISTS mine"], ":0"),
         (&["WATCH k", "MULTI", &mine, "PING", "EXEC"], "*2 +OK +PONG"),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use resp::Value;
 
-use super::commands::{lock_name, lock_ttl, wrong_arity};
+use super::commands::{is_listing, lock_name, lock_ttl, wrong_arity};
 use super::expect::{Expect, is_error};
 use super::model::{MIB, Model, OWNER_BYTES_MAX, TOKEN_BYTES_MAX, VALUE_BYTES_MAX, parse_integer};
 use super::table::{CommandTable, Request, server_reply};
@@ -203,11 +203,19 @@ impl<'a> Session<'a> {
         if may_refuse && costs.sum::<usize>() > READ_KEYS_MAX && is_operation_limit(found) {
             return Expect::Error("ERR");
         }
+        let may_run_as_script = commands().any(|it| {
+            is_listing(&it.name) || matches!(&it.name[..], "object|idletime" | "object|freq")
+        });
         self.guarded(prefixes, found, |session| {
             if watched.iter().any(|(key, version)| session.model.version(key) != *version) {
                 return Expect::NULL;
             }
-            Expect::Array(session.run_queued(requests, found))
+            let versions = may_run_as_script.then(|| session.model.versions());
+            let replies = session.run_queued(requests, found);
+            if let Some(versions) = versions {
+                session.model.merge_writes(&versions);
+            }
+            Expect::Array(replies)
         })
     }
 
