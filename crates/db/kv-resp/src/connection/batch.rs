@@ -45,6 +45,8 @@ pub(super) struct Budget {
     added: usize,
     /// The batch has one command, which may need the executor: see [`Self::admits`].
     is_alone: bool,
+    /// The batch before it was such a command, and so may have written a large value.
+    follows_alone: bool,
     /// No write may follow: a read may have to run again to stream its reply, or there are too
     /// many reads for the log.
     is_sealed: bool,
@@ -214,12 +216,13 @@ impl Connection {
         } else {
             read.commands(command.spec, &request, placement(database, command.spec))
         };
-        // In strict order, a read of unknown size cannot run again after a later write.
+        // In strict order, a read of unknown size cannot run again after a later write. This
+        // node's replica may lag, so it does not prove that a collection or a new value is small.
+        let may_have_grown = self.budget.follows_alone
+            || command.spec.op.is_some() && !command.spec.flags.has(Flags::FAST);
+        let is_remote = |key| database.reads(Freshness::Any).is_remote(key);
         let is_unknown = self.frontend.order == Order::Strict
-            && command
-                .spec
-                .keys_of(&request)
-                .any(|it| database.reads(Freshness::Any).is_remote(it));
+            && (view.is_none() && may_have_grown || command.spec.keys_of(&request).any(is_remote));
         self.budget.is_sealed |=
             self.budget.reads >= limits::READS_BEHIND_WRITES_MAX || may_be_streamed || is_unknown;
         let local = view.zip(reads.as_ref().ok());
@@ -253,7 +256,7 @@ impl Connection {
         let began = Instant::now();
         let batch = core::mem::take(&mut self.batch);
         let Budget { is_alone, window, .. } = core::mem::take(&mut self.budget);
-        self.reads_at_leader = false;
+        (self.budget.follows_alone, self.reads_at_leader) = (is_alone, false);
         let own = OwnWrites::begin(&self.frontend, &self.client, self.mode, &batch);
         let has_flush = self.pending.iter().any(flushes);
         let recorder = has_flush.then(|| FlushRecorder::new(&self.frontend, &self.client));
