@@ -265,8 +265,12 @@ fn the_first_screen_and_top_show_a_hot_key_a_huge_hash_and_a_slow_script() {
         });
     }
     browser.expect(&tab, "document.getElementById('nodes').textContent.match(/ %/g)?.length == 3");
-    kill_process(up.children()[2], Signal::KILL).unwrap();
-    browser.see(&tab, "node 3 stopped answering");
+    // Only the loss of a leader causes an election.
+    let leads = |node| format!(r"document.body.innerText.includes('\tnode {node}\t1, 2, 3')");
+    browser.expect(&tab, &format!("{} || {}", leads(2), leads(3)));
+    let node = if browser.ask(&tab, &leads(3)) == true { 3 } else { 2 };
+    kill_process(up.children()[node - 1], Signal::KILL).unwrap();
+    browser.see(&tab, &format!("node {node} stopped answering"));
     browser.see(&tab, "was elected in group");
     check_layout(&mut browser, &tab);
 }
