@@ -29,6 +29,8 @@ pub(crate) struct Work {
     pub(crate) side_files: Arc<side_files::Cache>,
     pub(crate) assignment: Assignment,
     pub(crate) details: Details,
+    /// It runs a program, which a scheduler may signal together with the worker.
+    pub(crate) shares_signals: bool,
     /// For a map.
     pub(crate) reads: Option<MapInput>,
     /// The job's number of maps.

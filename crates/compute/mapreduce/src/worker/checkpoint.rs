@@ -22,7 +22,7 @@ use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
 use crate::spec::rerun_id;
 use crate::worker::attempt::Work;
-use crate::{checkpoint, transfer};
+use crate::{checkpoint, limits, transfer};
 
 /// How much of the start of a CSV file is compared, because its header is in no split's digest.
 const HEADER_BYTES: u64 = 64 << 10;
@@ -34,6 +34,7 @@ pub(super) fn map(
     splits: &[Split],
     run: impl FnOnce() -> Result<MapOutput, TaskError>,
 ) -> Result<MapOutput, TaskError> {
+    let run = || uninterrupted(work, run()?);
     // The next job may allow fewer skipped records.
     let Some(token) = token(work).filter(|_| task.skip.is_empty()) else { return run() };
     let file = task.dir.join(MAP_OUTPUT_FILE);
@@ -56,6 +57,7 @@ pub(super) fn reduce(
     task: &ReduceTask,
     run: impl FnOnce() -> Result<ReduceOutput, TaskError>,
 ) -> Result<ReduceOutput, TaskError> {
+    let run = || uninterrupted(work, run()?);
     // Joining or casting stored results calls no function, so it is cheap to repeat.
     let is_cast = work.details.function.setting(checkpoint::CONTINUES).is_some();
     let Some(token) = token(work).filter(|_| has_reducer(work) && !is_cast) else { return run() };
@@ -78,6 +80,14 @@ pub(super) fn reduce(
     }
     origin.count(Stage::Reduce, &mut output.counters);
     Ok(ReduceOutput { file: task.output.clone(), ..output })
+}
+
+/// Refuses the result of a preempted program, which may exit with 0 and part of its output.
+fn uninterrupted<T>(work: &Work, output: T) -> Result<T, TaskError> {
+    if work.shares_signals {
+        std::thread::sleep(limits::SIGNAL_SPREAD);
+    }
+    if work.cancel.is_cancelled() { Err(TaskError::Cancelled) } else { Ok(output) }
 }
 
 /// `None` if this attempt neither reads nor writes a checkpoint.

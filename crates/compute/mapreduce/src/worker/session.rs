@@ -352,7 +352,7 @@ impl Worker {
                 self.remove_files(&key);
                 Failure::WorkerLost
             }
-            Ok((work, running)) => match self.spawn(key.clone(), work, running.shares_signals) {
+            Ok((work, running)) => match self.spawn(key.clone(), work) {
                 Ok(()) => {
                     self.running.insert(key, running);
                     return;
@@ -440,6 +440,7 @@ impl Worker {
             reads,
             maps: details.maps,
             details,
+            shares_signals: running.shares_signals,
             dir,
             progress: Arc::clone(&running.progress),
             cancel: running.cancel.clone(),
@@ -448,15 +449,16 @@ impl Worker {
         Ok((work, running))
     }
 
-    fn spawn(&self, key: Key, work: Work, shares_signals: bool) -> Result<(), Error> {
-        let news = self.news.0.clone();
+    fn spawn(&self, key: Key, work: Work) -> Result<(), Error> {
+        let (news, shares_signals) = (self.news.0.clone(), work.shares_signals);
         let report = move |ended| {
             // The worker itself has ended if the receiver is gone.
             let _gone = news.blocking_send(FromAttempt::Ended { key, ended });
         };
         let run = move || {
             let ended = execute(work);
-            if shares_signals {
+            // A success has waited already, before its checkpoint was written.
+            if shares_signals && !matches!(ended, Ended::Done(..)) {
                 std::thread::sleep(limits::SIGNAL_SPREAD);
             }
             ended
