@@ -50,7 +50,10 @@ async fn other_groups_answer_while_one_applies_a_long_command() {
     for line in [format!("SET {second} 1"), format!("MSET {second} 2 {third} 2")] {
         assert_eq!(other.call(&line).await, "OK");
     }
-    assert_eq!(other.call(&format!("GET {second}")).await, "2");
+    // `INFO` counts what is applied, and a cross-shard write is acknowledged before that.
+    for key in [&second, &third] {
+        assert_eq!(other.call(&format!("GET {key}")).await, "2");
+    }
     assert!(other.call("INFO").await.contains("db0:keys=3,"));
     for line in ["CLUSTER INFO", "CLUSTER SLOTS", "CLUSTER NODES", "ROLE", "SENTINEL MASTERS"] {
         assert!(!other.call(line).await.contains("ERR"), "{line}");
