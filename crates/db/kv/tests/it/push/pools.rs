@@ -1,6 +1,7 @@
 //! The apply pool and the I/O pool.
 
 use std::sync::mpsc::sync_channel;
+use std::time::{Duration, Instant};
 
 use kv::node::HOME_GROUP;
 use stdx::ByteSize;
@@ -28,6 +29,9 @@ async fn other_groups_answer_while_one_applies_a_long_command() {
     let is_declared = || handle.database().view().system().list(b"doors/resp/").next().is_some();
     site.cluster.until("the RESP address", |_| is_declared()).await;
     assert_eq!(long.call(&format!("SADD {home} a b")).await, "2");
+    // A long command keeps a count of the keys from before it, which may be 20 ms old.
+    let added = Instant::now();
+    site.cluster.until("a new count", |_| added.elapsed() > Duration::from_millis(50)).await;
     let library = "#!lua name=l\nredis.register_function('f', function(keys) \
         return redis.call('get', keys[1]) end)";
     other.send_words(&["FUNCTION", "LOAD", library]).await;
@@ -54,7 +58,8 @@ async fn other_groups_answer_while_one_applies_a_long_command() {
     for key in [&second, &third] {
         assert_eq!(other.call(&format!("GET {key}")).await, "2");
     }
-    assert!(other.call("INFO").await.contains("db0:keys=3,"));
+    let info = other.call("INFO keyspace").await;
+    assert!(info.contains("db0:keys=3,"), "{info}");
     for line in ["CLUSTER INFO", "CLUSTER SLOTS", "CLUSTER NODES", "ROLE", "SENTINEL MASTERS"] {
         assert!(!other.call(line).await.contains("ERR"), "{line}");
     }
