@@ -35,7 +35,7 @@ pub(crate) struct TableSet {
 
 #[derive(Default)]
 struct List {
-    /// Unique in the process, unless the list is empty.
+    /// Unique in the process for these tables, unless there are none.
     number: u64,
     /// The newest run first, each in key order.
     runs: Vec<Vec<Arc<Member>>>,
@@ -146,7 +146,11 @@ impl TableSet {
         for level in version.iter_levels() {
             runs.extend(level.iter().map(|run| run.iter().map(&mut member_of).collect::<Vec<_>>()));
         }
-        let number = NEXT_LIST_NUMBER.fetch_add(1, Ordering::Relaxed);
+        // Every compaction step refreshes, and a new number would discard the results of fetches.
+        let number = match before.has_tables(&runs) {
+            true => before.number,
+            false => NEXT_LIST_NUMBER.fetch_add(1, Ordering::Relaxed),
+        };
         *self.list.write() = Arc::new(List { number, runs });
         let bytes = version.iter_tables().map(|it| it.metadata.file_size).sum();
         self.disk_bytes.store(bytes, Ordering::Relaxed);
@@ -155,6 +159,12 @@ impl TableSet {
 }
 
 impl List {
+    /// Whether `runs` has the same tables in the same order, so that every look-up has the same result.
+    fn has_tables(&self, runs: &[Vec<Arc<Member>>]) -> bool {
+        let id = |member: &Arc<Member>| member.table.id();
+        self.runs.iter().flatten().map(id).eq(runs.iter().flatten().map(id))
+    }
+
     fn get(&self, probe: &Probe<'_>) -> lsm_tree::Result<Option<Slice>> {
         for run in &self.runs {
             let at = run.partition_point(|it| **it.table.metadata.key_range.max() < *probe.key);
