@@ -59,8 +59,9 @@ impl<'a> FjallView<'a> {
         kv_core::Table::count(self.store())
     }
 
-    pub(crate) fn user_bytes(&self) -> u64 {
-        self.store().data_bytes.saturating_sub(self.store().answers.bytes)
+    pub(crate) fn user_bytes(&self, excluded: &SlotSet) -> u64 {
+        let store = self.store();
+        store.data_bytes.saturating_sub(store.answers.bytes + store.slot_bytes.of_slots(excluded))
     }
 
     pub(crate) fn warm(&self, keys: impl Iterator<Item = KeyHash>) {

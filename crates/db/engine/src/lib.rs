@@ -86,6 +86,7 @@ mod rendezvous;
 mod reply_limit;
 mod scan_request;
 mod slim_bytes;
+mod slot_bytes;
 mod slot_removal;
 mod slots;
 mod snapshot;

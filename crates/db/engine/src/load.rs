@@ -21,6 +21,7 @@ use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry, ON_DISK};
 use crate::error::EngineError;
 use crate::key_counts::KeyCounts;
 use crate::options::Options;
+use crate::slot_bytes::SlotBytes;
 use crate::slots::{Slot, Slots};
 use crate::store::{Answers, Store};
 use crate::summary::Summary;
@@ -57,6 +58,7 @@ struct Loaded {
     deadlines: u64,
     keys: u64,
     data_bytes: u64,
+    slot_bytes: SlotBytes,
     answers: Answers,
     is_partial: bool,
 }
@@ -139,6 +141,7 @@ fn read_all(
         summary.answers.bytes += part.answers.bytes;
         summary.answers.pages += part.answers.pages;
         summary.counts.add(&part.counts);
+        summary.slot_bytes.add(&part.slot_bytes);
         deadlines += part.deadlines;
         for (slot, entries) in part.slots {
             *slots.slot_mut(slot) = entries;
@@ -194,6 +197,7 @@ fn load_range(
             loaded.counts.record(slot, key, true);
         }
         loaded.data_bytes += (key.len() + value.len()) as u64;
+        loaded.slot_bytes.change(slot, (key.len() + value.len()) as u64, 0);
         loaded.answers.add(meta, key.len() + value.len());
         if meta.expires_ms != 0 {
             loaded.counts.expiring.record(key, meta, true);

@@ -388,8 +388,9 @@ impl MemoryView<'_> {
         self.state.machine.is_restoring()
     }
 
-    pub(crate) fn user_bytes(&self) -> u64 {
+    pub(crate) fn user_bytes(&self, excluded: &SlotSet) -> u64 {
         let records = self.state.records.by_key.iter().filter(|it| it.1.0.kind != Kind::Answer);
+        let records = records.filter(|((slot, _), _)| !excluded.contains(*slot));
         records.map(|((_, key), (_, value))| (key.len() + value.len()) as u64).sum()
     }
 

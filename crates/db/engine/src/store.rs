@@ -41,6 +41,7 @@ use crate::pin::Pins;
 use crate::pool::discard;
 use crate::prefetch::Prefetches;
 use crate::recent_replies::RecentReplies;
+use crate::slot_bytes::SlotBytes;
 use crate::slot_removal::SlotRemoval;
 use crate::slots::{Located, Slots};
 use crate::snapshot_images::SnapshotImages;
@@ -74,6 +75,7 @@ pub(crate) struct Store {
     pub(crate) keys: u64,
     /// Bytes of their keys and values.
     pub(crate) data_bytes: u64,
+    pub(crate) slot_bytes: SlotBytes,
     /// The hidden records among them.
     pub(crate) answers: Answers,
     /// Further saved replies, which the other fields do not include.
@@ -131,6 +133,7 @@ impl Store {
             replaces_disk: false,
             keys: saved.keys,
             data_bytes: saved.data_bytes,
+            slot_bytes: summary.slot_bytes,
             answers: summary.answers,
             recent_replies: RecentReplies::default(),
             resident_keys,
@@ -376,7 +379,7 @@ impl Store {
         }
         match old {
             Some((old, old_len)) => {
-                self.data_bytes = self.data_bytes + value.len() as u64 - old_len as u64;
+                self.account_bytes(key.slot, value.len(), old_len);
                 self.answers.remove(old, key.bytes.len() + old_len);
                 self.answers.add(meta, key.bytes.len() + value.len());
                 if old.kind.is_hidden() != meta.kind.is_hidden() {
@@ -402,13 +405,19 @@ impl Store {
         self.index.record(key.bytes, expires_ms);
     }
 
+    #[inline]
+    fn account_bytes(&mut self, slot: u16, added: usize, removed: usize) {
+        self.data_bytes = self.data_bytes + added as u64 - removed as u64;
+        self.slot_bytes.change(slot, added as u64, removed as u64);
+    }
+
     fn account_new(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) {
         self.slot_removal.forget(key.slot);
         if !meta.kind.is_hidden() {
             self.record_key(key, Some(meta.expires_ms));
         }
         self.keys += 1;
-        self.data_bytes += (key.bytes.len() + value.len()) as u64;
+        self.account_bytes(key.slot, key.bytes.len() + value.len(), 0);
         self.answers.add(meta, key.bytes.len() + value.len());
         self.counts.expiring.record(key.bytes, meta, true);
         self.move_deadline(key.bytes, 0, meta.expires_ms);
@@ -610,7 +619,7 @@ impl Table for Store {
             self.record_key(key, None);
         }
         self.keys -= 1;
-        self.data_bytes -= (key.bytes.len() + value_len) as u64;
+        self.account_bytes(key.slot, 0, key.bytes.len() + value_len);
         self.answers.remove(meta, key.bytes.len() + value_len);
         self.counts.expiring.record(key.bytes, meta, false);
         self.move_deadline(key.bytes, meta.expires_ms, 0);
@@ -637,7 +646,7 @@ impl Table for Store {
         self.answers = Answers::default();
         self.recent_replies = RecentReplies::default();
         self.slot_removal = SlotRemoval::default();
-        (self.counts, self.index) = Default::default();
+        (self.counts, self.slot_bytes, self.index) = Default::default();
         (self.resident_keys, self.resident_bytes) = (0, 0);
         self.changed = Vec::new();
         self.dirty_bytes = 0;

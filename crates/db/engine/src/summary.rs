@@ -4,9 +4,10 @@
 //! version u8 | applied index | saved replies | their bytes | pages | deadlines | the earliest | key counts
 //! ```
 //!
-//! Numbers are LEB128. Releases without summaries leave the last one behind when they write a
+//! Version 2 adds the bytes of each slot. Numbers are LEB128. Releases without summaries leave the last one behind when they write a
 //! checkpoint, so it counts only if its applied index is that of the group's state.
 
+use kv_core::batch::Rules;
 use kv_core::layout::{put_varint, split_varint};
 use stdx::LogIndex;
 
@@ -14,9 +15,12 @@ use crate::deadlines::Deadlines;
 use crate::disk::{Disk, Saved};
 use crate::error::EngineError;
 use crate::key_counts::KeyCounts;
+use crate::slot_bytes::SlotBytes;
 use crate::store::{Answers, Store};
 
 const VERSION: u8 = 1;
+/// Written from feature level 12 on, so that a rollback before that need not read all records.
+const WITH_SLOT_BYTES: u8 = 2;
 
 /// A store's aggregate data about records that are not in memory.
 #[derive(Debug, Default)]
@@ -24,11 +28,13 @@ pub(crate) struct Summary {
     pub(crate) answers: Answers,
     pub(crate) deadlines: Deadlines,
     pub(crate) counts: KeyCounts,
+    pub(crate) slot_bytes: SlotBytes,
 }
 
 impl Summary {
-    pub(crate) fn encode(store: &Store, applied: LogIndex) -> Vec<u8> {
-        let mut bytes = vec![VERSION];
+    pub(crate) fn encode(store: &Store, applied: LogIndex, rules: Rules) -> Vec<u8> {
+        let version = if rules >= Rules::Level12 { WITH_SLOT_BYTES } else { VERSION };
+        let mut bytes = vec![version];
         for number in [
             applied.get(),
             store.answers.count,
@@ -40,31 +46,38 @@ impl Summary {
             put_varint(&mut bytes, number);
         }
         store.counts.encode(&mut bytes);
+        if version == WITH_SLOT_BYTES {
+            store.slot_bytes.encode(&mut bytes);
+        }
         bytes
     }
 
     /// The summary of the last checkpoint, if it has one of a known version.
     pub(crate) fn read(disk: &Disk, saved: &Saved) -> Result<Option<Self>, EngineError> {
         let stored = disk.summary()?;
-        let Some([VERSION, bytes @ ..]) = stored.as_deref() else {
+        let Some([version @ (VERSION | WITH_SLOT_BYTES), bytes @ ..]) = stored.as_deref() else {
             return Ok(None);
         };
-        let (applied, summary) = Self::decode(bytes).ok_or_else(|| disk.corrupt("the summary"))?;
+        let decoded = Self::decode(*version, bytes, saved.data_bytes);
+        let (applied, summary) = decoded.ok_or_else(|| disk.corrupt("the summary"))?;
         Ok((applied == saved.applied).then_some(summary))
     }
 
-    fn decode(mut bytes: &[u8]) -> Option<(LogIndex, Self)> {
+    fn decode(version: u8, mut bytes: &[u8], data_bytes: u64) -> Option<(LogIndex, Self)> {
         let mut number = || {
             let number;
             (number, bytes) = split_varint(bytes)?;
             Some(number)
         };
         let applied = LogIndex::new(number()?);
-        let summary = Self {
-            answers: Answers { count: number()?, bytes: number()?, pages: number()? },
-            deadlines: Deadlines::unread(number()?, number()?),
-            counts: KeyCounts::decode(&mut number)?,
+        let answers = Answers { count: number()?, bytes: number()?, pages: number()? };
+        let deadlines = Deadlines::unread(number()?, number()?);
+        let counts = KeyCounts::decode(&mut number)?;
+        let slot_bytes = match version {
+            WITH_SLOT_BYTES => SlotBytes::decode(&mut number)?,
+            _ => SlotBytes::estimate(data_bytes, &counts),
         };
+        let summary = Self { answers, deadlines, counts, slot_bytes };
         bytes.is_empty().then_some((applied, summary))
     }
 }

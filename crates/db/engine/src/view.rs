@@ -128,11 +128,11 @@ impl ReadView<'_> {
             .saturating_sub(self.machine().remap().map_or(0, Remap::dropped))
     }
 
-    /// The bytes of all keys, values and pages, without saved replies. Internal.
+    /// The bytes of all keys, values and pages, without saved replies and migrating slots. Internal.
     #[doc(hidden)]
     #[must_use]
     pub fn user_bytes(&self) -> u64 {
-        delegate!(self, source => source.user_bytes())
+        delegate!(self, source => source.user_bytes(&self.migrating()))
     }
 
     /// Whether there are no keys.

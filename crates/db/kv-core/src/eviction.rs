@@ -11,7 +11,8 @@ use core::time::Duration;
 use bytes::Bytes;
 
 pub use self::access::{AccessTable, Usage, hash_key};
-pub use self::size::SizeEstimator;
+#[doc(hidden)]
+pub use self::size::{DataSize, FlushGuard};
 use crate::command::Command;
 use crate::system::{MAXMEMORY, SystemRecords};
 

@@ -96,6 +96,13 @@ impl StateMachine {
         Self { time: ClusterTime::new(now_ms, 0), ..Self::default() }
     }
 
+    /// The rules of the last entry that it has applied since it was opened. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn rules(&self) -> Rules {
+        self.allowance.rules
+    }
+
     /// Prepares an empty state machine for a command that runs outside the log.
     pub(crate) fn at(&mut self, time: ClusterTime, rules: Rules) -> &mut Self {
         (self.time, self.allowance) = (time, Allowance::new(rules));

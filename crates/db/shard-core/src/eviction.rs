@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kv_core::collections::{Call, Op};
 use kv_core::eviction::{
-    Backlog, ExpiringKeys, ExpiryCursor, Limit, Pressure, SAMPLES_PER_VICTIM, Usage, hash_key,
-    is_service_key,
+    Backlog, DataSize, ExpiringKeys, ExpiryCursor, FlushGuard, Limit, Pressure, SAMPLES_PER_VICTIM,
+    Usage, hash_key, is_service_key,
 };
 use kv_core::{Batch, Command, Compare, Meta, Operand, Relation, Reply, Transaction};
 use stdx::{GroupId, Instant, Prng};
@@ -53,8 +53,11 @@ pub struct GroupSize {
     pub group: GroupId,
     /// The index of the last applied entry.
     pub applied: u64,
-    /// See [`kv_core::eviction::SizeEstimator`].
+    /// The size that certainly counts towards the limit.
     pub bytes: u64,
+    /// Further bytes, of which an unknown part belongs to flushed keys. They may be left out of a
+    /// report with cursors.
+    pub doubtful_bytes: u64,
     /// The keys that it serves.
     pub keys: u64,
     /// Those of them that have a deadline.
@@ -142,6 +145,9 @@ pub struct Evictor<H> {
     host: H,
     limit: Limit,
     prng: Prng,
+    size: DataSize,
+    flush: FlushGuard,
+    /// The size that is compared with the limit.
     used_bytes: u64,
     /// `None` until this node has measured as the leader.
     backlog: Option<Backlog>,
@@ -161,6 +167,8 @@ impl<H: EvictionHost> Evictor<H> {
             host,
             limit,
             prng: Prng::from_seed(seed),
+            size: DataSize::default(),
+            flush: FlushGuard::default(),
             used_bytes: 0,
             backlog: None,
             freed_bytes: 0,
@@ -176,19 +184,19 @@ impl<H: EvictionHost> Evictor<H> {
     pub async fn round(&mut self) -> Result<Option<Duration>, H::Error> {
         if !self.host.is_leading() {
             (self.progressed, self.backlog) = (self.host.now(), None);
+            self.flush = FlushGuard::default();
             return Ok(Some(IDLE_PERIOD));
         }
-        let (before, groups) = (self.used_bytes, self.measure(0).await);
+        let (before, groups) = (self.size, self.measure(0).await);
         let eligible = groups.iter().map(|it| self.eligible(it)).sum();
         let stalled = self.host.now().since(self.progressed);
-        let backlog = self.backlog.get_or_insert_with(|| Backlog::new(self.limit, self.used_bytes));
-        backlog.update(self.limit, self.used_bytes, core::mem::take(&mut self.freed_bytes));
-        let pressure = self.limit.pressure(self.used_bytes, *backlog, eligible, stalled);
+        let pressure = self.decide(eligible, stalled);
         self.host.announce(self.limit, pressure, self.used_bytes);
         let excess = self.limit.excess(self.used_bytes);
         if excess == 0 || eligible == 0 {
             self.progressed = self.host.now();
-            return Ok(Some(if before == self.used_bytes { IDLE_PERIOD } else { BUSY_PERIOD }));
+            let is_idle = before == self.size && self.size.doubtful_bytes == 0;
+            return Ok(Some(if is_idle { IDLE_PERIOD } else { BUSY_PERIOD }));
         }
         let key_bytes = self.used_bytes / groups.iter().map(|it| it.keys).sum::<u64>().max(1);
         let wanted = 2 * SAMPLES_PER_VICTIM as u64 * (excess / key_bytes.max(1));
@@ -205,17 +213,37 @@ impl<H: EvictionHost> Evictor<H> {
         Ok((count == 0 || wanted < SAMPLE_KEYS_MIN).then_some(BUSY_PERIOD))
     }
 
+    /// Decides on writes, after a measurement.
+    fn decide(&mut self, eligible: u64, stalled: Duration) -> Pressure {
+        let awaits_flush = self.flush.update(self.limit, self.size, eligible > 0, self.host.now());
+        self.used_bytes = self.flush.counted_bytes(self.size);
+        // A flush of other data must not end the backlog.
+        let stored_bytes = self.size.bytes + self.size.doubtful_bytes;
+        let backlog = self.backlog.get_or_insert_with(|| Backlog::new(self.limit, stored_bytes));
+        backlog.update(self.limit, stored_bytes, core::mem::take(&mut self.freed_bytes));
+        match self.limit.pressure(self.used_bytes, *backlog, eligible, stalled) {
+            Pressure::Admit if awaits_flush => Pressure::Wait,
+            pressure => pressure,
+        }
+    }
+
     fn eligible(&self, size: &GroupSize) -> u64 {
         self.limit.policy.eligible(size.keys, size.expiring)
     }
 
-    /// Updates the size of the data. A group without a leader is missing, so less is evicted.
+    /// Asks for the groups' reports, and with a `step` of 0 updates the size of the data. A group
+    /// without a leader is missing, so less is evicted.
     async fn measure(&mut self, step: u64) -> Vec<GroupSize> {
         let mut groups = self.host.sizes(step).await;
         // A deposed leader may not know it yet.
         groups.sort_by_key(|it| (it.group, Reverse(it.applied)));
         groups.dedup_by_key(|it| it.group);
-        self.used_bytes = groups.iter().map(|it| it.bytes).sum();
+        if step == 0 {
+            let sum = |of: fn(&GroupSize) -> u64| groups.iter().map(of).sum();
+            self.size =
+                DataSize { bytes: sum(|it| it.bytes), doubtful_bytes: sum(|it| it.doubtful_bytes) };
+            self.used_bytes = self.flush.counted_bytes(self.size);
+        }
         groups
     }
 

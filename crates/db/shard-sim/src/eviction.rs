@@ -3,13 +3,10 @@
 
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_core::eviction::{
-    ExpiringKeys, ExpiryCursor, Limit, Policy, Pressure, SizeEstimator, Usage,
-};
+use kv_core::eviction::{DataSize, ExpiringKeys, ExpiryCursor, Limit, Policy, Pressure, Usage};
 use kv_core::rollout::Rollout;
 use kv_core::{Batch, Command, Deadline, Expiry, Meta, Put, Reply, View as _, hash_slot};
 use shard_core::eviction::{CURSORS, EvictionHost, Evictor, GroupSize, IDLE_PERIOD};
@@ -59,8 +56,7 @@ pub fn run_eviction(seed: u64, ignores_versions: bool) -> Result<u64, String> {
     for server in servers_of(HOME) {
         let evicted = Arc::clone(&evicted);
         story.add_client(|world| {
-            let estimators = Mutex::default();
-            evict(Host { world, server, limit, evicted, estimators, ignores_versions, is_sparse })
+            evict(Host { world, server, limit, evicted, ignores_versions, is_sparse })
         });
     }
     for client in 0..CLIENTS {
@@ -72,7 +68,7 @@ pub fn run_eviction(seed: u64, ignores_versions: bool) -> Result<u64, String> {
     story.add_client(overfill);
     story.run(CATCH_UP)?;
     story.end()?;
-    let used: u64 = sizes(&lock(&shared), &mut BTreeMap::new()).iter().map(|it| it.bytes).sum();
+    let used: u64 = sizes(&lock(&shared)).iter().map(|it| it.bytes).sum();
     if !(LIMIT_BYTES - KEY_BYTES_MAX..=LIMIT_BYTES).contains(&used) {
         return Err(format!("{} left {used} of {LIMIT_BYTES} bytes", policy.name()));
     }
@@ -137,7 +133,6 @@ struct Host {
     server: Server,
     limit: Limit,
     evicted: Arc<AtomicU64>,
-    estimators: Mutex<BTreeMap<GroupId, SizeEstimator>>,
     ignores_versions: bool,
     /// It reports so many keys without a deadline that scans find no other.
     is_sparse: bool,
@@ -164,8 +159,7 @@ impl EvictionHost for Host {
     }
 
     async fn sizes(&self, _: u64) -> Vec<GroupSize> {
-        let mut sizes =
-            sizes(&lock(&self.world), &mut self.estimators.lock().expect("no task panics"));
+        let mut sizes = sizes(&lock(&self.world));
         turn().await;
         sizes.retain(|it| lock(&self.world).reaches(self.server, it.group));
         sizes.iter_mut().filter(|_| self.is_sparse).for_each(|it| it.keys *= 1_000);
@@ -231,17 +225,18 @@ fn without_compares(batch: &Batch) -> Batch {
 }
 
 /// The reports of the groups that have a leader.
-fn sizes(world: &World, estimators: &mut BTreeMap<GroupId, SizeEstimator>) -> Vec<GroupSize> {
+fn sizes(world: &World) -> Vec<GroupSize> {
     let led = world.groups.iter().filter(|it| it.1.leader().is_some());
     let reports = led.map(|(id, group)| {
         let replica = group.led();
-        let stored = replica.records().map(|(key, _, value)| (key.len() + value.len()) as u64);
+        let stored = served(replica).map(|(key, _, value)| (key.len() + value.len()) as u64);
         let keys = served(replica).count() as u64;
-        let estimator = estimators.entry(*id).or_default();
+        let DataSize { bytes, doubtful_bytes } = DataSize::of(&replica.machine, stored.sum(), keys);
         GroupSize {
             group: *id,
             applied: replica.applied().unwrap_or(0),
-            bytes: estimator.measure(&replica.machine, stored.sum(), keys, world.now),
+            bytes,
+            doubtful_bytes,
             keys,
             expiring: served(replica).filter(|it| it.1.expires_ms != 0).count() as u64,
             cursors: [0; CURSORS],

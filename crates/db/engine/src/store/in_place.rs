@@ -22,10 +22,10 @@ impl Store {
         if let Some(entry) = entry.filter(|entry| entry.flags() & epoch != 0) {
             let (old_len, old_bytes) = (entry.len(), entry.memory_bytes());
             if entry.patch(meta, patch) {
-                let growth = entry.memory_bytes() - old_bytes;
+                let (growth, new_len) = (entry.memory_bytes() - old_bytes, entry.len());
                 self.resident_bytes += growth;
                 self.dirty_bytes += growth;
-                self.data_bytes += (entry.len() - old_len) as u64;
+                self.account_bytes(key.slot, new_len, old_len);
                 return Ok(());
             }
         }
@@ -76,8 +76,7 @@ impl Store {
             self.dirty_bytes += entry.len() as u64;
             self.note_changed(Changed::new(key.slot, key.hash));
         }
-        let (added, removed) = (splice.bytes.len() as u64, splice.range.len() as u64);
-        self.data_bytes = self.data_bytes + added - removed;
+        self.account_bytes(key.slot, splice.bytes.len(), splice.range.len());
         Ok(())
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::thread;
 
 use engine::{Bookmark, Budget, Engine, FjallEngine, MemoryEngine, Options};
+use kv_core::batch::Rules;
 use kv_core::layout::{KIND_STATE, STATE_SLOT, prefix, take_record};
 use kv_core::limits::KEY_BYTES_MAX;
 use kv_core::shards::ShiftStep;
@@ -14,9 +15,11 @@ use kv_core::{Batch, Command, Deadline, Expiry, ListQuery, Put, Reply, SlotSet};
 use stdx::ByteSize;
 use testkit::eventually;
 
+use crate::expiry::apply_under;
 use crate::full::files;
 use crate::halt::{apply, shift};
 use crate::snapshots::bytes_of;
+use crate::sweep::batch_of;
 use crate::workload::temporary;
 
 /// Enough records and deadlines for several warm-up steps.
@@ -244,4 +247,35 @@ fn corruption_that_the_warm_up_finds_fails_the_next_open() {
     let error = opened.unwrap_err();
     assert!(error.is_damage());
     assert!(error.to_string().contains("restore the node"), "{error}");
+}
+
+#[test]
+fn the_bytes_of_a_migrating_slot_are_known_after_every_kind_of_open() {
+    let bytes = |key: &[u8], length: usize| (key.len() + length) as u64;
+    let (large, small) = (bytes(b"large", 90_000), bytes(b"small", 7));
+    // An earlier feature level leaves only an estimate for a lazy open.
+    for (rules, is_lazy, expected) in [
+        (Rules::NEWEST, true, small),
+        (Rules::NEWEST, false, small),
+        (Rules::RecentRemovals, false, small),
+        (Rules::RecentRemovals, true, (large + small).div_ceil(2)),
+    ] {
+        let (dir, mut batch) = (temporary(), Batch::new());
+        let engine = open_lazily(dir.path());
+        for (key, length) in [("gone", 500), ("large", 10), ("large", 90_000), ("small", 7)] {
+            batch.put(key.as_bytes(), &vec![1; length]);
+        }
+        batch.push(&Command::Delete { keys: vec![b"gone"] });
+        apply_under(rules, &engine, 1, &batch);
+        engine.checkpoint().unwrap();
+        drop(engine);
+        let engine = match is_lazy {
+            true => open_lazily(dir.path()),
+            false => FjallEngine::open(dir.path(), Options::default()).unwrap(),
+        };
+        assert_eq!(engine.view().user_bytes(), large + small);
+        let slots = [kv_core::hash_slot(b"large")].into_iter().collect();
+        apply_under(rules, &engine, 2, &batch_of(&[shift(ShiftStep::Freeze { slots })]));
+        assert_eq!(engine.view().user_bytes(), expected, "{rules:?} {is_lazy}");
+    }
 }

@@ -67,10 +67,10 @@ impl EvictionHost for Host {
     async fn sizes(&self, step: u64) -> Vec<GroupSize> {
         let responses = self.home.node().push.broadcast(&Request::Sizes(step));
         let own = sizes::report(self.home.node(), step).await;
-        let mut groups: Vec<_> = sizes::parse(&own).collect();
+        let mut groups: Vec<_> = sizes::parse(&own, step).collect();
         for response in responses {
             let counts = response.await.unwrap_or_default().counts;
-            groups.extend(sizes::parse(&counts));
+            groups.extend(sizes::parse(&counts, step));
         }
         groups
     }

@@ -3,16 +3,16 @@
 //! ```text
 //! for each group   id | applied index | bytes | keys | keys with a deadline | 8 cursors
 //! ```
-
-use std::sync::Arc;
+//!
+//! A report without cursors has the doubtful bytes in place of the first. Earlier releases send 0.
 
 use engine::{EngineError, ReadView, cursor_of_slot};
 use kv_core::SLOT_COUNT;
+use kv_core::eviction::DataSize;
 use kv_core::slot::CURSOR_ORDER_BITS;
 use shard_core::eviction::{CURSORS, GroupSize};
 use stdx::{GroupId, Prng};
 
-use super::state::Eviction;
 use crate::node::shared::Shared;
 
 /// Reports the groups that a node leads. The cursors are for scans of `step` keys; 0 asks for none.
@@ -20,9 +20,20 @@ pub(crate) async fn report(node: &Shared, step: u64) -> Vec<u64> {
     let mut numbers = Vec::new();
     let led = node.led_groups().into_iter().filter_map(|it| node.replicas.get(it));
     for replica in Vec::from_iter(led) {
-        let (hub, group) = (Arc::clone(&node.push), replica.group);
-        match replica.read(move |view| measure(&hub.eviction, group, view, step)).await {
-            Ok(GroupSize { group, applied, bytes, keys, expiring, cursors }) => {
+        let group = replica.group;
+        match replica.read(move |view| measure(group, view, step)).await {
+            Ok(GroupSize {
+                group,
+                applied,
+                bytes,
+                doubtful_bytes,
+                keys,
+                expiring,
+                mut cursors,
+            }) => {
+                if step == 0 {
+                    cursors[0] = doubtful_bytes;
+                }
                 numbers.extend([group.get(), applied, bytes, keys, expiring]);
                 numbers.extend(cursors);
             }
@@ -35,31 +46,27 @@ pub(crate) async fn report(node: &Shared, step: u64) -> Vec<u64> {
 /// The size of a node's replicas, except those that cannot be read now.
 pub(crate) fn local_bytes(node: &Shared) -> u64 {
     let replicas = node.replicas.all();
-    let sizes = replicas
-        .iter()
-        .filter_map(|it| measure(&node.push.eviction, it.group, &it.data.try_view()?, 0).ok());
+    let sizes = replicas.iter().filter_map(|it| measure(it.group, &it.data.try_view()?, 0).ok());
     sizes.map(|it| it.bytes).sum()
 }
 
-/// Reads a report.
-pub(super) fn parse(numbers: &[u64]) -> impl Iterator<Item = GroupSize> {
-    numbers.as_chunks::<{ 5 + CURSORS }>().0.iter().map(|numbers| {
+/// Reads a report that was made for this `step`.
+pub(super) fn parse(numbers: &[u64], step: u64) -> impl Iterator<Item = GroupSize> {
+    numbers.as_chunks::<{ 5 + CURSORS }>().0.iter().map(move |numbers| {
         let [group, applied, bytes, keys, expiring, cursors @ ..] = *numbers;
-        GroupSize { group: GroupId::new(group), applied, bytes, keys, expiring, cursors }
+        let (group, doubtful_bytes) = (GroupId::new(group), if step == 0 { cursors[0] } else { 0 });
+        GroupSize { group, applied, bytes, doubtful_bytes, keys, expiring, cursors }
     })
 }
 
-fn measure(
-    eviction: &Eviction,
-    group: GroupId,
-    view: &ReadView<'_>,
-    step: u64,
-) -> Result<GroupSize, EngineError> {
+fn measure(group: GroupId, view: &ReadView<'_>, step: u64) -> Result<GroupSize, EngineError> {
     let [keys, expiring] = view.database_sizes()?.map(|counts| counts.iter().sum::<u64>());
+    let DataSize { bytes, doubtful_bytes } = DataSize::of(view.machine(), view.user_bytes(), keys);
     Ok(GroupSize {
         group,
         applied: view.applied().get(),
-        bytes: eviction.counted_bytes(group, view, keys),
+        bytes,
+        doubtful_bytes,
         keys,
         expiring,
         cursors: if step == 0 { [0; CURSORS] } else { random_cursors(view, step)? },
@@ -99,19 +106,19 @@ mod tests {
 
     #[test]
     fn a_large_migrating_key_does_not_count_as_part_of_the_others() {
-        let (engine, eviction) = (MemoryEngine::new(), Eviction::default());
+        let engine = MemoryEngine::new();
         let bytes_after = |command: &Command<'_>| {
             let mut entry = BytesMut::new();
             begin_payload(&mut entry, 1);
             command.encode(&mut entry);
             engine.apply(engine.applied().next(), engine.applied_term(), &entry, None).unwrap();
-            measure(&eviction, GroupId::new(1), &engine.view(), 0).unwrap().bytes
+            measure(GroupId::new(1), &engine.view(), 0).unwrap().bytes
         };
         let small = bytes_after(&Command::Put(Put::new(b"a", b"small")));
         assert!(bytes_after(&Command::Put(Put::new(b"b", &[0; 1_000]))) > small + 1_000);
         let mut slots = SlotSet::default();
         slots.insert(hash_slot(b"b"));
         let freeze = Shift { id: 1, step: ShiftStep::Freeze { slots } };
-        assert!(bytes_after(&Command::Shift(Box::new(freeze))) <= small);
+        assert_eq!(bytes_after(&Command::Shift(Box::new(freeze))), small);
     }
 }

@@ -2,13 +2,10 @@
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use core::time::Duration;
-use std::collections::BTreeMap;
 
-use engine::ReadView;
 use kv_core::Batch;
-use kv_core::eviction::{AccessTable, Limit, Pressure, SizeEstimator, Usage, hash_key, is_limited};
-use parking_lot::{Mutex, RwLock};
-use stdx::GroupId;
+use kv_core::eviction::{AccessTable, Limit, Pressure, Usage, hash_key, is_limited};
+use parking_lot::RwLock;
 use thiserror::Error;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -41,7 +38,6 @@ pub struct Eviction {
     decided: Notify,
     used_bytes: AtomicU64,
     pub(super) evicted_keys: AtomicU64,
-    estimators: Mutex<BTreeMap<GroupId, SizeEstimator>>,
 }
 
 impl Eviction {
@@ -118,13 +114,6 @@ impl Eviction {
         let pressure = self.pressure();
         let applies = pressure != Pressure::Admit && batch.each().any(|it| is_limited(&it.0));
         if applies { pressure } else { Pressure::Admit }
-    }
-
-    /// The size of a group that serves this many keys.
-    pub(super) fn counted_bytes(&self, group: GroupId, view: &ReadView<'_>, keys: u64) -> u64 {
-        let mut estimators = self.estimators.lock();
-        let estimator = estimators.entry(group).or_default();
-        estimator.measure(view.machine(), view.user_bytes(), keys, clock::now())
     }
 
     /// Waits while `used_bytes` has outrun eviction, unless nothing can be evicted. Returns true if
