@@ -15,6 +15,7 @@
 mod absent;
 mod commit;
 mod index;
+mod layers;
 mod patches;
 mod space;
 mod staged;
@@ -28,6 +29,9 @@ use stdx::Prng;
 
 use self::absent::AbsentKeys;
 pub use self::commit::Commit;
+#[doc(hidden)]
+pub use self::layers::DatabaseChanges;
+use self::layers::{Change, Layer};
 use self::table::{OverlayTable, is_user_key};
 use crate::batch::Rules;
 use crate::collections::alarm_date_ms;
@@ -76,7 +80,8 @@ pub enum Interrupt {
     Unavailable,
     /// The commit, or the records that were read, exceed their limit.
     TooLarge,
-    /// The command needs more than the records of its keys: a lock, or the whole keyspace.
+    /// The command needs more than the records of its keys: a lock, or a read of the whole
+    /// keyspace. Flushes and swaps need feature level 12, and an overlay takes 64 of them.
     Unsupported,
 }
 
@@ -114,6 +119,10 @@ pub struct Overlay {
     /// The units with a request whose first write added data, in order.
     adding_units: Vec<usize>,
     savepoint: Savepoint,
+    /// Has the commands since a flush or a swap.
+    layer: Option<Box<Layer>>,
+    /// The number of overlays below this one.
+    depth: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -199,6 +208,8 @@ impl Overlay {
             awaits_first_write: true,
             adding_units: Vec::new(),
             savepoint: Savepoint::default(),
+            layer: None,
+            depth: 0,
         }
     }
 
@@ -220,10 +231,10 @@ impl Overlay {
         self.rules = Rules::RecentRemovals;
     }
 
-    /// After [`Self::allow_staging`], lets an element exceed a record. Needs feature level 12.
-    /// Internal.
+    /// After [`Self::allow_staging`], lets an element exceed a record, and allows flushes and swaps.
+    /// Needs feature level 12. Internal.
     #[doc(hidden)]
-    pub const fn allow_long_elements(&mut self) {
+    pub const fn allow_level_12(&mut self) {
         self.rules = Rules::Level12;
     }
 
@@ -240,7 +251,12 @@ impl Overlay {
     }
 
     /// Sets the savepoint.
+    ///
+    /// # Panics
+    ///
+    /// If a database was flushed or swapped since the last one.
     pub fn save(&mut self) {
+        assert!(self.layer.is_none(), "a rollback discards all layers");
         self.savepoint.entries.clear();
         self.savepoint = Savepoint {
             number: self.savepoint.number + 1,
@@ -258,6 +274,7 @@ impl Overlay {
 
     /// Forgets the reads and writes since the savepoint.
     pub fn roll_back(&mut self) {
+        self.layer = None;
         for at in self.savepoint.undo.keys().copied().collect::<Vec<_>>() {
             patches::end(self, at);
         }
@@ -407,6 +424,12 @@ impl Overlay {
         source: &mut dyn Source,
         command: &Command<'_>,
     ) -> Result<Reply, Interrupt> {
+        if let Some(layer) = self.layer.take() {
+            return self.execute_in(layer, source, command);
+        }
+        if let Some(change) = Change::of(command).filter(|_| self.rules >= Rules::Level12) {
+            return self.add_layer(change);
+        }
         let is_lock = |command: &Command<'_>| matches!(command, Command::Lock(_));
         let has_lock = match command {
             Command::Transaction(transaction) => transaction.commands().any(is_lock),
@@ -429,14 +452,26 @@ impl Overlay {
         }
         self.machine = Some(machine);
         self.compact_absent(pinned);
-        if self.size.bytes > self.size_max.bytes || self.size.steps > self.size_max.steps {
-            return Err(Interrupt::TooLarge);
-        }
+        self.check_size()?;
         self.savepoint.commands += 1;
         if self.savepoint.commands.is_multiple_of(CHECK_INTERVAL) {
             self.check_first_keys(source)?;
         }
         Ok(reply)
+    }
+
+    /// The size of the commits, with that of the layers.
+    fn total_size(&self) -> Size {
+        self.stack().fold(Size::default(), |sum, it| Size {
+            bytes: sum.bytes + it.size.bytes,
+            steps: sum.steps + it.size.steps,
+        })
+    }
+
+    fn check_size(&self) -> Result<(), Interrupt> {
+        let Size { bytes, steps } = self.total_size();
+        let fits = bytes <= self.size_max.bytes && steps <= self.size_max.steps;
+        if fits { Ok(()) } else { Err(Interrupt::TooLarge) }
     }
 
     fn check_first_keys(&self, source: &mut dyn Source) -> Result<(), Interrupt> {

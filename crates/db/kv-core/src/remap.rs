@@ -278,7 +278,7 @@ pub(crate) fn take_database(input: &mut &[u8]) -> Result<u8, DecodeError> {
 
 /// Returns false for a name that some database cannot hold: one that is too long, or that a client
 /// has given a reserved prefix. A swap leaves such a key in its database.
-fn is_movable(key: &[u8]) -> bool {
+pub(crate) fn is_movable(key: &[u8]) -> bool {
     let (database, name) = split(key);
     !name.starts_with(MAGIC)
         && name.len() + MAGIC.len() + b"d{tt}".len() <= KEY_BYTES_MAX

@@ -120,6 +120,7 @@ impl Frontend {
                 Err(error) => return Err(error),
             }
         }
+        outcome.flushes.drain(..).for_each(|flush| self.handle.monitor().record_flush(flush));
         if let Some(publishing) = outcome.publishing.take() {
             publishing.await;
         } else if !outcome.messages.is_empty() {

@@ -38,17 +38,26 @@ impl FlushRecorder {
     pub(crate) fn visit(&mut self, frontend: &Frontend, spec: &Spec, request: &Request<'_>) {
         let selected = selected_by(frontend.handle.database(), spec, request);
         self.database = selected.unwrap_or(self.database);
-        let number = |at: usize| kv_commands::databases::number(&request[at]);
+        if let Some(flush) = self.describe(self.database, spec, request) {
+            frontend.handle.monitor().record_flush(flush);
+        }
+    }
+
+    /// The record of a command in a database, if it is a flush.
+    pub(crate) fn describe(
+        &self,
+        database: u8,
+        spec: &Spec,
+        request: &Request<'_>,
+    ) -> Option<Flush> {
+        let number = |at: usize| kv_commands::databases::number(&request[at]).ok();
         let command = match spec.role {
             Role::FlushAll => "FLUSHALL".to_owned(),
-            Role::FlushDatabase => format!("FLUSHDB of database {}", self.database),
-            Role::SwapDatabases => match (number(1), number(2)) {
-                (Ok(one), Ok(other)) => format!("SWAPDB {one} {other}"),
-                _ => return,
-            },
-            _ => return,
+            Role::FlushDatabase => format!("FLUSHDB of database {database}"),
+            Role::SwapDatabases => format!("SWAPDB {} {}", number(1)?, number(2)?),
+            _ => return None,
         };
         let (at_ms, user, client) = (self.at_ms, self.user.clone(), self.client.clone());
-        frontend.handle.monitor().record_flush(Flush { at_ms, command, user, client });
+        Some(Flush { at_ms, command, user, client })
     }
 }

@@ -17,7 +17,7 @@ pub struct Commit {
     pub units: Vec<usize>,
     /// The keys that they used. Beyond 65,536, absent ones may be left out.
     pub keys: Vec<Bytes>,
-    /// One transaction, which succeeds unless there was a conflict. Empty if no key was used.
+    /// One transaction, which succeeds unless there was a conflict. Empty if it has nothing to do.
     pub batch: Batch,
 }
 
@@ -91,9 +91,13 @@ impl Overlay {
                 transaction.then.push(Command::Optimistic(notify));
             }
         }
+        // Only the last unit can have flushed or swapped.
+        if let Some((.., transaction)) = roots.last().and_then(|root| parts.get_mut(root)) {
+            transaction.then.extend(self.layered_writes());
+        }
         let commits = parts.into_values().map(|(units, keys, transaction)| {
             let mut batch = Batch::with_capacity(2 * FRAMING_BYTES * transaction.then.len());
-            if !transaction.compares.is_empty() {
+            if !transaction.compares.is_empty() || !transaction.then.is_empty() {
                 batch.push(&Command::Transaction(Box::new(transaction)));
             }
             Commit { units, keys, batch }

@@ -19,14 +19,15 @@ const PIECE: StagingLimits = StagingLimits::DEFAULT;
 impl Overlay {
     /// An estimate of its memory.
     #[must_use]
-    pub const fn memory_bytes(&self) -> usize {
-        self.held_bytes + self.size.bytes
+    pub fn memory_bytes(&self) -> usize {
+        self.stack().map(|it| it.held_bytes + it.size.bytes).sum()
     }
 
     /// Whether its commit may have to be staged.
     #[must_use]
-    pub const fn exceeds(&self, limits: &StagingLimits) -> bool {
-        self.size.bytes > limits.bytes_max || self.size.steps > limits.steps_max
+    pub fn exceeds(&self, limits: &StagingLimits) -> bool {
+        let size = self.total_size();
+        size.bytes > limits.bytes_max || size.steps > limits.steps_max
     }
 
     /// The transaction of all units, of which this overlay is the [`Tail`]; `None` if no key was
@@ -60,7 +61,8 @@ impl Overlay {
         self.used().map(|it| (Cow::Borrowed(&it.key[..]), it.compare().with)).chain(absent)
     }
 
-    fn writes(&self) -> impl Iterator<Item = Command<'_>> {
+    /// Its own stores and events, without those of its layers.
+    pub(super) fn writes(&self) -> impl Iterator<Item = Command<'_>> {
         let stores = self.entries.iter().filter(|it| it.is_dirty).filter_map(|entry| {
             let owner = entry.anchor.map_or(entry, |at| &self.entries[at]);
             owner.unit.map(|_| self.store(&owner.key, entry))
@@ -74,7 +76,8 @@ impl Overlay {
 
 impl Tail for Overlay {
     fn pieces(&self) -> Box<dyn Iterator<Item = Batch> + Send + '_> {
-        let (mut reads, mut writes) = (self.read_keys().fuse(), self.writes());
+        let mut reads = self.read_keys().fuse();
+        let mut writes = self.writes().chain(self.layered_writes());
         Box::new(from_fn(move || {
             let (mut piece, mut next, mut bytes) = (Batch::new(), Vec::new(), 0);
             while next.len() < PIECE.chunk_steps

@@ -15,6 +15,7 @@ use kv_commands::{
 use kv_core::eviction::Pressure;
 use kv_core::overlay::{Interrupt, OVERLAY_BYTES_MAX, Overlay, Source};
 use kv_core::{Batch, Reply, ReplyError, SlotSet};
+use kv_node::api::diagnosis::Flush;
 use kv_node::api::push::{Cluster, Kind, Message};
 use kv_node::api::{Feature, Freshness, LocalReads, Staging, WorkingMemory};
 use kv_script::Abort;
@@ -31,6 +32,7 @@ use crate::connection::{allows, explain, run_job, track};
 use crate::denials::Origin;
 use crate::error::CommandError;
 use crate::eviction::OUT_OF_MEMORY;
+use crate::flushes::{FlushRecorder, is_flush};
 use crate::query::read;
 use crate::session::{Frontend, Session};
 use crate::{limits, random};
@@ -177,6 +179,15 @@ impl Node {
                 "ERR a script or cross-shard command may write 16 MiB, read 256 MiB, and use \
                  65,536 keys and pages; nothing was written",
             ),
+            Interrupt::Unsupported
+                if self.frontend.handle.database().supports(Feature::Level12) =>
+            {
+                CommandError::fixed(
+                    "CROSSSLOT a script or a cross-shard collection command cannot be combined with \
+                     lock commands, with more than 64 flushes and swaps, or with any of those under \
+                     a token; nothing was written",
+                )
+            }
             Interrupt::Unsupported => CommandError::fixed(
                 "CROSSSLOT FLUSHALL, FLUSHDB, SWAPDB and lock commands cannot be combined with a script or a \
                  cross-shard collection command; nothing was written",
@@ -253,6 +264,8 @@ pub(super) struct Host {
     /// Messages that wait for the commit, and the bytes of all messages of the round.
     pub(super) messages: Vec<Message>,
     pub(super) published_bytes: usize,
+    /// The flushes and swaps of the running job's scripts.
+    pub(super) flushes: Vec<Flush>,
     /// The running script may not write.
     pub(super) is_read_only: bool,
     /// Why the running script was aborted with [`Abort::Host`].
@@ -275,6 +288,7 @@ impl Host {
             database: 0,
             messages: Vec::new(),
             published_bytes: 0,
+            flushes: Vec::new(),
             is_read_only: false,
             stop: None,
             timer: Timer::default(),
@@ -425,6 +439,16 @@ impl Host {
         })
     }
 
+    /// Runs a script's flush or swap, and notes it for the operator.
+    fn flush(&mut self, command: Command, request: &Request<'_>, out: &mut Encoder<'_>) -> Ran {
+        let recorder = FlushRecorder::new(&self.node().frontend, &self.caller().client);
+        let ran = self.run(command, request, out, None)?;
+        self.flushes.extend(
+            ran.is_ok().then(|| recorder.describe(self.database, command.spec, request)).flatten(),
+        );
+        Ok(ran)
+    }
+
     /// Queues a message, and replies with the number of its receivers on this node.
     fn publish(&mut self, kind: Kind, request: &Request<'_>, out: &mut Encoder<'_>) -> Ran {
         if let Err(error) = check_channel(&request[1]) {
@@ -453,7 +477,8 @@ impl Host {
             return Err(Stop::Conflict);
         }
         self.overlay.depend_on_writes();
-        let listing = listing.in_database(self.database);
+        let changes = self.overlay.changes_of(self.database);
+        let listing = listing.in_database(changes.origin);
         let mut walk = listing.walk(SlotSet::all(), Method::Any, random::number());
         let permissions = self.node().frontend.handle.admission().permissions();
         let is_visible = permissions.listable(self.caller().user.as_deref(), name);
@@ -463,7 +488,7 @@ impl Host {
                 return Ok(Ok(()));
             };
             let mut reply = self.node().read_listing(&read, name)?;
-            add_writes(&self.overlay, self.database, &walk, &read, &mut reply);
+            add_writes(&changes, &walk, &read, &mut reply);
             drop(read);
             if let Err(error) = walk.feed(&reply, &is_visible) {
                 return Ok(Err(error));
@@ -534,6 +559,7 @@ impl kv_script::Host for Host {
         let ran = match decoder.decode(qualified.as_deref().unwrap_or(request)) {
             Ok(Some(request)) if !request.is_empty() => {
                 let ran = match self.admit(&request) {
+                    Ok(command) if is_flush(command.spec) => self.flush(command, &request, reply),
                     Ok(command) => self.run(command, &request, reply, None),
                     Err(error) => Ok(Err(error)),
                 };

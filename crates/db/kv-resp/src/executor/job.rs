@@ -8,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use kv_core::{Batch, Command, Reply};
 use kv_node::api::accounts::Known;
+use kv_node::api::diagnosis::Flush;
 use kv_node::api::push::Message;
 use kv_node::api::{ReplySender, Staging};
 use parking_lot::Mutex;
@@ -60,7 +61,9 @@ pub(crate) struct Outcome {
     pub(crate) replies: Vec<Reply>,
     /// The messages of scripts that have yet to be published.
     pub(super) messages: Vec<Message>,
-    /// Ready when those that were published in the order of the commit have been delivered.
+    /// The flushes and swaps of scripts, which have yet to be recorded.
+    pub(super) flushes: Vec<Flush>,
+    /// Ready when the messages that were published in the order of the commit have been delivered.
     pub(super) publishing: Option<BoxFuture<'static, Vec<u64>>>,
     /// The work has not run, because the group of this key, or else some group, has no leader.
     pub(super) postponed: Option<(Work, Option<Bytes>)>,

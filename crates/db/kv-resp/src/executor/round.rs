@@ -139,7 +139,7 @@ impl Rounds {
             overlay.allow_staging();
         }
         if database.supports(Feature::Level12) {
-            overlay.allow_long_elements();
+            overlay.allow_level_12();
         }
         if (database.reads(Freshness::Any).are_cold() || database.complete_view().is_none())
             && locks.is_none()
@@ -286,6 +286,7 @@ impl Rounds {
         let host = self.host.borrow();
         self.began.elapsed() > TIME_SLICE
             || self.began < self.isolated_until
+            || host.overlay.has_layers()
             || host.overlay.commit_bytes() + host.published_bytes > ROUND_BYTES_AIM
     }
 
@@ -446,6 +447,7 @@ impl Rounds {
             }
             host.overlay.roll_back();
             host.messages.clear();
+            host.flushes.clear();
             // The connection submits the rest of a pipeline again, but only after a conflict.
             match stop {
                 _ if !matches!(job.work, Work::Pipeline(..)) => return Err(stop),
@@ -455,6 +457,7 @@ impl Rounds {
             }
         }
         outcome.messages.append(&mut host.messages);
+        outcome.flushes.append(&mut host.flushes);
         Ok(outcome)
     }
 

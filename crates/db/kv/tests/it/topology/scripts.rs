@@ -27,6 +27,10 @@ const TEMPLATES: &str = "SET K V|GET K|INCR K|APPEND K V|DEL K|EXISTS K K|MSET K
     |LMOVE K K LEFT RIGHT|RPOPLPUSH K K|SADD K V V B|SMOVE K K V|SUNIONSTORE K K K|SCARD K\
     |SINTERCARD 2 K K|ZADD K 1 V 2 B|ZUNION 2 K K|ZUNIONSTORE K 2 K K|ZRANGE K 0 -1|DBSIZE";
 
+/// Commands on whole databases, and those that show their effects.
+const DATABASE_TEMPLATES: &str = "SELECT D|SELECT D|SWAPDB D D|SWAPDB D D|FLUSHDB|FLUSHALL|DBSIZE\
+    |KEYS [a]|KEYS e*|MOVE K D|COPY K K DB D|RPUSH K B B B B B B B B B B B B|LRANGE K 0 -1";
+
 /// Words separated by spaces, or by `|` if there is one.
 fn request(text: &str) -> Request {
     let words = text.split(if text.contains('|') { '|' } else { ' ' });
@@ -56,12 +60,16 @@ async fn ask(connection: &mut Connection, texts: &[&str]) -> String {
     panic!("{texts:?} was interrupted every time");
 }
 
-fn command(random: &mut Prng, in_script: bool) -> Request {
-    let templates: Vec<_> = TEMPLATES.split('|').collect();
-    // Only a script's DBSIZE is tested here.
+/// One command in `database_part` is from [`DATABASE_TEMPLATES`], unless that is 0.
+fn command(random: &mut Prng, in_script: bool, database_part: u64) -> Request {
+    let is_on_databases = database_part > 0 && random.chance(1, database_part);
+    let templates = if is_on_databases { DATABASE_TEMPLATES } else { TEMPLATES };
+    let templates: Vec<_> = templates.split('|').collect();
+    // Only a script's DBSIZE is tested with the other commands.
     let template = templates[random.index(templates.len() - usize::from(!in_script))];
     let words = template.split(' ').map(|word| match word {
         "K" => ["a", "b", "c", "d", "{a}1", "e", "f"][random.index(7)].to_owned(),
+        "D" => random.below(3).to_string(),
         "V" => random.below(9).to_string(),
         "B" => format!("x{}", random.below(50)).repeat(300),
         word => word.to_owned(),
@@ -69,19 +77,19 @@ fn command(random: &mut Prng, in_script: bool) -> Request {
     words.map(Bytes::from).collect()
 }
 
-fn script(random: &mut Prng) -> Request {
+fn script(random: &mut Prng, database_part: u64) -> Request {
     let mut words = request(&format!("EVAL|{BATCH}|0"));
-    for _ in 0..=random.below(6) {
-        words.extend(command(random, true));
+    for _ in 0..=random.below(6 + 4 * database_part) {
+        words.extend(command(random, true, database_part));
         words.push(";".into());
     }
     words
 }
 
-fn pipeline(random: &mut Prng) -> Vec<Request> {
+fn pipeline(random: &mut Prng, database_part: u64) -> Vec<Request> {
     let steps = (0..=random.below(5)).map(|_| match random.chance(1, 3) {
-        true => script(random),
-        false => command(random, false),
+        true => script(random, database_part),
+        false => command(random, false, 2 * database_part),
     });
     let steps: Vec<_> = steps.collect();
     match random.below(4) {
@@ -90,7 +98,7 @@ fn pipeline(random: &mut Prng) -> Vec<Request> {
     }
 }
 
-async fn equals_redis(shape: Shape) {
+async fn equals_redis(shape: Shape, database_part: u64) {
     let Some(redis) = Redis::start() else {
         return;
     };
@@ -102,7 +110,9 @@ async fn equals_redis(shape: Shape) {
     }
     let (mut random, mut interruptions) = (Prng::from_seed(29), 0);
     for step in 0..120 {
-        let (requests, ours) = (pipeline(&mut random), &mut ours[step % 3]);
+        let (requests, ours) = (pipeline(&mut random, database_part), &mut ours[step % 3]);
+        // Redis has one connection for our three.
+        let requests = [vec![request("SELECT 0")], requests].concat();
         let found = ours.pipeline(&requests).await;
         if found.iter().any(is_interruption) && interruptions < 5 {
             interruptions += 1;
@@ -117,12 +127,43 @@ async fn equals_redis(shape: Shape) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scripts_reply_as_redis_on_one_group() {
-    equals_redis(Shape::ThreeNodes).await;
+    equals_redis(Shape::ThreeNodes, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scripts_and_cross_shard_commands_reply_as_redis_on_three_groups() {
-    equals_redis(SHARDED).await;
+    equals_redis(SHARDED, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scripts_flush_and_swap_databases_as_in_redis() {
+    equals_redis(Shape::OneNode, 2).await;
+    equals_redis(Shape::ThreeGroups(kv::shards::Order::Strict), 2).await;
+}
+
+/// The databases are too large to be flushed or swapped at once, and the commits are staged.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_script_with_a_large_commit_flushes_and_swaps_large_databases() {
+    let fill = "EVAL|for database = 0, 1 do redis.call('select', database)
+        for i = 1, 4000 do redis.call('set', i, database) end end|0";
+    let change = "EVAL|redis.call('set', 'before', ('x'):rep(9e6)) redis.call('swapdb', 0, 1)
+        redis.call('append', 7, '!') local swapped = redis.call('get', 7) redis.call('flushdb')
+        redis.call('set', 'after', ('y'):rep(9e6))
+        return {swapped, redis.call('dbsize'), redis.call('scan', 0)}|0";
+    for shape in [Shape::OneNode, SHARDED] {
+        let deployment = Deployment::start(shape, Transport::Plain).await;
+        let client = &mut connect(&deployment, 0).await;
+        assert_eq!(ask(client, &[fill, "DBSIZE"]).await, ":4000");
+        let replies = client.pipeline(&[request(change)]).await;
+        if is_interruption(&replies[0]) {
+            continue;
+        }
+        assert_eq!(show(&replies[0]), "*3 $2 1! :1 *2 $1 0 *1 $5 after");
+        assert_eq!(ask(client, &["KEYS *"]).await, "*1 $5 after");
+        assert_eq!(ask(client, &["SELECT 1", "DBSIZE"]).await, ":4001");
+        assert_eq!(ask(client, &["STRLEN before"]).await, ":9000000");
+        assert_eq!(ask(client, &["GET 7"]).await, "$1 0");
+    }
 }
 
 /// Scripts on all nodes read and write two keys, while plain commands hammer one of them.
@@ -351,7 +392,7 @@ async fn errors_limits_watches_and_permissions() {
         (&[&mine, huge, &theirs, "DEL mine big1 theirs"], ":2"),
         (&["EVAL_RO|return redis.call('del', 'k')|0"], "read-only scripts"),
         (&["EVAL|return redis.call('multi')|0"], "not allowed from script"),
-        (&["EVAL|return redis.call('flushall')|0"], "nothing was written"),
+        (&["EVAL|for i = 1, 65 do redis.call('flushall') end|0"], "nothing was written"),
         (&["EVAL|redis.call('set', 'n', 1) return #redis.call('keys', '?')|0"], ":2"),
         (
             &["EVAL|return tostring(redis.call('xread', 'block', 0, 'streams', 's', '$'))|0"],
@@ -383,7 +424,7 @@ async fn messages_and_keyspace_events_follow_the_commit() {
         for channel in ["news", "__keyspace@0__:k"] {
             listener.call(&["SUBSCRIBE", channel]);
         }
-        let aborted = "redis.call('publish', 'news', 'lost') redis.call('flushall')";
+        let aborted = "redis.call('publish', 'news', 'lost') while redis.call('flushall') do end";
         assert!(show(&writer.call(&["EVAL", aborted, "0"])).contains("nothing was written"));
         let script = "redis.call('incr', 'k') return redis.call('publish', 'news', 'kept')";
         assert_eq!(writer.call(&["EVAL", script, "0"]), Value::Integer(1));
