@@ -63,7 +63,7 @@ impl Database {
         order: Order,
     ) -> Result<Vec<Reply>, ExecuteError> {
         if Staging(self).is_needed_by(&batch) {
-            return Staging(self).execute(batch).await;
+            return Staging(self).execute(batch.into()).await;
         }
         if self.home.node().shards.is_routed() || batch.is_foreseen() {
             return self.router.execute_anywhere(batch, order).await;

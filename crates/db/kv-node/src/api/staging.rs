@@ -159,8 +159,9 @@ impl<'a> Staging<'a> {
         }
     }
 
-    pub(super) fn execute(self, batch: impl Into<Arc<Batch>>) -> Boxed<'a, Outcome> {
-        let (database, batch): (_, Arc<Batch>) = (self.0.clone(), batch.into());
+    /// It must not be generic, or every crate that awaits a write would compile the router again.
+    pub(super) fn execute(self, batch: Arc<Batch>) -> Boxed<'a, Outcome> {
+        let database = self.0.clone();
         self.coordinate(batch.bytes().len(), async move {
             let work = Box::pin(route(&database.router, &batch, Order::PerKey));
             until_stopped(&database, work).await
