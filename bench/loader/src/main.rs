@@ -14,7 +14,6 @@ mod calls;
 mod events;
 mod failover;
 mod fill;
-mod listing;
 mod locks;
 mod pairs;
 mod pipe;
@@ -59,8 +58,6 @@ enum Command {
     Watches(Watches),
     /// Watch all keys while batches write them at a steady rate.
     Events(Events),
-    /// List the keys that `fill` wrote, and measure how long that delays writes.
-    Listing(Listing),
     /// Repeatedly acquire and release a lock.
     Locks(Locks),
     /// Kill the leader of a Kontiki cluster, and measure the failover.
@@ -238,25 +235,6 @@ struct Events {
 }
 
 #[derive(clap::Args, Clone, Debug)]
-struct Listing {
-    /// `host:port` of a node's gRPC listener.
-    #[arg(long)]
-    grpc: String,
-    /// `host:port` of its RESP listener.
-    #[arg(long)]
-    resp: String,
-    /// How many keys `fill` wrote.
-    #[arg(long)]
-    keys: u64,
-    /// The duration of each repeated read.
-    #[arg(long, default_value_t = 5.0)]
-    seconds: f64,
-    /// Only list one page, which builds the key index.
-    #[arg(long)]
-    only_first: bool,
-}
-
-#[derive(clap::Args, Clone, Debug)]
 struct Locks {
     #[arg(long, value_enum)]
     system: System,
@@ -324,7 +302,6 @@ async fn main() -> Result<()> {
         Command::Steady(args) => steady::run(args).await,
         Command::Watches(args) => watches::run(args).await,
         Command::Events(args) => events::run(args).await,
-        Command::Listing(args) => listing::run(args).await,
         Command::Locks(args) => locks::run(args).await,
         Command::Failover(args) => failover::run(args).await,
         Command::Ycsb(args) => tokio::task::spawn_blocking(move || ycsb::run(args)).await?,

@@ -1,11 +1,10 @@
-//! Draws benchmark results: `plots failover`, `plots growth` or `plots latency`.
+//! Draws benchmark results: `plots failover` or `plots growth`.
 //!
 //! Reads a list of panels as JSON from standard input and writes an SVG to standard output. It is a
 //! separate program, so that no other build compiles the plotting library.
 
 mod failover;
 mod growth;
-mod latency;
 
 use std::{env, io};
 
@@ -20,7 +19,6 @@ use plotters::style::{RGBColor, WHITE};
 const WIDTH: u32 = 880;
 const BLUE: RGBColor = RGBColor(31, 119, 180);
 const ORANGE: RGBColor = RGBColor(214, 90, 20);
-const GREEN: RGBColor = RGBColor(44, 140, 70);
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
@@ -39,11 +37,7 @@ fn main() -> Result<()> {
                 growth::Panel::draw,
             )
         }
-        Some("latency") => {
-            let panels: Vec<_> = serde_json::from_reader(io::stdin())?;
-            print(&panels, 2, latency::HEIGHT, latency::Panel::draw)
-        }
-        _ => bail!("what to draw: failover, growth or latency"),
+        _ => bail!("what to draw: failover or growth"),
     }
 }
 

@@ -106,15 +106,7 @@ fn measure_of(bench: Bench) -> Option<Measure> {
         Bench::GeoStore => geo_store::headlines,
         Bench::Actors => |args| Ok(actors::run(args)?.rows),
         Bench::Market => market::headlines,
-        Bench::All
-        | Bench::Console
-        | Bench::Listing
-        | Bench::Geo
-        | Bench::Mud
-        | Bench::Shard
-        | Bench::Ycsb => {
-            return None;
-        }
+        Bench::All | Bench::Geo | Bench::Mud | Bench::Shard => return None,
     })
 }
 

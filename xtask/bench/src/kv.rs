@@ -16,7 +16,6 @@ use crate::systems::{Programs, Running, System};
 use crate::{Bench, BenchArgs, summary};
 
 mod archive;
-mod budget;
 mod collections;
 mod copies;
 mod large;
@@ -157,7 +156,6 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
         (copies, &[Rows::Copies][..]),
         (resp::table(args, &results), &[Rows::Resp]),
         (table::puts(args, &results), &[Rows::Puts]),
-        (budget::table(args, &results), &[Rows::Resp, Rows::Puts]),
         (promises::table(args, &results), &promises::ROWS),
         (collections::table(args, &results), &[Rows::Collections]),
     ];

@@ -23,7 +23,6 @@ use xtask::sh::{self, build_kontiki};
 mod actors;
 mod all;
 mod chaos;
-mod console;
 mod cores;
 mod encryption;
 mod excerpt;
@@ -31,7 +30,6 @@ mod geo;
 mod geo_store;
 mod kmeans;
 mod kv;
-mod listing;
 mod lsp;
 mod mapreduce;
 mod market;
@@ -49,7 +47,6 @@ mod shard;
 mod summary;
 mod systems;
 mod valkey_cluster;
-mod ycsb;
 
 /// The commands that `cargo xtask` passes on.
 #[derive(Debug, Parser)]
@@ -70,10 +67,6 @@ enum Bench {
     All,
     /// The database beside Valkey and etcd.
     Kv,
-    /// YCSB's workloads A, B, C and F beside Valkey and etcd: throughput against p99 latency.
-    Ycsb,
-    /// Prefix listings, KEYS and DBSIZE on many keys, and what they cost writers.
-    Listing,
     /// Two job queues beside Valkey; installs the frameworks as `compat` does.
     Queues,
     /// MapReduce beside DuckDB, Polars, Spark and GNU sort.
@@ -98,8 +91,6 @@ enum Bench {
     Shard,
     /// The market: purchases beside Postgres, searches, streams, shoppers.
     Market,
-    /// What open web consoles cost a busy cluster.
-    Console,
 }
 
 /// Arguments of `cargo xtask bench`.
@@ -126,7 +117,7 @@ pub(crate) struct BenchArgs {
     /// For `kv`: also measure this other `kontiki` binary in every round, and compare the two.
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
-    /// For `listing` and `kv --rows scale`: the number of keys.
+    /// For `kv --rows scale`: the number of keys.
     #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(10_000..=100_000_000))]
     keys: u64,
     /// For `kv --rows large`: the size of the data. All rows need about as much disk space.
@@ -138,7 +129,7 @@ pub(crate) struct BenchArgs {
     /// For `kv`, `shard` and `geo`: only these rows. Only complete sections are written.
     #[arg(long, value_enum, value_delimiter = ',')]
     rows: Vec<rows::Rows>,
-    /// For `kv` and `ycsb`: only these systems.
+    /// For `kv`: only these systems.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<systems::System>,
     /// Only these parts of `mapreduce`.
@@ -171,7 +162,7 @@ pub(crate) struct BenchArgs {
     /// For `mud`: the number of players.
     #[arg(long, default_value_t = 5_000)]
     players: u64,
-    /// The duration of each load of `kv` (3; `large` 30), `ycsb` (3), `mud` (20) and `shard` (40).
+    /// The duration of each load of `kv` (3; `large` 30), `mud` (20) and `shard` (40).
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: Option<u64>,
     /// For `mud`: without Evennia. For `mapreduce`: without Spark and mrjob, which are slow.
@@ -202,8 +193,6 @@ fn run(args: &BenchArgs) -> Result<()> {
     let tables = match args.bench {
         Bench::All => return all::run(args),
         Bench::Kv => kv::run(args)?,
-        Bench::Ycsb => ycsb::run(args)?,
-        Bench::Listing => vec![listing::run(args)?],
         Bench::Queues => vec![queues::run(args)?],
         Bench::Mapreduce => mapreduce::run(args)?,
         Bench::Raft => vec![cores::run(args)?],
@@ -216,7 +205,6 @@ fn run(args: &BenchArgs) -> Result<()> {
         Bench::Mud => vec![mud::run(args)?],
         Bench::Shard => shard::run(args)?,
         Bench::Market => vec![market::run(args)?],
-        Bench::Console => vec![console::run(args)?],
     };
     for table in tables {
         print!("{}", table.markdown());

@@ -3,12 +3,11 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 use std::{env, fs, process};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use crate::process::{cpu_time, finished_children_time, kernel_time, user_time, wait_until_idle};
+use crate::process::{cpu_time, wait_until_idle};
 
 const FSYNC_EVENTS: &str =
     "syscalls:sys_enter_fdatasync,syscalls:sys_enter_fsync,syscalls:sys_enter_sync_file_range";
@@ -23,50 +22,6 @@ pub(crate) struct Sample {
     pub(crate) cpu_us: f64,
     /// `None` where perf may not count system calls.
     pub(crate) fsyncs: Option<f64>,
-    /// CPU time for each operation while the client ran.
-    pub(crate) split: CpuSplit,
-}
-
-/// CPU time by where it was spent, in microseconds.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct CpuSplit {
-    pub(crate) client: f64,
-    /// The servers, in kernel mode.
-    pub(crate) kernel: f64,
-    /// The servers, in user mode.
-    pub(crate) user: f64,
-}
-
-impl CpuSplit {
-    /// The totals so far.
-    fn now(pids: &[u32]) -> Self {
-        let micros = |time: Duration| time.as_secs_f64() * 1e6;
-        Self {
-            client: micros(finished_children_time()),
-            kernel: micros(kernel_time(pids)),
-            user: micros(user_time(pids)),
-        }
-    }
-
-    fn since(self, before: Self) -> Self {
-        Self {
-            client: self.client - before.client,
-            kernel: self.kernel - before.kernel,
-            user: self.user - before.user,
-        }
-    }
-
-    fn per(self, operations: f64) -> Self {
-        Self {
-            client: self.client / operations,
-            kernel: self.kernel / operations,
-            user: self.user / operations,
-        }
-    }
-
-    pub(crate) fn total(self) -> f64 {
-        self.client + self.kernel + self.user
-    }
 }
 
 /// Where the tools are, and whether fsyncs can be counted.
@@ -182,10 +137,10 @@ impl Tools {
         } else {
             Command::new(program)
         };
-        let before = CpuSplit::now(pids);
+        let before = cpu_time(pids);
         let output = command.args(words).output();
         let output = output.with_context(|| format!("cannot run {}", program.display()))?;
-        let split = CpuSplit::now(pids).since(before);
+        let cpu_us = cpu_time(pids).saturating_sub(before).as_secs_f64() * 1e6;
         if !output.status.success() {
             let errors = String::from_utf8_lossy(&output.stderr).trim().to_owned();
             bail!("{} {}: {}: {errors}", program.display(), words.join(" "), output.status);
@@ -198,7 +153,7 @@ impl Tools {
             None
         };
         let output = String::from_utf8_lossy(&output.stdout).into_owned();
-        Ok(Measured { output, cpu_us: (split.kernel + split.user).max(0.0), fsyncs, split })
+        Ok(Measured { output, cpu_us, fsyncs })
     }
 }
 
@@ -221,7 +176,6 @@ struct Measured {
     output: String,
     cpu_us: f64,
     fsyncs: Option<f64>,
-    split: CpuSplit,
 }
 
 impl Measured {
@@ -232,7 +186,6 @@ impl Measured {
             p99_us,
             cpu_us: self.cpu_us / operations,
             fsyncs: self.fsyncs.map(|fsyncs| fsyncs / operations),
-            split: self.split.per(operations),
         }
     }
 }

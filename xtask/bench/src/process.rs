@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
 use std::path::Path;
-use std::process::{self, Child, Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -109,23 +109,8 @@ pub(crate) fn signal(pids: &[u32], name: &str) -> Result<()> {
 
 /// CPU time that these processes have used so far.
 pub(crate) fn cpu_time(pids: &[u32]) -> Duration {
-    user_time(pids) + kernel_time(pids)
-}
-
-/// The part of [`cpu_time`] in user mode.
-pub(crate) fn user_time(pids: &[u32]) -> Duration {
-    stat_time(pids, 14)
-}
-
-/// The part of [`cpu_time`] in kernel mode.
-pub(crate) fn kernel_time(pids: &[u32]) -> Duration {
-    stat_time(pids, 15)
-}
-
-/// CPU time of the programs that this process has run to their end.
-pub(crate) fn finished_children_time() -> Duration {
-    let own = [process::id()];
-    stat_time(&own, 16) + stat_time(&own, 17)
+    // The time in user mode, and in kernel mode.
+    stat_time(pids, 14) + stat_time(pids, 15)
 }
 
 /// The sum of a field of `/proc/PID/stat`, by its number in `man 5 proc_pid_stat`.

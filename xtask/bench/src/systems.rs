@@ -104,11 +104,6 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// The HTTP ports of Kontiki's nodes.
-    pub(crate) fn http_ports(&self) -> impl Iterator<Item = u16> {
-        (self.base_port + 20..).take(self.nodes.split(',').count())
-    }
-
     pub(crate) fn pids(&self) -> Vec<u32> {
         let mut pids: Vec<u32> = self.servers.iter().flat_map(Server::pids).collect();
         if self.system.is_kontiki() {

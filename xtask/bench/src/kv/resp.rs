@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 use anyhow::{Context as _, Result};
 
 use crate::BenchArgs;
-use crate::kv::budget::Aim;
 use crate::kv::{CLIENTS, KEYS, Load, PIPELINE, Results, SECONDS, VALUE_BYTES};
 use crate::measure::{Sample, Tools};
 use crate::report::{Row, Table, number};
@@ -159,21 +158,6 @@ pub(super) fn loads(system: System) -> Vec<Load> {
     loads.sort();
     loads.dedup();
     loads
-}
-
-/// The cells of the matrix, except those of one client, which latency bounds.
-pub(super) fn throughput_aims() -> Vec<Aim> {
-    let cells = Case::all().into_iter().take(MATRIX.len() * COLUMNS.len());
-    let cells = cells.filter(|case| !matches!(case.load, Load::Resp(Test::SetOneClient, _)));
-    let aim = |case: Case| {
-        Some(Aim {
-            ours: (case.system, case.load),
-            peer: (Valkey, case.peer_load()),
-            ratio: case.aim?,
-            what: case.what,
-        })
-    };
-    cells.filter_map(aim).collect()
 }
 
 pub(super) fn table(args: &BenchArgs, results: &Results) -> Table {

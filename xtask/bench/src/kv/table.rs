@@ -9,7 +9,7 @@ use crate::rows::Rows;
 use crate::systems::System::{self, Etcd3, Kontiki3};
 
 /// The least ratio of puts on `Pipeline` streams to etcd's unary puts.
-pub(super) const PIPELINE_AIM: f64 = 10.0;
+const PIPELINE_AIM: f64 = 10.0;
 
 /// One figure of ours beside one of another system.
 #[derive(Clone, Copy, Debug)]
