@@ -10,6 +10,7 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 import kontiki
 
@@ -27,29 +28,37 @@ class Buckets:
         self.factors, self.offsets, self.weights = numbers | np.uint64(1)
 
     def __call__(self, documents: pa.Table) -> pa.Table:
-        ids, signatures = [], []
-        for document in documents.to_pylist():
-            words = (document["text"] or "").lower().encode().split()
-            if len(words) >= SHINGLE_WORDS:
-                hashes = np.fromiter(map(zlib.crc32, words), np.uint64)
-                # Each shingle's hash is a weighted sum of the hashes of its words.
-                shingles = np.correlate(hashes, self.weights[:SHINGLE_WORDS])
-                permuted = np.multiply.outer(shingles, self.factors)
-                permuted += self.offsets
-                signatures.append(permuted.min(axis=0) * self.weights)
-                ids.append(document["id"])
-        buckets = np.array(signatures, np.uint64).reshape(-1, ROWS).sum(axis=1)
+        texts = pc.ascii_trim_whitespace(pc.utf8_lower(documents["text"].combine_chunks()))
+        words = pc.ascii_split_whitespace(texts)
+        is_long = pc.greater_equal(pc.list_value_length(words), SHINGLE_WORDS)
+        ids, words = documents["id"].filter(is_long).to_numpy(), words.filter(is_long)
+        if not len(ids):
+            return BUCKETS.empty_table()
+        # Each distinct word of the batch is hashed once.
+        coded = words.flatten().dictionary_encode()
+        distinct = map(zlib.crc32, coded.dictionary.cast(pa.large_binary()).to_pylist())
+        hashes = np.fromiter(distinct, np.uint64)[coded.indices.to_numpy()]
+        # The hash of the shingle that starts at a word is a weighted sum of its words' hashes.
+        shingles = np.correlate(hashes, self.weights[:SHINGLE_WORDS], "full")[SHINGLE_WORDS - 1 :]
+        # Every second range has one document's shingles. Those between span two documents.
+        offsets = words.offsets.to_numpy()
+        ranges = np.column_stack([offsets[:-1], offsets[1:] - SHINGLE_WORDS + 1]).ravel()
+        permuted, minima = np.empty_like(shingles), []
+        for factor, offset in zip(self.factors, self.offsets, strict=True):
+            np.multiply(shingles, factor, out=permuted)
+            permuted += offset
+            minima.append(np.minimum.reduceat(permuted, ranges)[::2])
+        buckets = (np.column_stack(minima) * self.weights).reshape(-1, ROWS).sum(axis=1)
         return pa.table({"bucket": buckets, "id": np.repeat(ids, BANDS)}, BUCKETS)
 
 
 def pairs(buckets: pa.Table) -> pa.Table:
     """Pairs each document with the first one in its bucket."""
-    first: dict[int, int] = {}
-    found = set()
-    for row in buckets.sort_by("id").to_pylist():
-        if first.setdefault(row["bucket"], row["id"]) != row["id"]:
-            found.add((row["id"], first[row["bucket"]]))
-    return pa.Table.from_pylist([{"id": a, "first": b} for a, b in sorted(found)], PAIRS)
+    keys, ids = (column.to_numpy() for column in buckets.sort_by("id").columns)
+    _, first, group = np.unique(keys, return_index=True, return_inverse=True)
+    found = np.column_stack([ids, ids[first][group]])
+    found = np.unique(found[found[:, 0] != found[:, 1]], axis=0)
+    return pa.table({"id": found[:, 0], "first": found[:, 1]}, PAIRS)
 
 
 def duplicates(found: kontiki.Result) -> list[int]:
