@@ -6,8 +6,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
-use rustix::io::Errno;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::{Value, json};
 
 use crate::cluster::wait_until;
@@ -105,17 +104,18 @@ fn a_program_that_is_preempted_with_its_worker_is_run_again() {
         let work = cluster();
         work.write("in.txt", "b\na\n");
         let wait = "until [ ! -e map.sh ]; do sleep 0.05; done";
-        let script = format!("[ -e group ] && exec cat; {handler}; echo $$ >group; {wait}");
+        // Its child holds the pipes open, so the worker's signal may come any time later.
+        let program = format!("{handler}; ({wait}) & echo $$ >program; wait");
+        let script = format!("[ -e program ] && exec cat; {program}");
         work.write("map.sh", &script);
         let run = format!("mr run {ON} --map 'sh map.sh' -i in.txt -o out -w 1 --max-failures 1");
         let mut job = work.start(&run, "log");
         wait_until("a task runs", || {
-            work.path("group").exists() && work.read("group").contains('\n')
+            work.path("program").exists() && work.read("program").contains('\n')
         });
-        let program = Pid::from_raw(work.read("group").trim().parse().unwrap()).unwrap();
+        let program = Pid::from_raw(work.read("program").trim().parse().unwrap()).unwrap();
+        kill_process(program, Signal::TERM).unwrap();
         preempt_first_worker(&work, Signal::TERM);
-        // The worker may have killed it already.
-        assert!(matches!(kill_process_group(program, Signal::TERM), Ok(()) | Err(Errno::SRCH)));
         assert_eq!(job.wait(), Some(0), "{}", work.read("log"));
         assert_eq!(work.read("out/mr-out-0"), "a\nb\n");
         assert_cleaned_up(&work, 2);
