@@ -7,6 +7,7 @@ Arrays cross to and from NumPy as buffers, because PyArrow's own conversions imp
 import base64
 import contextlib
 import fcntl
+import hashlib
 import itertools
 import json
 import os
@@ -43,6 +44,12 @@ Hashes = NDArray[np.uint64]
 SCHEMAS, ROWS = 0, 1
 # The metadata of an empty table among the rows, which begins an output file with this name.
 FILE_NAME = b"kontiki:name"
+# The variable with the least decoded size of a result file. Only jobs without a reducer have it.
+RESULT_BYTES_MIN = "mapreduce_job_result_bytes_min"
+# The bit of a frame's number that announces a result file. The engine shuffles its descriptor.
+FILE_FRAME = 1 << 63
+# So many small results are combined, because each takes far more memory than its rows.
+HELD_TABLES_MAX = 1_024
 # The rows that are decoded to learn the size of a file's strings and lists.
 PROBED_ROWS = 64
 # A reduce task holds a frame of each map task while it merges them, so many tasks write smaller
@@ -246,6 +253,47 @@ class RowGroup(NamedTuple):
     schema: tuple[tuple[str, ...], Path | None]
 
 
+def _identity(data: bytes) -> bytes:
+    """Bytes that are equal for frames with the same row group."""
+    if not (path := _spilled(data)):
+        return data
+    digest = hashlib.sha256()
+    with open(path, "rb") as file:
+        while block := file.read(READ_BYTES):
+            digest.update(block)
+    return digest.digest()
+
+
+class SharedRowGroup:
+    """The decoder of a row group that several tasks share, which outlasts each of them.
+
+    Parquet is decoded from the start of a row group. A process usually gets its ranges in order, so
+    it continues where its last task has ended, and decodes the row group once.
+    """
+
+    def __init__(self) -> None:
+        self.key: object = None
+        self.tables: Iterator[pa.Table] = iter(())
+        # The table that was decoded last, and its first row.
+        self.table, self.first = pa.table({}), 0
+
+    def can_continue(self, key: object, start: int) -> bool:
+        """If it cannot, it expects new `tables`."""
+        if key == self.key and start >= self.first:
+            return True
+        self.key, self.table, self.first = key, pa.table({}), 0
+        return False
+
+    def read(self, start: int, end: int) -> Iterator[pa.Table]:
+        while True:
+            following = self.first + len(self.table)
+            if start < following:
+                yield self.table[max(start - self.first, 0) : end - self.first]
+            if end <= following:
+                return
+            self.table, self.first = next(self.tables), following
+
+
 class Source:
     """Decodes the frames of one input file to the columns of its table."""
 
@@ -279,16 +327,21 @@ class Source:
         size = max(size, rows * len(self.schema) * VALUE_BYTES)
         return RowGroup(self.link or spare, first, rows, size, (tuple(self.planned), self.link))
 
-    def decode(self, rows: int, data: bytes, batch_bytes: int) -> Iterator[pa.Table]:
+    def decode(
+        self, rows: int, data: bytes, batch_bytes: int, shared: "SharedRowGroup"
+    ) -> Iterator[pa.Table]:
         """The rows of a frame that belong to this task."""
-        index, count = self.range or (0, 1)
-        skipped, left = rows * index // count, rows * (index + 1) // count
-        for table in self.decode_all(rows, data, batch_bytes):
-            if skipped < len(table):
-                yield table[skipped:left]
-            skipped, left = max(skipped - len(table), 0), left - len(table)
-            if left <= 0:
-                return
+        tables = self.decode_all(rows, data, batch_bytes)
+        if self.range is None:
+            return tables
+        index, count = self.range
+        start, end = rows * index // count, rows * (index + 1) // count
+        if shared.can_continue((self.location, self.table, _identity(data)), start):
+            if path := _spilled(data):
+                os.unlink(path)
+        else:
+            shared.tables = tables
+        return shared.read(start, end)
 
     def decode_all(self, rows: int, data: bytes, batch_bytes: int) -> Iterator[pa.Table]:
         if not self.is_parquet:
@@ -324,7 +377,7 @@ class Source:
         # Parquet lacks time zones, durations and categories. PyArrow restores them from the
         # writer's schema only if a file has all its columns.
         saved = (metadata.metadata or {}).get(b"ARROW:schema")
-        fields = pa.ipc.read_schema(pa.py_buffer(base64.b64decode(saved))) if saved else ()
+        fields = _read_schema(saved) if saved else ()
         types = {it.name: it.type for it in fields if it.name in self.planned}
         coded = [name for name in types if pa.types.is_dictionary(types[name])]
         fitting = min(max(batch_bytes // max(_row_bytes(source, metadata), 1), 1), DECODED_ROWS_MAX)
@@ -667,6 +720,91 @@ def configure_duckdb() -> None:
         duckdb.execute("set async_threads = 0")
 
 
+class Results:
+    """The results of a map task without a reducer. Large ones are written as output files.
+
+    A run of results has one schema and, if names are kept, one input. It is held until it is large
+    enough for a file. If it ends before that, it is shuffled, and joined with its neighbors.
+    """
+
+    def __init__(self, task: "Task", directory: Path, target: int) -> None:
+        self.task, self.number = task, ROWS * task.reduces + target
+        self.path = directory / "result"
+        self.agreement = schemas.Agreement()
+        self.schema = self.agreement.schema
+        self.held: list[pa.Table] = []
+        self.combined = self.size = self.rows = 0
+        self.writer: pq.ParquetWriter | None = None
+
+    def add(self, table: pa.Table) -> None:
+        self.agreement.add(table)
+        if not len(table):
+            return
+        if (schema := self.agreement.schema) != self.schema:
+            self.end_run()
+            self.schema = schema
+        # A copy, because even a small result could keep its whole batch in memory.
+        self.held.append(partition(schemas.conform(table, schema), [], 1)[0])
+        self.size += self.held[-1].nbytes
+        if len(self.held) - self.combined >= HELD_TABLES_MAX:
+            self.held[self.combined :] = partition(
+                pa.concat_tables(self.held[self.combined :]), [], 1
+            )
+            self.combined += 1
+        if self.size >= max(self.task.batch_bytes, self.task.result_bytes_min):
+            self.flush(is_file=True)
+
+    def end_run(self, is_whole_input: bool = False) -> None:
+        self.flush(is_file=is_whole_input or self.size >= self.task.result_bytes_min)
+        if self.writer is not None:
+            self.writer.close()
+            announced = [self.path.name, self.rows, _schema_text(self.schema)]
+            pipes.write_frame(
+                self.task.out, FILE_FRAME | self.number, json.dumps(announced).encode()
+            )
+            # The engine takes the file when it reads the frame, which may be later.
+            self.path = self.path.with_name(f"result-{uuid.uuid4()}")
+            self.writer, self.rows = None, 0
+
+    def flush(self, is_file: bool) -> None:
+        if self.held and is_file and self.writer is None:
+            # Parquet has no struct without members, but another task's results may add some.
+            with contextlib.suppress(pa.ArrowNotImplementedError):
+                self.writer = pq.ParquetWriter(self.path, self.schema)
+        if self.held and self.writer is not None:
+            table = pa.concat_tables(self.held)
+            self.writer.write_table(table, DECODED_ROWS_MAX)
+            self.rows += len(table)
+        else:
+            for table in self.held:
+                _write_table(self.task.out, self.number, table, self.task.frame_bytes)
+        self.held, self.combined, self.size = [], 0, 0
+
+
+class ResultFile(NamedTuple):
+    """What a reduce task gets in place of a map task's file."""
+
+    descriptor: dict[str, Any]
+    schema: pa.Schema
+
+
+def _schema_text(schema: pa.Schema) -> str:
+    return base64.b64encode(schema.serialize()).decode()
+
+
+def _read_schema(text: str | bytes) -> pa.Schema:
+    return pa.ipc.read_schema(pa.py_buffer(base64.b64decode(text)))
+
+
+def _read_results(frames: Frames, stride: int) -> Iterator[tuple[int, pa.Table | ResultFile]]:
+    for number, data in frames:
+        if data.startswith(b"["):
+            descriptor, schema = json.loads(data)
+            yield number // stride, ResultFile(descriptor, _read_schema(schema))
+        else:
+            yield from _read_tables(iter([(number, data)]), stride)
+
+
 class Task:
     """Runs a slot's map or reduce tasks, one after another."""
 
@@ -679,11 +817,12 @@ class Task:
         self.has_path: bool = job["with_path"]
         self.keeps_names: bool = job["keep_names"]
         self.is_duckdb: bool = job["batches"] == "duckdb"
-        self.out = out
+        self.out, self.shared = out, SharedRowGroup()
         self.maps, self.reduces = (
             int(os.environ[f"mapreduce_job_{it}"]) for it in ("maps", "reduces")
         )
         self.frame_bytes = min(max(MERGED_BYTES // self.maps, FRAME_BYTES_MIN), pipes.FRAME_BYTES)
+        self.result_bytes_min = int(os.environ.get(RESULT_BYTES_MIN, 0))
         if self.is_duckdb or "duckdb" in sys.modules:
             configure_duckdb()
 
@@ -692,19 +831,21 @@ class Task:
             # The attempts' directories are in the worker's directory for this job.
             self.pace.join(Path(task["directory"]).parent)
             if self.reducer is None:
-                self.map_to_output(frames, task["task"] * self.reduces // self.maps)
+                target = task["task"] * self.reduces // self.maps
+                self.map_to_output(frames, Results(self, Path(task["directory"]), target))
             else:
                 self.map_to_partitions(frames)
 
     def reduce(self, source: IO[bytes]) -> None:
         for task, frames in pipes.tasks(source, self.out):
-            parts = _read_tables(frames, self.reduces)
-            if "mapreduce_job_continues" in os.environ:
-                self.recast(Path(task["directory"]))
+            directory = Path(task["directory"])
+            if (directory / "result.parquet").exists():
+                self.recast(directory)
             elif self.reducer is None:
-                self.copy(parts, Path(task["directory"]))
+                self.list_results(_read_results(frames, self.reduces), directory)
             else:
-                self.collect(map(self.reduced, self.groups(self.checked(parts))))
+                parts = self.checked(_read_tables(frames, self.reduces))
+                self.collect(map(self.reduced, self.groups(parts)))
 
     def mapped(self, frames: Frames) -> Iterator[tuple[Source, int, pa.Table | None]]:
         """The batch's file and rows, and the mapper's result."""
@@ -721,19 +862,19 @@ class Task:
             pipes.report(f"mapped {done} rows")
             yield file, rows, result
 
-    def map_to_output(self, frames: Frames, target: int) -> None:
-        agreement, number, last = schemas.Agreement(), ROWS * self.reduces + target, None
+    def map_to_output(self, frames: Frames, results: Results) -> None:
+        last, inputs = None, 0
         for file, _, result in self.mapped(frames):
             if self.keeps_names and file is not last:
+                # Only the first and the last input may have more rows in another task.
+                results.end_run(is_whole_input=inputs > 1)
                 marker = pa.schema([], {FILE_NAME: file.location})
-                _write_table(self.out, number, pa.Table.from_batches([], marker))
-                last = file
-            if result is None:
-                continue
-            table = self.finished(result)
-            agreement.add(table)
-            if len(table):
-                _write_table(self.out, number, partition(table, [], 1)[0], self.frame_bytes)
+                _write_table(self.out, results.number, pa.Table.from_batches([], marker))
+                last, inputs = file, inputs + 1
+            if result is not None:
+                results.add(self.finished(result))
+        results.end_run()
+        agreement = results.agreement
         schema = agreement.schema.with_metadata({schemas.EVIDENCE: agreement.evidence()})
         for other in range(self.reduces):
             _write_table(
@@ -805,7 +946,7 @@ class Task:
         if self.is_duckdb and file.is_as_planned and is_undivided:
             yield file.row_group(rows, data, spare)
             return
-        for table in file.decode(rows, data, self.batch_bytes):
+        for table in file.decode(rows, data, self.batch_bytes, self.shared):
             yield from filter(len, _divide(table, self.batch_bytes))
 
     @contextlib.contextmanager
@@ -904,31 +1045,55 @@ class Task:
         """A function's result as it is to be stored."""
         return schemas.declare(_storable(result), self.declared or ())
 
-    def copy(self, parts: Iterator[Part], directory: Path) -> None:
-        """Writes the mappers' results, in the schema of all map tasks."""
+    def list_results(self, parts: Iterator[tuple[int, Any]], directory: Path) -> None:
+        """Lists the map tasks' files, and joins the small results that lie between them."""
         agreement = schemas.Agreement()
-        tables: Iterable[pa.Table] = ()
-        for number, table in parts:
+        results: Iterable[Any] = ()
+        for number, part in parts:
             if number == ROWS:
-                tables = itertools.chain([table], (it for _, it in parts))
+                results = itertools.chain([part], (it for _, it in parts))
                 break
-            agreement.merge(table.schema, table.schema.metadata[schemas.EVIDENCE.encode()])
-        if not self.keeps_names:
-            self.write(tables, agreement)
-            return
-        location = b""
+            agreement.merge(part.schema, part.schema.metadata[schemas.EVIDENCE.encode()])
+        location: bytes | None = None
 
-        def input_of(table: pa.Table) -> bytes:
+        def input_of(result: Any) -> bytes | None:
             nonlocal location
-            location = location if len(table) else table.schema.metadata[FILE_NAME]
+            if isinstance(result, pa.Table) and not len(result):
+                location = result.schema.metadata[FILE_NAME]
             return location
 
-        files = [
-            (_NAME.sub("", os.path.basename(path.decode())), *self.write(own, agreement))
-            for path, own in itertools.groupby(tables, input_of)
-        ]
-        # The worker divides the task's output by this list.
-        (directory / "files.json").write_text(json.dumps(files))
+        files: list[tuple[str | None, dict[str, Any]]] = []
+        for path, own in itertools.groupby(results, input_of):
+            name = None if path is None else _NAME.sub("", os.path.basename(path.decode()))
+            files += [(name, content) for content in self.contents(own, agreement)]
+        if not self.keeps_names and not files:
+            self.write((), agreement)
+        elif self.keeps_names or len(files) > 1 or "written" not in files[0][1]:
+            (directory / "files.json").write_text(json.dumps(files))
+            # The worker has this process cast each file that needs it: see `recast`.
+            schema, evidence = _schema_text(agreement.schema), agreement.evidence()
+            footer = {"ARROW:schema": schema, schemas.EVIDENCE: evidence}
+            (directory / "schemas.json").write_text(json.dumps([footer]))
+
+    def contents(
+        self, results: Iterable[Any], agreement: schemas.Agreement
+    ) -> list[dict[str, Any]]:
+        """The output files of some results: at least one, even if they have no rows."""
+
+        def written(tables: Iterable[pa.Table]) -> dict[str, Any]:
+            size, rows = self.write(tables, agreement)
+            return {"written": {"bytes": size, "records": rows}}
+
+        contents = []
+        for kind, run in itertools.groupby(filter(len, results), type):
+            if kind is ResultFile:
+                schema = agreement.schema
+                contents += [
+                    {"kept" if it.schema == schema else "cast": it.descriptor} for it in run
+                ]
+            else:
+                contents.append(written(run))
+        return contents or [written(())]
 
     def collect(self, results: Iterable[pa.Table | None]) -> None:
         """Writes the reducer's results, which wait in a file because the last may widen them.
@@ -946,11 +1111,10 @@ class Task:
             self.write((it for _, it in _read_tables(pipes.read_frames(spill))), agreement)
 
     def recast(self, directory: Path) -> None:
-        """Writes this task's earlier result again, in the schema of all reduce tasks."""
+        """Writes an earlier result again, in the schema of all tasks."""
         agreement = schemas.Agreement()
         for footer in json.loads((directory / "schemas.json").read_bytes()):
-            schema = pa.ipc.read_schema(pa.py_buffer(base64.b64decode(footer["ARROW:schema"])))
-            agreement.merge(schema, footer[schemas.EVIDENCE])
+            agreement.merge(_read_schema(footer["ARROW:schema"]), footer[schemas.EVIDENCE])
         with pq.ParquetFile(directory / "result.parquet") as file:
             groups = range(file.num_row_groups)
             self.write((file.read_row_group(at, use_threads=False) for at in groups), agreement)

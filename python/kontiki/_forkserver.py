@@ -1,5 +1,6 @@
 """A fork server for local batch tasks, which would each spend 0.4 s importing their libraries.
 
+A resident process lasts for one stage of one job, so each slot would pay that twice for every job.
 The client starts it with its first job and keeps it for later ones. It never loads a job's code, so
 no state passes between jobs. A worker runs `_stub.py`, whose pipes and process group the forked
 task takes over. If the server is gone, the stub becomes an ordinary task.

@@ -349,7 +349,6 @@ def mapreduce(
         # Globals that outlast a task could make a rerun differ, or carry over to the next file.
         "resident": batches or has_class or not (reducer or with_path),
         "reports_rows": batches or not with_path,
-        "keeps_names": keep_names,
     }
     arguments += [f"--env=mapreduce_job_{name}=true" for name in switches if switches[name]]
     settings = fingerprint((job, python))

@@ -120,6 +120,9 @@ def cast(name: str, values: pa.ChunkedArray, target: pa.DataType) -> pa.ChunkedA
     if values.null_count == len(values):
         return pa.chunked_array([pa.nulls(len(values), target)])
     try:
+        if pa.types.is_dictionary(target) and not pa.types.is_dictionary(values.type):
+            # Parquet returns categories of numbers as plain values.
+            values = values.cast(target.value_type).dictionary_encode()
         return values.cast(target)
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError, pa.ArrowTypeError) as error:
         raise TypeError(

@@ -25,7 +25,7 @@ import pyarrow.parquet as pq
 from test_batches import AUDIT, ROOT, Case, setUpModule
 
 import kontiki
-from kontiki._batches import Pace
+from kontiki._batches import Pace, SharedRowGroup
 from kontiki._schemas import concat
 
 __all__ = ["setUpModule"]
@@ -130,6 +130,64 @@ class Schemas(Job):
         for one, other in [(2**53 + 1, 0.5), (Decimal("0.1"), 0.5), (True, 2), ([1], 1)]:
             with self.assertRaisesRegex(TypeError, "the column 'x'"):
                 joined([one], [other])
+
+
+class OwnFiles(Job):
+    """Results of 800 bytes are large enough for a file of their own."""
+
+    def run_job(self, mapper: Any, *options: str, **arguments: Any) -> tuple[pa.Table, list[int]]:
+        """The output, and the numbers of files that were kept and cast."""
+        options += ("--env=mapreduce_job_result_bytes_min=800",)
+        output = self.dir / "out"
+        found = self.job(mapper, output=output, overwrite=True, options=options, **arguments)
+        counters = kontiki.Result(output)._metadata("receipt.json")["counters"]
+        return found, [counters.get(f"engine:map result files {it}", 0) for it in ("kept", "cast")]
+
+    def sizes(self) -> dict[str, int]:
+        return {it.name: pq.read_metadata(it).num_rows for it in self.dir.glob("out/mr-out-*")}
+
+    def test_large_results_are_kept_small_ones_joined_and_narrow_ones_cast(self) -> None:
+        for name, count in enumerate([200, 1, 2, 300, 400]):
+            self.parquet(str(name), n=[name] * count)
+        calls = self.dir / "calls"
+
+        def halves(rows: pa.Table) -> Any:
+            with calls.open("a") as file:
+                file.write(".")
+            return {"n": [n / 2 if n % 2 else n // 2 for n in rows["n"].to_pylist()]}
+
+        expected = pa.table({"n": [0] * 200 + [0.5, 1, 1] + [1.5] * 300 + [2] * 400})
+        found = self.run_job(halves, "--split-size=100", "--no-backups", workers=1)
+        self.assertEqual((found, calls.read_text()), ((expected, [1, 2]), "....."))
+        names = [f"mr-out-0{at}.parquet" for at in range(4)]
+        self.assertEqual(self.sizes(), dict(zip(names, [200, 3, 300, 400], strict=True)))
+        self.assertEqual(self.run_job(halves, "--split-size=100", *AUDIT), (expected, [1, 2]))
+
+    def test_a_task_that_widens_its_schema_begins_another_file(self) -> None:
+        self.parquet("a", n=range(600))
+
+        def late(rows: pa.Table) -> Any:
+            kinds = pa.array([7] * 200).dictionary_encode()
+            first = rows["n"][0].as_py()
+            members = [{"a": 1} if first else {}] * 200
+            return {"n": rows["n"], "kind": kinds, "s": members, "x": [first // 400 or None] * 200}
+
+        found, files = self.run_job(
+            late, batch_rows=200, workers=1, input=self.dir / "in/a.parquet"
+        )
+        self.assertEqual(files, [1, 1])
+        self.assertEqual(found["n"].to_pylist(), list(range(600)))
+        self.assertEqual(found["x"].to_pylist(), [None] * 400 + [1] * 200)
+        self.assertEqual(found["s"].to_pylist(), [{"a": None}] * 200 + [{"a": 1}] * 400)
+
+    def test_files_keep_the_names_of_their_inputs(self) -> None:
+        counts = {"a": 1, "b": 2, "c": 0, "d": 200}
+        for name, count in counts.items():
+            self.parquet(name, n=pa.array(range(count), pa.int64()))
+        found, files = self.run_job(None, keep_names=True, workers=1)
+        self.assertEqual((found["n"].to_pylist(), files), ([0, 0, 1, *range(200)], [2, 0]))
+        names = [f"mr-out-{at}-{name}.parquet" for at, name in enumerate(counts)]
+        self.assertEqual(self.sizes(), dict(zip(names, counts.values(), strict=True)))
 
 
 class Types(Job):
@@ -392,6 +450,26 @@ class Workers(Job):
         found = self.job(marked, batch_rows=50, workers=1, options=[]).to_pydict()
         self.assertEqual(found["text"], texts)
         self.assertGreater(len(set(found["task"])), 4)
+
+    def test_a_process_decodes_a_shared_row_group_once_if_its_ranges_come_in_order(self) -> None:
+        shared, table = SharedRowGroup(), pa.table({"n": range(10)})
+        steps = [("a", 0, 2), ("a", 2, 3), ("a", 7, 10), ("a", 3, 7), ("b", 7, 10)]
+        continued = []
+        for key, start, end in steps:
+            continued.append(shared.can_continue(key, start))
+            if not continued[-1]:
+                shared.tables = (table[at : at + 3] for at in range(0, 10, 3))
+            self.assertEqual(pa.concat_tables(shared.read(start, end)), table[start:end])
+        self.assertEqual(continued, [False, True, True, False, False])
+
+    def test_row_groups_that_are_too_large_for_the_pipe_are_shared_too(self) -> None:
+        blobs = pa.py_buffer(np.random.default_rng(1).bytes(18 << 20))
+        table = pa.table({"blob": pa.Array.from_buffers(pa.binary(1_024), 18 << 10, [None, blobs])})
+        path = self.dir / "large.parquet"
+        pq.write_table(table, path, row_group_size=9 << 10)
+        options = ["--split-size=2MiB"]
+        arguments = dict(input=path, batch_rows=500, batch_bytes=1 << 20, options=options)
+        self.assertTrue(self.job(lambda rows: rows, **arguments).equals(table))
 
     def test_a_model_is_loaded_once_for_all_tasks_of_a_worker(self) -> None:
         for n in range(6):

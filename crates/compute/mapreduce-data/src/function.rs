@@ -396,6 +396,12 @@ pub trait Job: Debug + Send + Sync {
         None
     }
 
+    /// How the mappers write output files themselves, if they do. Internal.
+    #[doc(hidden)]
+    fn result_format(&self) -> Option<crate::result_files::ResultFormat> {
+        None
+    }
+
     /// Called once, before [`Job::prepare`]. Returns the splits that the map tasks read, and
     /// arguments to add to the job's own. Table jobs detect layouts and their schema here.
     ///

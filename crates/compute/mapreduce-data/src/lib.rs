@@ -38,6 +38,8 @@ mod map;
 mod planning;
 mod prefetch;
 mod reduce;
+#[doc(hidden)]
+pub mod result_files;
 mod run;
 pub mod settings;
 mod spec;

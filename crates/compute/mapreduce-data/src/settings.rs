@@ -39,6 +39,9 @@ pub(crate) const CHECKPOINT_PREFIX: &str = "mapreduce_job_checkpoint";
 /// The map tasks of a batch job that share a row group, as JSON: each first task and their number.
 #[doc(hidden)]
 pub const ROW_RANGES: &str = "mapreduce_job_row_ranges";
+/// The map tasks of a job without a reducer write a result of this many bytes to a file of its own.
+#[doc(hidden)]
+pub const RESULT_BYTES_MIN: &str = "mapreduce_job_result_bytes_min";
 /// For a join, the arguments of the `groupby` that alone reads its output, as JSON.
 pub(crate) const NEXT_GROUPBY: &str = "mapreduce_job_next_groupby";
 /// The schema and other decisions of a table job, as JSON. Set by [`crate::plan_job`].

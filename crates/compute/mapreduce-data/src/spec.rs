@@ -153,15 +153,16 @@ impl FunctionSpec {
         names.iter().any(|name| self.setting(name).is_some())
     }
 
-    /// Whether the job has a resident program, large side files or a null marker, or has checkpoints
-    /// although it is not a streaming job. Internal.
+    /// Whether the job has a resident program, large side files, a null marker or result files, or
+    /// has checkpoints although it is not a streaming job. Internal.
     #[doc(hidden)]
     #[must_use]
     pub fn has_program_settings(&self) -> bool {
         if let Self::Builtin { args, .. } | Self::Native { args, .. } = self {
             return args.keys().any(|name| name.starts_with(settings::CHECKPOINT_PREFIX));
         }
-        let names = [settings::RESIDENT, settings::LARGE_FILES, settings::NULL];
+        let names =
+            [settings::RESIDENT, settings::LARGE_FILES, settings::NULL, settings::RESULT_BYTES_MIN];
         names.iter().any(|name| self.setting(name).is_some())
     }
 

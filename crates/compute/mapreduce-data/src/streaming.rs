@@ -21,6 +21,7 @@ use crate::function::{
     Emit, HashPartitioner, InputPlan, Job, Mapper, Output, Partitioner, Record, Reducer,
     TaskContext, Values,
 };
+use crate::result_files::{self, ResultFormat};
 use crate::settings;
 use crate::spec::{Args, StreamingSpec};
 use crate::split::Split;
@@ -81,6 +82,7 @@ pub(crate) fn resolve(spec: &StreamingSpec) -> Result<Arc<dyn Job>, SpecError> {
     Ok(Arc::new(Streaming {
         input: Arc::new(Input::parse(&spec.env)?),
         map_only: maps,
+        result_bytes_min: result_files::bytes_min(&spec.env)?.filter(|_| maps.is_some()),
         order: order.map(|text| text.parse()).transpose()?,
         map: command_line::split(&spec.map)?,
         reduce: words(&spec.reduce)?,
@@ -109,6 +111,8 @@ struct Streaming {
     input: Arc<Input>,
     /// The number of map tasks, in a map-only job.
     map_only: Option<u32>,
+    /// See [`settings::RESULT_BYTES_MIN`].
+    result_bytes_min: Option<u64>,
     order: Option<secondary::Order>,
     map: Vec<String>,
     reduce: Option<Vec<String>>,
@@ -196,9 +200,13 @@ impl Job for Streaming {
     fn reducer(&self, context: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
         Ok(match &self.reduce {
             Some(command) => Box::new(self.pipe(command, context)),
-            None if self.map_only.is_some() => Box::new(Verbatim),
+            None if self.map_only.is_some() => Box::new(map_only::Joining::new(context)),
             None => Box::new(Identity),
         })
+    }
+
+    fn result_format(&self) -> Option<ResultFormat> {
+        self.result_bytes_min.map(|bytes_min| ResultFormat::Lines { bytes_min })
     }
 
     fn run_combiner(&self, context: &TaskContext) -> Result<Option<Box<dyn Reducer>>, UserError> {

@@ -7,7 +7,7 @@
 //!   these, so it may have any number of workers;
 //! * `TOKEN-TASK.json`: the record that commits a task. The token is the ID of the job that wrote
 //!   the plan, so that a late worker of another job cannot add to this one;
-//! * the results that these records name;
+//! * the results that these records name, with their result files;
 //! * `keep`, if later steps of a chain follow. The client then removes the folder after the last.
 //!
 //! The fingerprint covers the names and sizes of the inputs. Each task checks their contents itself.
@@ -37,7 +37,7 @@ pub(crate) const TOKEN: &str = "mapreduce_job_checkpoint_token";
 pub(crate) const DISABLED: &str = "mapreduce_job_checkpoint_disabled";
 /// Job setting: later steps follow, so the checkpoints outlast the job's success.
 pub(crate) const KEEP: &str = "mapreduce_job_checkpoint_keep";
-/// Job setting: the reduce tasks of this batch job only join what its mappers return.
+/// Job setting: this batch job's output is what its mappers return.
 pub(crate) const NO_REDUCER: &str = "mapreduce_job_no_reducer";
 
 const FOLDER: &str = "_kontiki/checkpoint";

@@ -18,12 +18,12 @@ mod compat;
 pub mod coordinator;
 mod dial;
 mod error;
+mod file_lists;
 #[doc(hidden)]
 pub mod fuzz;
 mod http;
 pub mod limits;
 mod marks;
-mod named_files;
 mod side_files;
 mod spec;
 mod timeline;

@@ -16,8 +16,8 @@ pub const FORMAT_TOGETHER: u32 = 2;
 pub const FORMAT_SETTINGS: u32 = 3;
 /// The format of a job with a table's schema, whose types older programs would ignore.
 pub(crate) const FORMAT_TYPES: u32 = 4;
-/// The format of a job with a resident program, large side files or a null marker, or of a
-/// built-in or Rust job with checkpoints.
+/// The format of a job with a resident program, large side files, a null marker or result files,
+/// or of a built-in or Rust job with checkpoints.
 pub(crate) const FORMAT_PROGRAMS: u32 = 5;
 /// The format of a list of inputs whose Parquet digests cover only some columns.
 pub const FORMAT_COLUMNS: u32 = 3;

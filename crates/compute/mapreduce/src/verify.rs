@@ -12,7 +12,7 @@ use stdx::error::describe;
 
 use crate::coordinator::publish::{self, Input, Inputs, Manifest, OutputFile};
 use crate::error::{Context as _, Error};
-use crate::{limits, named_files};
+use crate::{file_lists, limits};
 
 /// The result of verifying an output.
 #[derive(Clone, Debug)]
@@ -198,8 +198,8 @@ pub fn verify(output: &str) -> Result<Verified, Error> {
     let differ = || Error::new("the manifest and the receipt name different files");
     let mut rest = manifest.files.as_slice();
     for done in receipt.reduces.iter().map(|reduce| &reduce.done) {
-        let listed = rest.iter().take_while(|file| named_files::is_in(file, done)).count();
-        let count = if named_files::is_list(done) { listed } else { 1 };
+        let listed = rest.iter().take_while(|file| file_lists::is_in(file, done)).count();
+        let count = if file_lists::is_list(done) { listed } else { 1 };
         let (own, others) = rest.split_at_checked(count).ok_or_else(differ)?;
         check_files(storage, own, done)?;
         rest = others;
@@ -228,7 +228,7 @@ pub fn verify(output: &str) -> Result<Verified, Error> {
     })
 }
 
-/// Checks the files of one reduce task: a single one, unless they are named after the inputs.
+/// Checks the files of one reduce task: a single one, unless it has listed them.
 fn check_files(
     storage: &dyn Storage,
     files: &[OutputFile],
@@ -238,28 +238,23 @@ fn check_files(
         let name = files.first().map_or(&done.file, |file| &file.name);
         Error::new(format!("the manifest and the receipt disagree about {name}"))
     };
-    if let ([file], false) = (files, named_files::is_list(done)) {
+    if let ([file], false) = (files, file_lists::is_list(done)) {
         if file.attempt_file != done.file || file.digest != done.output.digest.to_string() {
             return Err(disagree());
         }
-        return check_file(storage, file, &mut |_| {});
+        return check_file(storage, file).map(drop);
     }
-    let mut whole = StreamDigest::new();
-    for file in files {
-        check_file(storage, file, &mut |bytes| whole.update(bytes))?;
-    }
-    if whole.finish().to_u128() != done.output.digest.0 {
+    let digests: Result<Vec<_>, _> = files.iter().map(|file| check_file(storage, file)).collect();
+    let records: u64 = files.iter().map(|file| file.records).sum();
+    let digest = file_lists::digest(&done.file, &digests?).to_u128();
+    if (digest, records) != (done.output.digest.0, done.output.records) {
         return Err(disagree());
     }
     Ok(())
 }
 
-/// Also passes the bytes of a Parquet file to `visit`.
-fn check_file(
-    storage: &dyn Storage,
-    file: &OutputFile,
-    visit: &mut dyn FnMut(&[u8]),
-) -> Result<(), Error> {
+/// Returns the file's digest.
+fn check_file(storage: &dyn Storage, file: &OutputFile) -> Result<Digest, Error> {
     let path = format!("{}/{}", storage.location(), file.name);
     let cannot = || format!("cannot read {path}");
     let found = storage.open(&file.name)?;
@@ -271,7 +266,6 @@ fn check_file(
         while let block @ [_, ..] = reader.fill_buf().context(cannot())? {
             let read = block.len();
             stream.update(block);
-            visit(block);
             reader.consume(read);
             bytes += read as u64;
         }
@@ -296,5 +290,5 @@ fn check_file(
             file.records, file.bytes, file.digest
         )));
     }
-    Ok(())
+    Ok(digest)
 }

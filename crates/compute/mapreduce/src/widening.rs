@@ -23,6 +23,8 @@ use crate::error::{Context as _, Error};
 const ONE_SCHEMA: &str = "mapreduce_job_one_schema";
 /// The error with which the first job ends.
 pub(crate) const SCHEMAS_DIFFER: &str = "the reduce tasks wrote different schemas";
+/// The file in a reduce attempt's directory that its program casts.
+pub(crate) const RESULT: &str = "result.parquet";
 /// The key of the Arrow schema in a Parquet footer.
 const ARROW_SCHEMA: &str = "ARROW:schema";
 
@@ -77,15 +79,17 @@ pub(crate) fn fetch(
     partition: u32,
     dir: &Path,
 ) -> Result<(), TaskError> {
-    let (schemas, result) = (checkpoint::schemas_path(earlier), result_path(earlier, partition));
-    for (name, local) in [(schemas, "schemas.json"), (result, "result.parquet")] {
-        let location = storage.location().to_owned();
-        let mut source = storage.open(&name)?.ok_or(StorageError::Missing { location, name })?;
-        let path = dir.join(local);
-        let copied = File::create(&path).and_then(|mut file| io::copy(&mut source, &mut file));
-        copied.map_err(|source| TaskError::Disk { path, action: "copy a result to", source })?;
-    }
-    Ok(())
+    fetch_file(storage, checkpoint::schemas_path(earlier), &dir.join("schemas.json"))?;
+    fetch_file(storage, result_path(earlier, partition), &dir.join(RESULT))
+}
+
+/// Copies a file from the output location.
+pub(crate) fn fetch_file(storage: &dyn Storage, name: String, to: &Path) -> Result<(), TaskError> {
+    let location = storage.location().to_owned();
+    let mut source = storage.open(&name)?.ok_or(StorageError::Missing { location, name })?;
+    let copied = File::create(to).and_then(|mut file| io::copy(&mut source, &mut file));
+    let failed = |source| TaskError::Disk { path: to.into(), action: "copy a result to", source };
+    copied.map(drop).map_err(failed)
 }
 
 fn result_path(job: &str, partition: u32) -> String {

@@ -13,6 +13,7 @@ use crate::map::buffer::SortBuffer;
 use crate::map::combine::{CombineTable, Taken};
 use crate::map::rerun;
 use crate::progress::Progress;
+use crate::result_files::{self, Routed};
 use crate::run::{Check, Cursor, Merge, MergeError, RunError, RunFile, decode_record};
 use crate::task::{Extent, MAP_OUTPUT_FILE, MapTask};
 
@@ -33,6 +34,7 @@ pub(crate) struct Collector<'a> {
     combiner: Option<Box<dyn Combiner>>,
     table: Option<CombineTable>,
     buffer: SortBuffer,
+    result_files: Option<result_files::Writer<'a>>,
     spills: Vec<Spill>,
     files: u64,
     pub(crate) spilled: u64,
@@ -54,6 +56,9 @@ impl<'a> Collector<'a> {
             table: combiner.is_some().then(|| CombineTable::new(limit)),
             combiner,
             buffer: SortBuffer::new(limit),
+            result_files: task.job.result_format().map(|format| {
+                result_files::Writer::new(format, task.task, &task.dir, progress, &context.cancel)
+            }),
             spills: Vec::new(),
             files: 0,
             spilled: 0,
@@ -78,6 +83,16 @@ impl<'a> Collector<'a> {
             });
         }
         self.emitted += 1;
+        let Some(files) = &mut self.result_files else { return self.shuffle(key, value) };
+        match files.route(key, value)? {
+            Routed::Shuffled => self.shuffle(key, value),
+            Routed::Written => Ok(()),
+            Routed::Replaced((key, descriptor)) => self.shuffle(&key, &descriptor),
+        }
+    }
+
+    #[inline]
+    fn shuffle(&mut self, key: &[u8], value: &[u8]) -> Result<(), TaskError> {
         if self.table.is_some() && self.take_combining(key, value)? {
             return Ok(());
         }
@@ -251,6 +266,9 @@ impl<'a> Collector<'a> {
 
     /// Writes the output of the task.
     pub(crate) fn finish(mut self) -> Result<Finished, TaskError> {
+        if let Some(files) = self.result_files.take() {
+            files.finish(|key, value| self.shuffle(key, value))?;
+        }
         let path = self.task.dir.join(MAP_OUTPUT_FILE);
         let mut file = RunFile::create(&path, self.task.compression, true)?;
         if self.spills.is_empty() || !self.buffer.is_empty() {

@@ -15,6 +15,7 @@ use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{
     Emit, InputPlan, Job, Mapper, Output, Partitioner, Record, Reducer, TaskContext, Values,
 };
+use crate::result_files::{self, ResultFormat};
 use crate::spec::{Args, StreamingSpec, plan_args, read_plan};
 use crate::split::{Format, Split};
 use crate::streaming::command_line;
@@ -43,6 +44,7 @@ pub(super) fn resolve(spec: &StreamingSpec, tables: &str) -> Result<Arc<dyn Job>
         map: command_line::split(&spec.map)?,
         reduce: command_line::split(reduce)?,
         pool: env.contains_key(settings::RESIDENT).then(Arc::default),
+        result_format: result_files::bytes_min(&env)?.map(|_| ResultFormat::Parquet),
         env,
         names: tables.split('\n').map(|it| if it == "*" { Vec::new() } else { list(it) }).collect(),
         tables: read_plan::<Vec<Table>>(&spec.env)?.unwrap_or_default().into(),
@@ -56,6 +58,7 @@ struct BatchJob {
     env: Args,
     /// The idle programs, if they are resident.
     pool: Option<Arc<Pool>>,
+    result_format: Option<ResultFormat>,
     /// The columns that the user chose of each table; none for all.
     names: Vec<Vec<String>>,
     /// One for all inputs, or one for each. Empty until the job is planned.
@@ -127,6 +130,10 @@ impl Job for BatchJob {
 
     fn partitioner(&self) -> Box<dyn Partitioner> {
         Box::new(ByNumber)
+    }
+
+    fn result_format(&self) -> Option<ResultFormat> {
+        self.result_format
     }
 
     fn columns_read(&self) -> Option<Vec<String>> {

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{HumanBytes, HumanCount};
-use mapreduce_core::{Outcome, Stage, check_receipt};
+use mapreduce_core::{Outcome, Receipt, Stage, check_receipt};
 use mapreduce_data::storage;
 
 use crate::cli::To;
 use crate::coordinator::{history, publish};
 use crate::error::Error;
 use crate::spec::{State, Status};
-use crate::{checkpoint, named_files, verify};
+use crate::{checkpoint, file_lists, verify};
 
 /// Arguments of `status`.
 #[derive(Args, Clone, Debug)]
@@ -177,6 +177,16 @@ fn list_inputs(what: &str, lines: &[String]) {
     }
 }
 
+/// The number of a job's output files, unless its manifest cannot be read.
+fn count_files(receipt: &Receipt, output: &str) -> Option<u64> {
+    if !receipt.reduces.iter().any(|it| file_lists::is_list(&it.done)) {
+        return Some(receipt.plan.reduces.into());
+    }
+    let manifest = publish::read_json(&*storage::open(output).ok()?, publish::MANIFEST).ok()??;
+    let publish::Manifest { files, .. } = manifest;
+    Some(files.len() as u64)
+}
+
 /// The summary of a successful job.
 pub(crate) fn conclusion(status: &Status, output: &str, took: Duration) {
     say!(
@@ -196,11 +206,8 @@ pub(crate) fn conclusion(status: &Status, output: &str, took: Duration) {
         };
         line("input", &verdict.input, format!(", {}", counted(receipt.plan.maps.into(), "map")));
         line("shuffled", &verdict.shuffled, String::new());
-        let is_listed = receipt.reduces.iter().any(|it| named_files::is_list(&it.done));
-        let files = match is_listed {
-            true => "named files".to_owned(),
-            false => counted(receipt.plan.reduces.into(), "file"),
-        };
+        let files = count_files(&receipt, output);
+        let files = files.map_or_else(|| "files".to_owned(), |count| counted(count, "file"));
         let reduces = format!(", {files} in {output}");
         line("output", &verdict.output, reduces);
         say!(

@@ -25,7 +25,9 @@ const TASKS_PER_SLOT: u64 = 32;
 const TASK_BYTES: u64 = 64 << 20;
 /// The receipt grows with the product of the map and reduce tasks.
 const TASKS_MAX: u64 = 1_024;
-/// A batch job without a reducer writes a file for each so many bytes of input, up to
+/// In a job without a reducer, a smaller result of a map task is joined with its neighbors.
+const RESULT_BYTES_MIN: u64 = 8 << 20;
+/// A batch job without a reducer has a reduce task for each so many bytes of input, up to
 /// [`FILES_MAX`], and at least one for each slot.
 const FILE_BYTES: u64 = 512 << 20;
 const FILES_MAX: u64 = 128;
@@ -77,6 +79,9 @@ pub(crate) fn plan(
     if is_map_only {
         function = function.with_setting(settings::MAP_ONLY, &maps.to_string());
     }
+    if has_result_files(&function) && function.setting(settings::RESULT_BYTES_MIN).is_none() {
+        function = function.with_setting(settings::RESULT_BYTES_MIN, &RESULT_BYTES_MIN.to_string());
+    }
     let has_checkpoints = function.setting(checkpoint::PROGRAMS).is_some();
     if has_checkpoints {
         function = function.with_setting(checkpoint::TOKEN, &work.token);
@@ -102,6 +107,13 @@ pub(crate) fn plan(
     let format = format(&request.function, &splits);
     let plan = Plan { maps, reduces: request.reduces, seed: stdx::random_id() };
     Ok(JobSpec { format, id, request, splits, plan, submitted_ms: wall_ms() })
+}
+
+/// Whether the map tasks of a planned job can write output files themselves.
+fn has_result_files(function: &FunctionSpec) -> bool {
+    let names = [settings::MAP_ONLY, checkpoint::NO_REDUCER];
+    matches!(function, FunctionSpec::Streaming(_))
+        && names.iter().any(|name| function.setting(name).is_some())
 }
 
 /// Assigns the splits to map tasks.
@@ -136,7 +148,7 @@ fn format(function: &FunctionSpec, splits: &[MapInput]) -> u32 {
     }
 }
 
-/// The number of output files of a job that keeps its rows in input order.
+/// The number of reduce tasks of a job that keeps its rows in input order.
 fn map_only_files(request: &JobRequest, maps: usize) -> u32 {
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
     let files =
@@ -144,7 +156,7 @@ fn map_only_files(request: &JobRequest, maps: usize) -> u32 {
     count(maps).min(files).clamp(1, data_limits::PARTITIONS_MAX)
 }
 
-/// The number of output files of a batch job without a reducer.
+/// The number of reduce tasks of a batch job without a reducer.
 fn batch_files(request: &JobRequest, tasks: &[MapInput]) -> u32 {
     let files = tasks.iter().flat_map(MapInput::splits).map(|it| (&it.location, it.file_len));
     let bytes: u64 = files.collect::<BTreeSet<_>>().iter().map(|(_, len)| len).sum();

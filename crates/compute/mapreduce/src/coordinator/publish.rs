@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Context as _, Error};
 use crate::spec::MapInput;
-use crate::{checkpoint, limits, named_files};
+use crate::{checkpoint, file_lists, limits};
 
 /// The folder for everything that isn't output.
 pub(crate) const META: &str = "_kontiki";
@@ -79,6 +79,9 @@ pub(crate) struct OutputFile {
     pub(crate) name: String,
     /// The attempt's name for the file.
     pub(crate) attempt_file: String,
+    /// The path from which it is published, if that is not the attempt's file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stored: Option<String>,
     pub(crate) bytes: u64,
     pub(crate) records: u64,
     pub(crate) digest: String,
@@ -114,11 +117,7 @@ pub(crate) fn attempt_file(
     task: TaskId,
     attempt: AttemptId,
 ) -> String {
-    let extension = match function.setting(named_files::SETTING) {
-        Some(_) => named_files::EXTENSION,
-        None if function.writes_parquet() => PARQUET,
-        None => "",
-    };
+    let extension = if function.writes_parquet() { PARQUET } else { "" };
     format!("{job}-{task}-{attempt}{extension}")
 }
 
@@ -399,8 +398,8 @@ fn publish_once(
     let (table, columns) = table.cloned().unzip();
     let mut manifest =
         Manifest { table, columns: columns.unwrap_or_default(), ..manifest_of(job, receipt) };
-    if receipt.reduces.iter().any(|reduce| named_files::is_list(&reduce.done)) {
-        manifest.files = named_files::collect(storage, job, receipt)?;
+    if receipt.reduces.iter().any(|reduce| file_lists::is_list(&reduce.done)) {
+        manifest.files = file_lists::collect(storage, job, receipt, manifest.files)?;
     }
     // Without the claim there is nothing to commit: an earlier call did it, or another job took
     // over the output.
@@ -419,7 +418,7 @@ fn publish_once(
         )));
     }
     let place = |file: &OutputFile| Move {
-        from: attempt_path(&file.attempt_file),
+        from: file.stored.clone().unwrap_or_else(|| attempt_path(&file.attempt_file)),
         to: file.name.clone(),
         bytes: file.bytes,
     };
@@ -527,6 +526,7 @@ fn manifest_of(job: &str, receipt: &Receipt) -> Manifest {
             format!("{OUTPUT_PREFIX}{at}")
         },
         attempt_file: reduce.done.file.clone(),
+        stored: None,
         bytes: reduce.done.output.bytes,
         records: reduce.done.output.records,
         digest: reduce.done.output.digest.to_string(),

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use mapreduce_core::{Assignment, Consumed, Digest, Failure, MapDone, ReduceDone, Report, Tally};
-use mapreduce_data::storage::{self, StorageError};
+use mapreduce_data::storage;
 use mapreduce_data::{
     Cancel, Durability, FunctionSpec, Job, MapOutput, MapTask, Progress, ReduceOutput, ReduceTask,
     SourceError, TaskError, UserError, find_record, run_map_of, run_reduce, settings,
@@ -19,7 +19,8 @@ use crate::spec::{Details, MapInput};
 use crate::worker::checkpoint as stored;
 use crate::worker::fetch::Extents;
 use crate::worker::outputs::Output;
-use crate::{checkpoint, marks, named_files, side_files, widening};
+use crate::worker::{file_list, result_files};
+use crate::{checkpoint, marks, side_files, widening};
 
 /// The inputs of an attempt.
 #[derive(Debug)]
@@ -221,8 +222,7 @@ fn reduce(work: &Work, mut extents: Extents) -> Result<(Report, Option<Output>),
         work.assignment.attempt,
     );
     let name = publish::attempt_path(&file);
-    let is_list = work.details.function.setting(named_files::SETTING).is_some();
-    let draft = if is_list { work.dir.join(&file) } else { storage.draft(&name, &work.dir) };
+    let draft = storage.draft(&name, &work.dir);
     let mut options = work.details.options.output;
     if draft.starts_with(&work.dir) {
         // The draft is lost if this machine crashes, whether or not it was synced.
@@ -238,21 +238,20 @@ fn reduce(work: &Work, mut extents: Extents) -> Result<(Report, Option<Output>),
         options,
     };
     let Work { progress, cancel, .. } = work;
-    let output = stored::reduce(work, &task, || run_reduce(&task, &mut extents, progress, cancel))?;
-    let delivered = if is_list {
-        let durability = work.details.options.output.durability;
-        named_files::deliver(&*storage, (&file, &output.file), durability, progress, cancel)?
+    let mut output =
+        stored::reduce(work, &task, || run_reduce(&task, &mut extents, progress, cancel))?;
+    let (file, delivered) = if let Some(listed) = file_list::listed(work)? {
+        let delivery = file_list::Delivery { storage: &*storage, work, task: &task, file: &file };
+        (delivery.list(), delivery.deliver(listed, &mut output)?)
     } else {
         storage.deliver(&name, &output.file, progress, cancel)?;
-        vec![name]
+        (file, vec![name])
     };
     // If the job ended before this file existed, no other process will remove it. The file is also
     // unknown to them until it is reported.
-    if publish::claimant(&*storage)?.as_ref() != Some(&work.job_id) {
+    if let Err(error) = result_files::check_claim(&*storage, work) {
         storage.remove(&delivered.iter().map(String::as_str).collect::<Vec<_>>())?;
-        let location = work.details.output.clone();
-        let reason = "it isn't this job's any more".to_owned();
-        return Err(StorageError::Failed { location, reason }.into());
+        return Err(error.into());
     }
     Ok((Report::Reduce(reduce_done(&output, file, work.maps)), None))
 }

@@ -22,6 +22,7 @@ use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
 use crate::spec::rerun_id;
 use crate::worker::attempt::Work;
+use crate::worker::result_files;
 use crate::{checkpoint, limits, transfer};
 
 /// How much of the start of a CSV file is compared, because its header is in no split's digest.
@@ -34,9 +35,11 @@ pub(super) fn map(
     splits: &[Split],
     run: impl FnOnce() -> Result<MapOutput, TaskError>,
 ) -> Result<MapOutput, TaskError> {
-    let run = || uninterrupted(work, run()?);
+    let run = || Ok((uninterrupted(work, run()?)?, result_files::store(work)?));
     // The next job may allow fewer skipped records.
-    let Some(token) = token(work).filter(|_| task.skip.is_empty()) else { return run() };
+    let Some(token) = token(work).filter(|_| task.skip.is_empty()) else {
+        return run().map(|(output, _)| output);
+    };
     let file = task.dir.join(MAP_OUTPUT_FILE);
     let checkpoint = Checkpoint {
         storage: &*storage::open(&work.details.output)?,
@@ -72,7 +75,7 @@ pub(super) fn reduce(
         input: &|| Ok(input),
         is_current: &|_: &ReduceOutput| Ok(true),
     };
-    let (mut output, origin) = checkpoint.reuse_or(run)?;
+    let (mut output, origin) = checkpoint.reuse_or(|| Ok((run()?, Vec::new())))?;
     if origin != Origin::Computed && task.options.durability == Durability::Synced {
         let synced = File::open(&task.output).and_then(|file| file.sync_data());
         let path = task.output.clone();
@@ -126,6 +129,9 @@ struct Record<T> {
     digest: Digest,
     /// See [`Checkpoint::input`].
     input: Digest,
+    /// The names of the result files that it describes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    result_files: Vec<String>,
     output: T,
 }
 
@@ -155,9 +161,10 @@ enum Found<T> {
 
 impl<T: DeserializeOwned + Serialize> Checkpoint<'_, T> {
     /// A checkpoint only saves work, so a failure to read or write it does not fail the task.
+    /// `run` also returns the names of the result files that it has stored.
     fn reuse_or(
         &self,
-        run: impl FnOnce() -> Result<T, TaskError>,
+        run: impl FnOnce() -> Result<(T, Vec<String>), TaskError>,
     ) -> Result<(T, Origin), TaskError> {
         let found = match self.load() {
             Ok(found) => found,
@@ -171,8 +178,8 @@ impl<T: DeserializeOwned + Serialize> Checkpoint<'_, T> {
         if let Found::Usable(output, origin) = found {
             return Ok((output, origin));
         }
-        let output = run()?;
-        match self.save(&output, is_stale) {
+        let (output, result_files) = run()?;
+        match self.save(&output, result_files, is_stale) {
             Ok(Found::Usable(first, origin)) => return Ok((first, origin)),
             Ok(Found::Nothing | Found::Stale) => {}
             Err(_) if self.work.cancel.is_cancelled() => return Err(TaskError::Cancelled),
@@ -195,6 +202,9 @@ impl<T: DeserializeOwned + Serialize> Checkpoint<'_, T> {
         if !(is_own || (self.input)()? == record.input && (self.is_current)(&record.output)?) {
             return Ok(Found::Stale);
         }
+        if !result_files::are_intact(self.storage, self.work, &record.result_files)? {
+            return Ok(Found::Stale);
+        }
         let Some(mut source) = self.storage.open(&record.file)? else { return Ok(Found::Stale) };
         let copy = self.file.with_extension(format!("{:x}", stdx::random_id()));
         let stored = self.storage.directory().map(|it| it.join(&record.file));
@@ -215,7 +225,12 @@ impl<T: DeserializeOwned + Serialize> Checkpoint<'_, T> {
     }
 
     /// Stores the attempt's result. If another attempt was first, loads that one's instead.
-    fn save(&self, output: &T, replaces: bool) -> Result<Found<T>, Error> {
+    fn save(
+        &self,
+        output: &T,
+        result_files: Vec<String>,
+        replaces: bool,
+    ) -> Result<Found<T>, Error> {
         let Work { job_id, assignment, progress, cancel, .. } = self.work;
         let file = checkpoint::path(&format!("{}-{:x}.run", assignment.task, stdx::random_id()));
         let digest = File::open(self.file)
@@ -228,7 +243,7 @@ impl<T: DeserializeOwned + Serialize> Checkpoint<'_, T> {
             return Err(error).context("cannot copy its result");
         }
         self.storage.deliver(&file, self.file, progress, cancel)?;
-        let record = Record { job: job_id.clone(), file, digest, input, output };
+        let record = Record { job: job_id.clone(), file, digest, input, result_files, output };
         let json = serde_json::to_vec(&record).context("cannot write its record")?;
         // If the job has ended, no other process will remove these files.
         let has_claim = || publish::claimant(self.storage).map(|it| it.as_ref() == Some(job_id));

@@ -1,6 +1,7 @@
 //! Resuming a job from the checkpoints of its tasks, and what its tasks get from the output.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::process::{Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -186,4 +187,73 @@ fn a_worker_fetches_side_files_of_any_size_once() {
     succeeded(&lab.run("--map=sh map.sh", &flags));
     assert_eq!(store.get("lab/out/mr-out-0").unwrap(), b"34603008\n".repeat(4));
     assert_eq!(reads.load(Ordering::Relaxed), 2);
+}
+
+/// Each file of the lab's input is larger than this, and [`SHRINKING`] makes some smaller.
+const OWN_FILES: &str = "--env=mapreduce_job_result_bytes_min=100";
+/// Like [`MAPPER`], but keeps only one word of the second and third file.
+const SHRINKING: &str = r#"cd "$1"; name=${mapreduce_map_input_file##*/}
+if [ $name = pg-4.txt ] && [ -e stop ]; then exit 1; fi
+echo $name >>calls; case $name in pg-[12].txt) echo $name ;; *) cat ;; esac"#;
+
+fn interrupt_with_own_files(lab: &Lab) {
+    fs::write(lab.path("map.sh"), SHRINKING).unwrap();
+    fs::write(lab.path("stop"), "").unwrap();
+    failed(&run(lab, &["--workers=1", OWN_FILES]).0);
+    fs::remove_file(lab.path("stop")).unwrap();
+}
+
+/// The output files of [`SHRINKING`] on five inputs, if one reduce task joins the small results.
+fn own_files(lab: &Lab) -> [Vec<u8>; 4] {
+    let input = |number| fs::read(lab.input().join(format!("pg-{number}.txt"))).unwrap();
+    [input(0), b"pg-1.txt\npg-2.txt\n".to_vec(), input(3), input(4)]
+}
+
+#[test]
+fn the_file_of_a_map_task_is_published_itself_unless_it_is_damaged() {
+    let lab = Lab::new(5);
+    interrupt_with_own_files(&lab);
+    let stored = |task: &str| {
+        let files = fs::read_dir(lab.output().join("_kontiki/checkpoint")).unwrap();
+        let mut files = files.map(|entry| entry.unwrap());
+        files.find(|it| it.file_name().to_string_lossy().contains(task)).unwrap().path()
+    };
+    // The open file keeps its inode from being used again.
+    let first = fs::File::open(stored("-m0-")).unwrap();
+    fs::write(stored("-m3-"), "damaged\n").unwrap();
+    let (output, mapped) = run(&lab, &["--workers=2", "--resume", "--audit=0", OWN_FILES]);
+    assert!(succeeded(&output).contains("4 files in"));
+    assert_eq!(mapped, 2);
+    let published = |number| lab.output().join(format!("mr-out-0{number}"));
+    assert_eq!([0, 1, 2, 3].map(|number| fs::read(published(number)).unwrap()), own_files(&lab));
+    assert_eq!(fs::metadata(published(0)).unwrap().ino(), first.metadata().unwrap().ino());
+
+    interrupt_with_own_files(&lab);
+    let verify = || lab.program().args(["verify", &lab.place()]).output().unwrap();
+    assert!(succeeded(&verify()).contains("122 records out"), "a failed job changes nothing");
+    for flag in ["--no-checkpoints", "--audit=1"] {
+        succeeded(&run(&lab, &["--workers=2", flag, OWN_FILES]).0);
+        assert!(succeeded(&verify()).contains("122 records out"));
+    }
+    fs::write(published(2), "altered\n").unwrap();
+    assert!(!verify().status.success());
+}
+
+#[test]
+fn a_store_publishes_the_files_of_map_tasks_without_another_upload() {
+    let uploads = Arc::new(AtomicU32::new(0));
+    let counted = Arc::clone(&uploads);
+    let store = Store::start(move |request| {
+        let is_upload = request.method == "PUT" && request.path.contains(".list-");
+        counted.fetch_add(is_upload.into(), Ordering::Relaxed);
+        true
+    });
+    let lab = Lab::new(5).on_store("s3://lab/out", store.environment());
+    interrupt_with_own_files(&lab);
+    let (output, mapped) = run(&lab, &["--workers=2", "--resume", "--audit=0", OWN_FILES]);
+    succeeded(&output);
+    assert_eq!((mapped, uploads.load(Ordering::Relaxed)), (1, 1));
+    let published = |number| store.get(&format!("lab/out/mr-out-0{number}")).unwrap();
+    assert_eq!([0, 1, 2, 3].map(published), own_files(&lab));
+    succeeded(&lab.program().args(["verify", &lab.place()]).output().unwrap());
 }
