@@ -1,8 +1,9 @@
-"""Kills the node that Redis's client libraries use, and measures when their writes resume.
+"""Kills or freezes the node that Redis's client libraries use, and measures when writes resume.
 
 Each program in `failover_clients` takes a kind of client, a CA file or "", and the nodes' ports.
-It increments the key $KEY ten times a second, and prints `ok` for each success. The exit code is 1
-if a client's writes pause for more than five seconds.
+It increments the key $KEY ten times a second, and prints `ok` for each success. Unless
+$TIMEOUT_SECONDS is 0, it sets that timeout as docs/database/failover.md describes. The exit code is
+1 if a client's writes pause for more than five seconds and three timeouts.
 
 It needs redis-py and valkey-glide in this Python, ioredis and redis in NODE_PATH, Cargo, and
 Debian's ruby-redis, php-cli and php-redis.
@@ -12,7 +13,9 @@ import argparse
 import contextlib
 import itertools
 import os
+import re
 import select
+import signal
 import socket
 import ssl
 import subprocess
@@ -27,7 +30,9 @@ from harness import HERE, Process, free_ports, stop
 
 PAUSE_SECONDS_MAX = 5
 START_SECONDS = 120
-OBSERVED_SECONDS = 15
+# A client may wait for a frozen node as its master, as a sentinel, and as a seed.
+TIMEOUTS_MAX = 3
+OBSERVED_SECONDS = 25
 
 PYTHON = [sys.executable, str(HERE / "failover_clients/client.py")]
 NODE = ["node", str(HERE / "failover_clients/client.js")]
@@ -41,10 +46,12 @@ CLIENTS = {
     "redis-py sentinel": PYTHON,
     "redis-py cluster": PYTHON,
     "glide cluster": PYTHON,
+    "glide cluster recreated": PYTHON,
     "ioredis sentinel": NODE,
     "ioredis cluster": NODE,
     "node-redis sentinel": NODE,
     "node-redis cluster with refresh": NODE,
+    "node-redis cluster recreated": NODE,
     "redis-rs sentinel recreated": RUST,
     "redis-rs async cluster": RUST,
     "redis-rs blocking cluster recreated": RUST,
@@ -59,6 +66,18 @@ REDIALLING = {
     "node-redis cluster": NODE,
     "redis-rs blocking cluster": RUST,
     "phpredis cluster": PHP,
+    "redis-py plain": PYTHON,
+    "ioredis plain": NODE,
+    "node-redis plain": NODE,
+    "node-redis plain recreated": NODE,
+}
+
+# Whatever their settings, these stay on a frozen node.
+STAYING = {
+    "glide cluster",
+    "node-redis cluster",
+    "node-redis cluster with refresh",
+    "node-redis plain",
 }
 
 # These check a sentinel's ROLE, so they need the ports of --sentinel-listen.
@@ -96,8 +115,8 @@ def leader(ports: list[int], ca: str) -> int:
     raise RuntimeError("the cluster has no leader")
 
 
-def pauses(clients: dict[str, Process], kill: Callable[[], None]) -> dict[str, float]:
-    """Calls `kill` once all clients write, and returns the longest pause of each after that."""
+def pauses(clients: dict[str, Process], fail: Callable[[], None]) -> dict[str, float]:
+    """Calls `fail` once all clients write, and returns the longest pause of each after that."""
     names = {it.stdout.fileno(): name for name, it in clients.items() if it.stdout}
     writes: dict[str, list[float]] = {name: [] for name in clients}
 
@@ -111,7 +130,7 @@ def pauses(clients: dict[str, Process], kill: Callable[[], None]) -> dict[str, f
                     writes[names[pipe]].append(time.monotonic())
 
     observe(START_SECONDS, lambda: all(writes[name] for name in names.values()))
-    kill()
+    fail()
     writes.update({name: [time.monotonic()] for name in clients})
     observe(OBSERVED_SECONDS, lambda: False)
     return {
@@ -160,21 +179,33 @@ def run(options: argparse.Namespace, stack: contextlib.ExitStack) -> dict[str, f
 
     def seeds(name: str) -> list[str]:
         known = public_sentinels if name in CHECKING_ROLE else public
-        return [str(port) for port in dict.fromkeys([known[victim], *known])]
+        seed = known[victim - 1] if options.follower_first else known[victim]
+        return [str(port) for port in dict.fromkeys([seed, *known])]
 
     programs = CLIENTS | (REDIALLING if options.addresses == "shared" else {})
+    if options.frozen:
+        # node-redis keeps its connection as long as the master's address is the same.
+        other = "node-redis sentinel" if options.addresses == "shared" else "redis-rb cluster"
+        programs = {name: it for name, it in programs.items() if name not in STAYING | {other}}
     clients = {
         name: spawn(stack, [*program, name, ca, *seeds(name)], options.logs / f"{name}.log")
         for name, program in programs.items()
+        if re.search(options.clients, name)
     }
 
-    def kill() -> None:
+    def fail() -> None:
         if leader(ports, ca) != victim:
-            raise RuntimeError("the leader changed before it was killed")
-        mappings[victim].close()
-        nodes[victim].kill()
+            raise RuntimeError("the leader changed before it was made to fail")
+        if options.frozen:
+            nodes[victim].send_signal(signal.SIGSTOP)
+            # Its kernel still accepts connections, so a load balancer needs a health check.
+            for own in backends:
+                del own[0]
+        else:
+            mappings[victim].close()
+            nodes[victim].kill()
 
-    return pauses(clients, kill)
+    return pauses(clients, fail)
 
 
 def main() -> int:
@@ -188,16 +219,25 @@ def main() -> int:
         default="direct",
         help="the nodes' own ports, a port mapping for each, or one load balancer",
     )
+    parser.add_argument("--frozen", action="store_true", help="send SIGSTOP instead of SIGKILL")
+    parser.add_argument("--follower-first", action="store_true", help="in the clients' seeds")
+    parser.add_argument("--timeout", type=int, default=0, help="seconds; 0 keeps the defaults")
+    parser.add_argument("--clients", default="", help="a regular expression for their names")
     parser.add_argument("--logs", type=Path, default=Path("target/failover"))
     options = parser.parse_args()
     options.logs.mkdir(parents=True, exist_ok=True)
-    build = ["cargo", "build", "--quiet", "--locked", f"--target-dir={RUST_TARGET}"]
-    subprocess.run(build, cwd=HERE / "failover_clients", check=True)
+    os.environ["TIMEOUT_SECONDS"] = str(options.timeout)
+    if options.frozen and not options.clients:
+        options.clients = "^(?!redis-rs)"  # Its program sets no timeouts.
+    programs = (CLIENTS | REDIALLING).items()
+    if any(program == RUST and re.search(options.clients, name) for name, program in programs):
+        build = ["cargo", "build", "--quiet", "--locked", f"--target-dir={RUST_TARGET}"]
+        subprocess.run(build, cwd=HERE / "failover_clients", check=True)
     with contextlib.ExitStack() as stack:
         measured = run(options, stack)
     for name, seconds in measured.items():
         print(f"{name}: {seconds:.1f} s")
-    return int(max(measured.values()) > PAUSE_SECONDS_MAX)
+    return int(max(measured.values()) > PAUSE_SECONDS_MAX + TIMEOUTS_MAX * options.timeout)
 
 
 if __name__ == "__main__":

@@ -4,13 +4,15 @@
 declare(strict_types=1);
 
 const WRITES = 1500;
+define('TIMEOUT', (float) getenv('TIMEOUT_SECONDS'));
 [, $kind, $ca] = $argv;
 $ports = array_map('intval', array_slice($argv, 3));
 
 function cluster(array $ports, string $ca): RedisCluster
 {
     $seeds = array_map(fn ($port) => "127.0.0.1:$port", $ports);
-    return new RedisCluster(null, $seeds, 0, 0, false, null, $ca ? ['cafile' => $ca] : null);
+    $context = $ca ? ['cafile' => $ca] : null;
+    return new RedisCluster(null, $seeds, TIMEOUT, TIMEOUT, false, null, $context);
 }
 
 // RedisSentinel only wraps one sentinel's commands, so the application does the discovery.
@@ -20,14 +22,15 @@ function master(array $ports, string $ca): Redis
     // Before version 6, RedisSentinel has no TLS options.
     $ca && putenv("SSL_CERT_FILE=$ca");
     foreach ($ports as $port) {
-        $options = ['host' => "{$scheme}127.0.0.1", 'port' => $port];
+        $options = ['host' => "{$scheme}127.0.0.1", 'port' => $port, 'connectTimeout' => TIMEOUT];
+        $options += ['persistent' => null, 'retryInterval' => 0, 'readTimeout' => TIMEOUT];
         try {
             $sentinel = version_compare(phpversion('redis'), '6', '<')
                 ? new RedisSentinel(...array_values($options))
                 : new RedisSentinel($options);
             if ($address = $sentinel->getMasterAddrByName('mymaster')) {
                 $client = new Redis();
-                $client->connect($scheme . $address[0], (int) $address[1]);
+                $client->connect($scheme . $address[0], (int) $address[1], TIMEOUT, null, 0, TIMEOUT);
                 return $client;
             }
         } catch (RedisException $error) {
