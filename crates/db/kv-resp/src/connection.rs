@@ -362,7 +362,7 @@ impl Connection {
         let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
             return Some(Next::Read);
         };
-        let began = Instant::now();
+        let (began, before) = (Instant::now(), self.output.bytes());
         // As in Redis, the confirmations of subscriptions are pushes, and so are never muted.
         let confirms = matches!(command.spec.role, Role::Subscribe { .. } | Role::Unsubscribe);
         let protocol = self.protocol;
@@ -382,6 +382,7 @@ impl Connection {
         let spent = began.elapsed();
         stats.spend(command.index, spent);
         self.took(spent);
+        observe::replied_to_segment(self, self.output.bytes().saturating_sub(before));
         self.mode = notices::Mode::of(&self.client, self.protocol);
         match result {
             Ok(Flow::Continue) => None,
@@ -474,8 +475,9 @@ fn has_large_request(connection: &Connection) -> bool {
 
 /// Runs the queued transaction, and charges its time to `EXEC`.
 async fn run_transaction(connection: &mut Connection) {
-    let began = Instant::now();
+    let (began, before) = (Instant::now(), connection.output.bytes());
     connection.execute_transaction().await;
+    observe::replied_to_segment(connection, connection.output.bytes().saturating_sub(before));
     let exec = connection.client.last_command.load(Ordering::Relaxed);
     let spent = began.elapsed();
     connection.frontend.stats.thread(connection.thread).spend(exec, spent);

@@ -28,6 +28,8 @@ pub(super) struct Timings {
     threshold_us: AtomicU64,
     /// The threshold of [`Records::large`], likewise.
     threshold_bytes: AtomicU64,
+    /// The threshold of [`Records::replies`], likewise.
+    threshold_reply_bytes: AtomicU64,
     pub(super) records: Mutex<Records>,
 }
 
@@ -38,6 +40,8 @@ pub(super) struct Records {
     pub(super) slow: CommandLog,
     /// Requests by their bytes.
     pub(super) large: CommandLog,
+    /// Commands by the bytes of their replies.
+    pub(super) replies: CommandLog,
     /// Zero if no latency is recorded.
     pub(super) latency_threshold_ms: u64,
     pub(super) latencies: BTreeMap<&'static str, Latencies>,
@@ -93,9 +97,11 @@ impl Default for Timings {
         let timings = Self {
             threshold_us: AtomicU64::new(0),
             threshold_bytes: AtomicU64::new(0),
+            threshold_reply_bytes: AtomicU64::new(0),
             records: Mutex::new(Records {
                 slow: log(10_000),
                 large: log(1 << 20),
+                replies: log(1 << 20),
                 latency_threshold_ms: 0,
                 latencies: BTreeMap::new(),
             }),
@@ -118,11 +124,17 @@ impl Timings {
         bytes as u64 >= self.threshold_bytes.load(Ordering::Relaxed)
     }
 
+    /// Whether a reply of this size is logged. One without bytes has yet to be streamed.
+    #[inline]
+    pub(super) fn is_large_reply(&self, bytes: usize) -> bool {
+        bytes as u64 >= self.threshold_reply_bytes.load(Ordering::Relaxed)
+    }
+
     /// Changes the settings.
     pub(super) fn configure(&self, change: impl FnOnce(&mut Records)) {
         let records = &mut *self.records.lock();
         change(records);
-        for log in [&mut records.slow, &mut records.large] {
+        for log in [&mut records.slow, &mut records.large, &mut records.replies] {
             log.entries.truncate(log.count_max);
         }
         let latency_us = match records.latency_threshold_ms {
@@ -131,6 +143,7 @@ impl Timings {
         };
         self.threshold_us.store(records.slow.amount_min().min(latency_us), Ordering::Relaxed);
         self.threshold_bytes.store(records.large.amount_min(), Ordering::Relaxed);
+        self.threshold_reply_bytes.store(records.replies.amount_min().max(1), Ordering::Relaxed);
     }
 
     /// Records a command's duration wherever it reaches the threshold.
@@ -153,6 +166,17 @@ impl Timings {
     /// Records a request if its size reaches the threshold.
     pub(super) fn record_size(&self, spec: &Spec, request: &Request<'_>, source: Source<'_>) {
         self.records.lock().large.add(spec, request, request.consumed() as u64, source);
+    }
+
+    /// Records a command if the size of its reply reaches the threshold.
+    pub(super) fn record_reply(
+        &self,
+        spec: &Spec,
+        request: &Request<'_>,
+        bytes: usize,
+        source: Source<'_>,
+    ) {
+        self.records.lock().replies.add(spec, request, bytes as u64, source);
     }
 }
 

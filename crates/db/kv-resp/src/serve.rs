@@ -164,6 +164,7 @@ impl RespServer {
             sentinel: Sentinel::new(is_sentinel),
             scans: Scans::default(),
             dumps: Arc::new(Semaphore::new(limits::DUMPS_MAX)),
+            save_warned_at: Mutex::default(),
             timings: Timings::default(),
             monitors: Monitors::default(),
             hints: Mutex::default(),

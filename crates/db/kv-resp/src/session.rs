@@ -52,6 +52,8 @@ pub(crate) struct Frontend {
     pub(super) scans: Scans,
     /// Limits the dumps that are being sent.
     pub(super) dumps: Arc<Semaphore>,
+    /// When the log has last warned that `SAVE` writes no file.
+    pub(super) save_warned_at: Mutex<Option<Instant>>,
     pub(super) timings: Timings,
     pub(super) monitors: Monitors,
     /// The values that clients gave to parameters without effect.

@@ -16,7 +16,7 @@ use kv_core::{Command, Put, begin_payload, hash_slot};
 use rustix::process::Signal;
 use stdx::{LogIndex, Term};
 
-use crate::cluster::{Cluster, Process, client_of, run, wait_until};
+use crate::cluster::{Cluster, Process, client_of, log_of, run, wait_until};
 
 /// Runs a command against a cluster, and asserts that it exits with `code`.
 fn kontiki(cluster: &Cluster, words: &[&str], code: i32) -> (String, String) {
@@ -462,4 +462,19 @@ fn a_record_of_the_largest_size_is_restored_behind_small_ones() {
     lengths.strlen("{foo}").strlen(key);
     let lengths: [usize; 2] = lengths.query(&mut client.get_connection().unwrap()).unwrap();
     assert_eq!(lengths, [60_000, VALUE_BYTES_MAX]);
+}
+
+#[test]
+fn a_job_that_expects_a_dump_file_succeeds_and_is_logged_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(directory.path(), 1);
+    let client = redis::Client::open(cluster.resp_url(0)).unwrap();
+    let mut connection = client.get_connection().unwrap();
+    for command in ["BGSAVE", "SAVE", "BGREWRITEAOF", "BGSAVE"] {
+        redis::cmd(command).exec(&mut connection).unwrap();
+    }
+    let log = || log_of(directory.path(), 0);
+    wait_until("the warning", || log().contains("BGSAVE from 127.0.0.1:"));
+    cluster.stop();
+    assert_eq!(log().matches("use `kontiki backup` instead").count(), 1, "{}", log());
 }

@@ -80,6 +80,8 @@ enum Setting {
     SlowCount(usize),
     LargerThan(i64),
     LargeCount(usize),
+    ReplyLargerThan(i64),
+    ReplyCount(usize),
     TrackedKeys(usize),
     ScriptTime(u64),
     LatencyThreshold(u64),
@@ -115,6 +117,10 @@ impl Setting {
             "commandlog-request-larger-than" => Self::LargerThan(number(-1..=i64::MAX)?),
             "commandlog-large-request-max-len" => {
                 Self::LargeCount(size(number(0..=SLOW_COMMANDS_MAX)?))
+            }
+            "commandlog-reply-larger-than" => Self::ReplyLargerThan(number(-1..=i64::MAX)?),
+            "commandlog-large-reply-max-len" => {
+                Self::ReplyCount(size(number(0..=SLOW_COMMANDS_MAX)?))
             }
             "script-time-limit" => Self::ScriptTime(number(1..=i64::MAX)?.cast_unsigned()),
             "tracking-table-max-keys" => Self::TrackedKeys(size(number(0..=i64::MAX)?)),
@@ -186,6 +192,8 @@ fn parameters(frontend: &Frontend, local_port: u16) -> Vec<(&'static str, String
         ("commandlog-slow-execution-max-len", records.slow.count_max.to_string()),
         ("commandlog-request-larger-than", records.large.threshold.to_string()),
         ("commandlog-large-request-max-len", records.large.count_max.to_string()),
+        ("commandlog-reply-larger-than", records.replies.threshold.to_string()),
+        ("commandlog-large-reply-max-len", records.replies.count_max.to_string()),
         ("latency-monitor-threshold", records.latency_threshold_ms.to_string()),
         ("maxclients", frontend.clients.limit().to_string()),
         ("maxmemory", limit.bytes.to_string()),
@@ -255,6 +263,8 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
             Setting::SlowerThan(micros) => timings.configure(|it| it.slow.threshold = micros),
             Setting::LargerThan(bytes) => timings.configure(|it| it.large.threshold = bytes),
             Setting::LargeCount(count) => timings.configure(|it| it.large.count_max = count),
+            Setting::ReplyLargerThan(bytes) => timings.configure(|it| it.replies.threshold = bytes),
+            Setting::ReplyCount(count) => timings.configure(|it| it.replies.count_max = count),
             Setting::ScriptTime(ms) => frontend.executor.set_time_limit(Duration::from_millis(ms)),
             Setting::SlowCount(count) => timings.configure(|it| it.slow.count_max = count),
             Setting::LatencyThreshold(ms) => timings.configure(|it| it.latency_threshold_ms = ms),

@@ -47,9 +47,7 @@ fn named_log<'a>(
     match &request[request.len() - 1] {
         name if is(name, "slow") => Ok(&mut records.slow),
         name if is(name, "large-request") => Ok(&mut records.large),
-        name if is(name, "large-reply") => Err(CommandError::fixed(
-            "ERR large replies are not logged: the console and `kontiki top` show the largest keys",
-        )),
+        name if is(name, "large-reply") => Ok(&mut records.replies),
         _ => Err(CommandError::fixed(
             "ERR type should be one of the following: slow, large-request, large-reply",
         )),
@@ -83,9 +81,9 @@ fn commandlog_help(
 ) -> Done {
     let lines = [
         "GET <count> <type>",
-        "    Return this node's latest commands of a type, 'slow' or 'large-request'; all for -1. Each",
-        "    has an id, a timestamp, microseconds or bytes, the arguments, and the client's address",
-        "    and name.",
+        "    Return this node's latest commands of a type, 'slow', 'large-request' or",
+        "    'large-reply'; all for -1. Each has an id, a timestamp, microseconds or bytes, the",
+        "    arguments, and the client's address and name.",
         "LEN <type>",
         "    Return the number of entries.",
         "RESET <type>",

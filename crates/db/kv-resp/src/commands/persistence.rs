@@ -4,6 +4,8 @@
 //! to do or to wait for.
 
 use core::sync::atomic::Ordering;
+use core::time::Duration;
+use std::time::Instant;
 
 use accounts::rules::Asked;
 use kv_commands::arguments::{integer, is, text};
@@ -15,6 +17,8 @@ use crate::error::CommandError;
 use crate::session::{Flow, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
+
+const SAVE_WARNING_PERIOD: Duration = Duration::from_secs(3_600);
 
 /// The leader counts as the local server.
 fn waitaof(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
@@ -31,20 +35,38 @@ fn waitaof(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
     Ok(Flow::Continue)
 }
 
-fn save(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+/// Tells the operator, because the sender may be a backup job that copies Redis's files next.
+fn warn_of_no_file(session: &Session<'_>, command: &str) {
+    let mut warned_at = session.frontend.save_warned_at.lock();
+    if warned_at.is_some_and(|it| it.elapsed() < SAVE_WARNING_PERIOD) {
+        return;
+    }
+    *warned_at = Some(Instant::now());
+    drop(warned_at);
+    tracing::warn!(
+        "{command} from {} wrote no file, so a job that copies dump.rdb or an append-only file \
+         has no backup: use `kontiki backup` instead",
+        session.client.peer
+    );
+}
+
+fn save(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    warn_of_no_file(session, "SAVE");
     out.ok();
     Ok(Flow::Continue)
 }
 
-fn bgsave(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+fn bgsave(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     if request.len() > 2 || request.get(1).is_some_and(|word| !is(word, "SCHEDULE")) {
         return Err(CommandError::SYNTAX);
     }
+    warn_of_no_file(session, "BGSAVE");
     out.simple("Background saving started");
     Ok(Flow::Continue)
 }
 
-fn bgrewriteaof(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+fn bgrewriteaof(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    warn_of_no_file(session, "BGREWRITEAOF");
     out.simple("Background append only file rewriting started");
     Ok(Flow::Continue)
 }

@@ -304,6 +304,7 @@ impl Connection {
         let mut context = Context::new(&now_ms).with_accesses(&*self.frontend);
         let (mut replies, mut reruns) = (replies.iter(), Reruns::default());
         let last_write = self.pending.iter().rposition(|it| matches!(it, Pending::Reply(..)));
+        let mut large = observe::LargeReplies::default();
         for (position, pending) in self.pending.drain(..).enumerate() {
             let (mark, mut out) = (self.output.mark(), self.output.encoder(self.protocol));
             match pending {
@@ -343,7 +344,9 @@ impl Connection {
                 }
             }
             self.frontend.count_if_error(self.thread, self.output.since(mark));
+            large.add(&self.frontend, position, self.output.since(mark).len());
         }
+        large.record(self);
         stats.add_hits(context.hits);
     }
 

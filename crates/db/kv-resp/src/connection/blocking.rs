@@ -138,12 +138,14 @@ impl Connection {
             // Whatever the client does next, no node still reserves an element for this command.
             wait.waiting.leave().await;
         }
-        let mut out = self.output.encoder(self.protocol);
+        let (mark, mut out) = (self.output.mark(), self.output.encoder(self.protocol));
         match outcome {
             Ok(Some(reply)) => write_reply(&reply, command.spec.name, Shape::Plain, &mut out),
             Ok(None) => out.null_array(),
             Err(error) => self.refuse(error),
         }
+        let parties = (&*self.frontend, &*self.client, &self.auth);
+        super::observe::replied(parties, &wait.request, self.output.since(mark).len());
         Ok(true)
     }
 }

@@ -49,7 +49,10 @@ impl Connection {
             Err(error) => Err(error),
         };
         match reply {
-            Ok(reply) => self.output.append(reply),
+            Ok(reply) => {
+                super::observe::replied_to_segment(self, reply.len());
+                self.output.append(reply);
+            }
             Err(error) => self.refuse(error),
         }
         let (stats, now) = (self.frontend.stats.thread(self.thread), Instant::now());

@@ -68,6 +68,44 @@ impl Connection {
     }
 }
 
+/// Reports the bytes of the reply to the request that `input` begins with.
+#[inline]
+pub(super) fn replied(parties: (&Frontend, &Client, &Auth), input: &[u8], bytes: usize) {
+    let (frontend, client, auth) = parties;
+    if frontend.timings.is_large_reply(bytes) {
+        Consumed { frontend, client, auth, input }.record_replies(&[(0, bytes)]);
+    }
+}
+
+/// Reports the bytes of the reply to the only request of the current segment.
+#[inline]
+pub(super) fn replied_to_segment(connection: &Connection, bytes: usize) {
+    if connection.frontend.timings.is_large_reply(bytes) {
+        Consumed::since(connection, connection.marks.segment).record_replies(&[(0, bytes)]);
+    }
+}
+
+/// The large replies of the current segment: the position of each request, and the bytes.
+#[derive(Debug, Default)]
+pub(super) struct LargeReplies(Vec<(usize, usize)>);
+
+impl LargeReplies {
+    /// Adds a reply if it is large. Positions must ascend.
+    #[inline]
+    pub(super) fn add(&mut self, frontend: &Frontend, position: usize, bytes: usize) {
+        if frontend.timings.is_large_reply(bytes) {
+            self.0.push((position, bytes));
+        }
+    }
+
+    #[inline]
+    pub(super) fn record(self, connection: &Connection) {
+        if !self.0.is_empty() {
+            Consumed::since(connection, connection.marks.segment).record_replies(&self.0);
+        }
+    }
+}
+
 /// Requests that have been consumed, and their sender.
 struct Consumed<'a> {
     frontend: &'a Frontend,
@@ -125,6 +163,31 @@ impl<'a> Consumed<'a> {
         self.for_each(|spec, request| self.frontend.timings.record_size(spec, request, source));
     }
 
+    /// Logs the requests at these positions, which count every request that gets a reply.
+    #[cold]
+    fn record_replies(&self, mut replies: &[(usize, usize)]) {
+        let now = self.frontend.handle.database().time_of_day();
+        let name = self.client.labels.lock().name.clone();
+        let source = Source { now, peer: self.client.peer, name: &name };
+        let (mut decoder, mut rest, mut position) = (Decoder::new(limits::REQUEST), self.input, 0);
+        while let [(wanted, bytes), later @ ..] = replies
+            && let Ok(Some(request)) = decoder.decode(rest)
+        {
+            rest = &rest[request.consumed()..];
+            if request.is_empty() {
+                position += usize::from(decoder.refused().is_some());
+                continue;
+            }
+            if position >= *wanted {
+                replies = later;
+                if let Some(spec) = self.visible(&request) {
+                    self.frontend.timings.record_reply(spec, &request, *bytes, source);
+                }
+            }
+            position += 1;
+        }
+    }
+
     #[cold]
     fn record(&self, spent: Duration) {
         let mut count = 0;
@@ -146,12 +209,16 @@ impl<'a> Consumed<'a> {
         while let Ok(Some(request)) = decoder.decode(rest) {
             rest = &rest[request.consumed()..];
             if !request.is_empty()
-                && let Ok(command) = admit(self.frontend, self.auth, &request)
-                && !is_secret(&self.frontend.commands, command.spec, &request)
+                && let Some(spec) = self.visible(&request)
             {
-                visit(command.spec, &request);
+                visit(spec, &request);
             }
         }
+    }
+
+    fn visible(&self, request: &Request<'_>) -> Option<&'static Spec> {
+        let spec = admit(self.frontend, self.auth, request).ok()?.spec;
+        (!is_secret(&self.frontend.commands, spec, request)).then_some(spec)
     }
 }
 

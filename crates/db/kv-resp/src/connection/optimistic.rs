@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kv_commands::{Command, Control, Handler};
 use resp::Decoder;
 
+use super::observe::LargeReplies;
 use super::redirect::admit_here;
 use super::transaction::{Ending, NOT_IN_TRANSACTION, Queue};
 use super::watched::Watched;
@@ -59,7 +60,8 @@ impl Connection {
             Err(error) => vec![Err(error); ends.len()],
         };
         let share = began.elapsed() / u32::try_from(replies.len().max(1)).unwrap_or(u32::MAX);
-        for ((command, end), reply) in ends.into_iter().zip(replies) {
+        let mut large = LargeReplies::default();
+        for (position, ((command, end), reply)) in ends.into_iter().zip(replies).enumerate() {
             self.done = end;
             self.count(command);
             let stats = self.frontend.stats.thread(self.thread);
@@ -67,11 +69,13 @@ impl Connection {
             match reply {
                 Ok(reply) => {
                     self.frontend.count_if_error(self.thread, &reply);
+                    large.add(&self.frontend, position, reply.len());
                     self.output.append(reply);
                 }
                 Err(error) => self.refuse(error),
             }
         }
+        large.record(self);
         self.took(began.elapsed());
     }
 

@@ -15,6 +15,7 @@ use resp::{Decoder, Encoder, Request};
 
 use super::Connection;
 use super::auth::admit;
+use super::observe::replied;
 use super::output::Streamed;
 use crate::error::{CommandError, FromNode as _};
 use crate::limits::{self, VIEW_TIME_MAX};
@@ -135,7 +136,7 @@ impl Connection {
         let mut encoder = self.output.encoder(self.protocol);
         let now_ms = || self.frontend.handle.database().now_ms();
         let mut context = Context::new(&now_ms).with_accesses(&*self.frontend);
-        let began = Instant::now();
+        let (began, parties) = (Instant::now(), (&*self.frontend, &*self.client, &self.auth));
         let (mut last, mut since, mut stop) = (None, began, Stop::Done);
         for _ in 0..limits::READS_PER_VIEW_MAX {
             let before = encoder.len();
@@ -178,6 +179,7 @@ impl Connection {
                 self.frontend.count_error(self.thread, error.text().as_bytes());
             } else {
                 self.frontend.count_if_error(self.thread, encoder.since(before));
+                replied(parties, &self.input[self.done..], encoder.len() - before);
             }
             self.done += request.consumed();
             stats.calls[usize::from(command.index)].add(1);

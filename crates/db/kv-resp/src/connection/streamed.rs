@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::database::scoped;
 use super::output::{States, Streamed};
-use super::{Connection, check};
+use super::{Connection, check, observe};
 use crate::error::CommandError;
 use crate::executor::Work;
 use crate::session::Frontend;
@@ -22,6 +22,9 @@ use crate::{limits, random};
 
 /// The time in which a client must take one buffer of its reply, which holds a thread and a pin.
 const STALL_MAX: Duration = Duration::from_secs(120);
+
+/// The command under which the reply of a transaction is logged.
+const EXEC: Bytes = Bytes::from_static(b"*1\r\n$4\r\nEXEC\r\n");
 
 enum Failure {
     Read(CommandError),
@@ -79,8 +82,8 @@ impl Plan {
 #[derive(Default)]
 struct Unsent {
     bytes: BytesMut,
-    /// The client has an earlier part, so an error can no longer replace the reply.
-    has_begun: bool,
+    /// The bytes of the earlier parts. Once there are any, an error cannot replace the reply.
+    sent_bytes: usize,
 }
 
 impl Connection {
@@ -90,6 +93,10 @@ impl Connection {
             self.flush().await?;
             let requests = self.output.next_stream().expect("all earlier output is sent");
             let mut unsent = Unsent::default();
+            let logged = match &requests {
+                Streamed::Read(request) | Streamed::Write(request) => request.clone(),
+                Streamed::Transaction(..) => EXEC,
+            };
             let outcome = match requests {
                 Streamed::Read(request) => send(self, &request, None, &mut unsent).await,
                 Streamed::Write(request) => execute(self, request, None, &mut unsent).await,
@@ -100,7 +107,7 @@ impl Connection {
             match outcome {
                 Ok(()) => {}
                 Err(Failure::Client(error)) => return Err(error),
-                Err(Failure::Read(error)) if unsent.has_begun => {
+                Err(Failure::Read(error)) if unsent.sent_bytes > 0 => {
                     tracing::warn!("closing Redis client {}: {}", self.client.peer, error.text());
                     return Err(io::Error::other(String::from(error)));
                 }
@@ -110,6 +117,8 @@ impl Connection {
                     Encoder::new(&mut unsent.bytes, self.protocol).error(error.text());
                 }
             }
+            let parties = (&*self.frontend, &*self.client, &self.auth);
+            observe::replied(parties, &logged, unsent.sent_bytes + unsent.bytes.len());
             self.output.end_stream(unsent.bytes);
         }
         Ok(())
@@ -163,7 +172,7 @@ async fn send(
             let is_last = reply.push(piece, &mut Encoder::new(&mut unsent.bytes, protocol));
             left -= usize::from(is_last.map_err(Failure::Read)?);
             if unsent.bytes.len() >= limits::OUTPUT_BYTES_MAX {
-                unsent.has_begun = true;
+                unsent.sent_bytes += unsent.bytes.len();
                 connection.output.continue_stream(unsent.bytes.split());
                 let flushed = timeout(STALL_MAX, connection.flush()).await;
                 flushed

@@ -142,7 +142,52 @@ async fn the_command_log_has_slow_commands_and_large_requests() {
     let lines = "COMMANDLOG LEN large-request\nCOMMANDLOG RESET large-request\nCOMMANDLOG LEN large-request";
     client.send(lines).await;
     client.expect(&["1", "OK", "0"]).await;
-    assert!(client.call("COMMANDLOG LEN large-reply").await.contains("not logged"));
+    assert_eq!(client.call("COMMANDLOG LEN large-reply").await, "0");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_path_logs_a_large_reply_once_with_its_size() {
+    for site in [Site::of(1).await, Site::sharded().await] {
+        let (mut client, value) = (site.connect(n(1)).await, "v".repeat(300));
+        for line in [format!("SET k {value}"), format!("SET {value} 1")] {
+            assert_eq!(client.retry(&line).await, "OK");
+        }
+        client.call(&format!("RPUSH list {value} {value}")).await;
+        assert_eq!(client.call("CONFIG SET commandlog-reply-larger-than 308").await, "OK");
+        let echo = format!("ECHO {value}");
+        for (lines, logged) in [
+            ("STRLEN k\nGET k\nGETRANGE k 1 -1", " 308 [GET k] "),
+            ("SET a 1\nNOSUCH\nGET k\nSET b 1", " 308 [GET k] "),
+            ("SET a 1\nLPOP list\nSET b 1", " 308 [LPOP list] "),
+            ("BLPOP list 0", " 322 [BLPOP list 0] "),
+            ("KEYS v*", " 312 [KEYS v*] "),
+            ("MULTI\nGET k\nSET k2 1\nEXEC", " 317 [EXEC] "),
+            ("EVAL return(1) 0\nEVAL return(('v'):rep(300)) 0", " 308 [EVAL return(('v')"),
+            (&echo, " 308 [ECHO vvv"),
+        ] {
+            assert_eq!(client.call("COMMANDLOG RESET large-reply").await, "OK");
+            client.send(lines).await;
+            for _ in lines.lines() {
+                client.try_next().await.unwrap();
+            }
+            assert_eq!(client.call("COMMANDLOG LEN large-reply").await, "1", "{lines}");
+            let log = client.call("COMMANDLOG GET 1 large-reply").await;
+            assert!(log.contains(logged), "{lines}: {log}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_streamed_reply_is_logged_by_default() {
+    let site = Site::of(1).await;
+    let mut client = site.connect(n(1)).await;
+    assert_eq!(client.retry("SETRANGE k 999999 v").await, "1000000");
+    assert_eq!(client.call("GET k").await.len(), 1_000_000);
+    // Twenty copies exceed the replies that are kept in memory.
+    client.call(&format!("MGET{}", " k".repeat(20))).await;
+    assert_eq!(client.call("COMMANDLOG LEN large-reply").await, "1");
+    let log = client.call("COMMANDLOG GET 1 large-reply").await;
+    assert!(log.contains(" 20000245 [MGET k k "), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
