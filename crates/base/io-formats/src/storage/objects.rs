@@ -21,6 +21,7 @@ use crate::progress::{Cancel, Progress};
 use crate::storage::{Created, Move, Storage, StorageError};
 
 mod answers;
+mod claim;
 mod copy;
 mod upload;
 
@@ -31,7 +32,7 @@ pub use upload::Upload;
 /// Copying 5 GB, or sending a part over a slow line, takes longer than the library's 30 s.
 const OPTIONS: &[(&str, &str)] = &[("timeout", "300 seconds")];
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Objects {
     location: String,
     store: Arc<dyn ObjectStore>,

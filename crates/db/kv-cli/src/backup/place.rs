@@ -295,7 +295,8 @@ impl Draft {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                     bail!(exists(&self.path.display().to_string()));
                 }
-                // Some file systems lack a no-replace rename. Existence was checked earlier.
+                // Some file systems lack a no-replace rename. The lock keeps other backups out.
+                Err(_) if self.path.exists() => bail!(exists(&self.path.display().to_string())),
                 Err(_) => fs::rename(&self.draft, &self.path).with_context(failed)?,
             }
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use object_store::{MultipartUpload, ObjectStoreExt as _};
 
+use super::claim::{CLAIM_TIMEOUT, lacks_conditions, publish_once};
 use super::{Objects, explain};
 use crate::limits;
 use crate::objects::Pending;
@@ -29,18 +30,21 @@ impl Upload {
         name: &str,
         bytes: u64,
     ) -> Result<Self, StorageError> {
-        let storage = Objects::open(location)?;
+        Ok(Self::of(Objects::open(location)?, name, bytes))
+    }
+
+    pub(super) fn of(storage: Objects, name: &str, bytes: u64) -> Self {
         // Size the parts so that twice the expected size fits within the part limit.
         let part_bytes = storage.part_bytes.max(2 * bytes / limits::PARTS_MAX);
         let part_bytes = usize::try_from(part_bytes).unwrap_or(usize::MAX);
-        Ok(Self {
+        Self {
             storage,
             name: name.to_owned(),
             part: Vec::new(),
             part_bytes,
             upload: None,
             sending: VecDeque::new(),
-        })
+        }
     }
 
     /// Sends all parts, so that [`Self::finish`] takes one request. Nothing may be written afterwards.
@@ -79,21 +83,24 @@ impl Upload {
         })
     }
 
-    /// As [`Self::finish`], but an object of one part does not replace an existing one, if the store
-    /// has conditional writes.
+    /// As [`Self::finish`], but does not replace an existing object. That is atomic among the
+    /// callers of this method, if the store has conditional writes.
     ///
     /// # Errors
     ///
     /// As [`Self::finish`].
-    pub fn finish_new(self) -> Result<Created, StorageError> {
-        if self.upload.is_none() {
-            match self.storage.create(&self.name, &self.part) {
-                Err(StorageError::Unsupported { .. }) => {}
-                Err(StorageError::Away { reason, .. }) if reason.starts_with("501") => {}
-                created => return created,
+    pub fn finish_new(mut self) -> Result<Created, StorageError> {
+        self.send_rest()?;
+        let (storage, name) = (self.storage.clone(), self.name.clone());
+        publish_once(&storage, &name, CLAIM_TIMEOUT, || {
+            if self.upload.is_none() {
+                match self.storage.create(&self.name, &self.part) {
+                    Err(error) if lacks_conditions(&error) => {}
+                    created => return created,
+                }
             }
-        }
-        self.finish().map(|()| Created::New)
+            self.finish().map(|()| Created::New)
+        })
     }
 
     fn wait(&self, part: &Pending<()>) -> Result<(), StorageError> {
