@@ -30,7 +30,7 @@ pub(crate) async fn run(args: EchoArgs) -> Result<ExitCode> {
     let mut config = args.protocol.config();
     // Any message that can be received can be echoed.
     config.core.payload_bytes_max = PAYLOAD_BYTES_MAX;
-    let server = args.listen.bind(config).await?;
+    let server = args.listen.bind(&config, None)?;
     let mut echoed = Echoed::default();
     tokio::select! {
         ended = echo(&server, args.quiet, &mut echoed) => ended?,

@@ -148,10 +148,11 @@ impl ListenArgs {
     }
 
     /// Starts a server and prints its address.
-    async fn bind(&self, config: Config) -> Result<Server> {
+    /// Listens. See [`Server::bind_filtered`] for the filter.
+    fn bind(&self, config: &Config, filter: Option<fn(&[u8]) -> bool>) -> Result<Server> {
         let address = self.address()?;
         let speaks_v2 = config.core.protocol != Protocol::V1;
-        let server = Server::bind(address, config).await?;
+        let server = Server::bind_filtered(address, config, filter)?;
         note!("listening on {}", server.local_addr());
         if speaks_v2 {
             let key = hex::encode(server.public_key().as_bytes());

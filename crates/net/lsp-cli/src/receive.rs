@@ -1,6 +1,6 @@
 //! `kontiki lsp recv`: receives from `send`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
@@ -25,6 +25,8 @@ use super::{ListenArgs, ProtocolArgs, counted};
 /// were acknowledged, so it considers them delivered.
 const LEFT_BYTES_MAX: usize = 8 << 20;
 
+const NOT_A_FILE: &str = "the peer is not `kontiki lsp send` with a file";
+
 const UNCONFIRMED: &str = "the file is stored, but its sender may not know it";
 
 /// Receive a file from `kontiki lsp send`, or print every message as a line.
@@ -44,7 +46,9 @@ pub(crate) struct ReceiveArgs {
 pub(crate) async fn run(args: ReceiveArgs) -> Result<ExitCode> {
     let mut signals = shutdown::signals()?;
     let into = args.into.as_deref().map(destination).transpose()?;
-    let server = args.listen.bind(args.protocol.config()).await?;
+    // A sender of lines takes an acknowledgement as delivery, so it must get none.
+    let is_header: fn(&[u8]) -> bool = |first| Header::parse(first).is_some();
+    let server = args.listen.bind(&args.protocol.config(), into.is_some().then_some(is_header))?;
     match &into {
         Some(path) => file(&server, path, &mut signals).await,
         None => lines(&server, &mut signals).await,
@@ -210,10 +214,17 @@ async fn receive_file(
     path: &Path,
     arriving: &mut Option<Arriving>,
 ) -> Result<()> {
+    // The connections that have passed the server's filter.
+    let mut admitted = BTreeSet::new();
     loop {
         // A backlog never waits, so a signal would never be seen.
         consume_budget().await;
         let (id, message) = server.read().await?;
+        if message.is_ok() {
+            admitted.insert(id);
+        } else if !admitted.remove(&id) && matches!(message, Err(ConnError::Closed)) {
+            note!("{id}: refused: {NOT_A_FILE}");
+        }
         match (&mut *arriving, message) {
             (None, Ok(first)) => match header(&first) {
                 Ok(header) => match begin(id, &header, temporary, path) {
@@ -254,7 +265,7 @@ async fn receive_file(
 }
 
 fn header(first: &Bytes) -> Result<Header> {
-    let header = Header::parse(first).context("the peer is not `kontiki lsp send` with a file")?;
+    let header = Header::parse(first).context(NOT_A_FILE)?;
     ensure!(
         header.kontiki_file == 1,
         "unsupported file transfer version {}: expected 1",

@@ -156,6 +156,8 @@ impl Driver {
             }
         }
         state.endpoint.on_timeout(now);
+        // A first message must pass the filter before it is acknowledged.
+        let early_news = state.filter.is_some() && state.take_events(now);
         let mut full = false;
         while !blocked && !full {
             let Some(transmit) = state.endpoint.poll_transmit(now, &mut buffers.outgoing) else {
@@ -165,7 +167,7 @@ impl Driver {
             full = buffers.transmits.len() >= TRANSMITS_MAX
                 || buffers.outgoing.len() >= OUTGOING_BYTES_MAX;
         }
-        let news = state.take_events(now);
+        let news = state.take_events(now) || early_news;
         let stepped = Stepped {
             timeout: state.endpoint.poll_timeout(),
             more: full,

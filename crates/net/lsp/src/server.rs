@@ -36,10 +36,25 @@ impl Server {
     /// [`BindError`] if the configuration is invalid or the address cannot be bound.
     #[expect(clippy::unused_async, reason = "it starts a task, and so must run within a runtime")]
     pub async fn bind(local: SocketAddr, config: Config) -> Result<Self, BindError> {
+        Self::bind_filtered(local, &config, None)
+    }
+
+    /// As [`Self::bind`], but a client whose first message fails the filter gets no acknowledgement
+    /// and loses its connection. A read reports that connection as closed. The filter runs under
+    /// the endpoint's lock.
+    ///
+    /// Internal: it may change in any release.
+    #[doc(hidden)]
+    pub fn bind_filtered(
+        local: SocketAddr,
+        config: &Config,
+        filter: Option<fn(&[u8]) -> bool>,
+    ) -> Result<Self, BindError> {
         let core = config.validate()?;
         let socket = Socket::bind(local, config.socket())
             .map_err(|source| BindError::Socket { local, source })?;
         let shared = Shared::new(Endpoint::server_seeded(core, &random_seed()?), socket.local());
+        shared.lock().filter = filter;
         Driver::spawn(Arc::clone(&shared), socket.for_server());
         Ok(Self { shared })
     }

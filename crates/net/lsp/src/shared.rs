@@ -21,6 +21,9 @@ use tokio::sync::futures::OwnedNotified;
 use crate::error::{BindError, ConnError, WriteError};
 use crate::socket::Socket;
 
+/// Decides whether a server accepts a client's first message.
+pub(crate) type Filter = fn(&[u8]) -> bool;
+
 /// A connection's statistics.
 #[derive(Clone, Copy, Debug)]
 pub struct Stats {
@@ -170,6 +173,7 @@ pub(crate) struct State {
     /// Unreported ends of connections that the core has already removed.
     notices: VecDeque<(ConnId, ConnError)>,
     notices_max: usize,
+    pub(crate) filter: Option<Filter>,
     /// Whether the driver was woken since its last step.
     pub(crate) asked: bool,
     pub(crate) closing: bool,
@@ -197,6 +201,10 @@ pub(crate) struct Peer {
     reason: Option<EndReason>,
     /// The writer to wake when there is room, if one is waiting.
     room: Option<Arc<Notify>>,
+    /// The filter, until it has seen the first message.
+    filter: Option<Filter>,
+    /// The message that has passed the filter, until it is read.
+    first: Option<Bytes>,
 }
 
 /// The result of polling a server for a message.
@@ -218,6 +226,7 @@ impl State {
             ready: VecDeque::new(),
             notices: VecDeque::new(),
             notices_max: NOTICES_MAX,
+            filter: None,
             asked: false,
             closing: false,
             undelivered: 0,
@@ -235,7 +244,7 @@ impl State {
         while let Some((handle, event)) = self.endpoint.poll_event() {
             news |= match event {
                 Event::Connected => self.on_connected(handle),
-                Event::Readable => self.make_ready(handle),
+                Event::Readable => self.on_readable(handle),
                 Event::Writable => self.on_writable(handle),
                 Event::Closed => self.on_closed(handle),
                 Event::Lost => self.on_lost(now, handle),
@@ -253,9 +262,33 @@ impl State {
             return false;
         };
         self.ids.insert(id, handle);
-        let peer = Peer { id, ready: false, closing: false, reason: None, room: None };
+        let peer = Peer {
+            id,
+            ready: false,
+            closing: false,
+            reason: None,
+            room: None,
+            filter: self.filter,
+            first: None,
+        };
         self.peers.insert(handle, peer);
         true
+    }
+
+    fn on_readable(&mut self, handle: Handle) -> bool {
+        if let Some(&Peer { id, filter: Some(accepts), .. }) = self.peers.get(&handle) {
+            let Ok(Some(first)) = self.read(handle) else { return false };
+            if !accepts(&first) {
+                self.endpoint.abort(handle);
+                self.forget(handle);
+                self.report_closed(id);
+                return true;
+            }
+            if let Some(peer) = self.peers.get_mut(&handle) {
+                (peer.filter, peer.first) = (None, Some(first));
+            }
+        }
+        self.make_ready(handle)
     }
 
     fn make_ready(&mut self, handle: Handle) -> bool {
@@ -313,11 +346,11 @@ impl State {
             return Found::End(id, end);
         }
         while let Some(handle) = self.ready.pop_front() {
-            let Some(Peer { id, closing: false, .. }) = self.peers.get(&handle) else {
+            let Some(Peer { id, closing: false, first, .. }) = self.peers.get_mut(&handle) else {
                 continue;
             };
-            let id = *id;
-            match self.read(handle) {
+            let (id, first) = (*id, first.take());
+            match first.map_or_else(|| self.read(handle), |it| Ok(Some(it))) {
                 Ok(Some(payload)) => {
                     self.ready.push_back(handle);
                     return Found::Message(id, payload);
@@ -417,16 +450,20 @@ impl State {
         peer.closing = true;
         peer.wake_writers();
         self.ids.remove(&id);
-        if self.notices.len() == self.notices_max {
-            self.notices.pop_front();
-        }
-        self.notices.push_back((id, ConnError::Closed));
+        self.report_closed(id);
         // The connection is open, or lost with unread data; both can be closed.
         let _closes = self.endpoint.close(now, handle);
         if self.endpoint.phase(handle).is_none() {
             self.forget(handle);
         }
         true
+    }
+
+    fn report_closed(&mut self, id: ConnId) {
+        if self.notices.len() == self.notices_max {
+            self.notices.pop_front();
+        }
+        self.notices.push_back((id, ConnError::Closed));
     }
 
     pub(crate) fn wake_writers(&mut self) {

@@ -103,7 +103,8 @@ fn a_file_arrives_whole_or_not_at_all() {
     // A peer with the wrong protocol is refused, and the file transfer still succeeds afterwards.
     let to = directory.path().join("second");
     let mut receiver = Running::listen("recv", &["--into", to.to_str().unwrap()]);
-    run(&["send", &receiver.address], "not a file\n");
+    let sent = run(&["send", &receiver.address], "not a file\n");
+    assert_eq!(sent.status.code(), Some(2), "{sent:?}");
     receiver.says("refused: the peer is not `kontiki lsp send` with a file");
     let left: Vec<_> = std::fs::read_dir(directory.path()).unwrap().collect();
     assert_eq!(left.len(), 2, "{left:?}");
@@ -112,6 +113,20 @@ fn a_file_arrives_whole_or_not_at_all() {
     let (ok, _, errors) = receiver.finish();
     assert!(ok, "{errors}");
     assert_eq!(std::fs::read(&to).unwrap(), contents);
+}
+
+#[test]
+fn lines_for_a_receiver_of_a_file_never_count_as_delivered() {
+    let directory = tempfile::tempdir().unwrap();
+    let to = directory.path().join("to");
+    let receiver = Running::listen("recv", &["--into", to.to_str().unwrap()]);
+    let long = "x".repeat(100_000);
+    for (protocol, lines) in [("v1", "one\ntwo\n"), ("auto", "\n"), ("auto", &long)] {
+        let words = ["send", &receiver.address, "--protocol", protocol, "--epoch", "400ms"];
+        let sent = run(&words, lines);
+        assert_eq!(sent.status.code(), Some(2), "{sent:?}");
+        assert!(String::from_utf8_lossy(&sent.stderr).contains("may not have arrived"), "{sent:?}");
+    }
 }
 
 #[test]

@@ -119,6 +119,17 @@ impl Endpoint {
         Ok(())
     }
 
+    /// Forgets a connection at once, and acknowledges nothing more. Its peer finds it lost.
+    ///
+    /// Internal: it may change in any release.
+    #[doc(hidden)]
+    pub fn abort(&mut self, handle: Handle) {
+        if let Some(entry) = self.connections.get_mut(&handle) {
+            self.unproven -= usize::from(core::mem::take(&mut entry.unproven));
+        }
+        self.remove(handle);
+    }
+
     /// Stops accepting connections and closes all existing ones. The endpoint is done when
     /// [`is_empty`](Self::is_empty).
     pub fn shut_down(&mut self, now: Instant) {

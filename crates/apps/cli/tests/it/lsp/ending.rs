@@ -189,13 +189,13 @@ fn an_unfinished_file_leaves_nothing_behind_and_both_ends_say_so() {
     with_runtime(async {
         let client = connect(&receiver).await;
         let header = Bytes::from_static(br#"{"kontiki_file":1,"bytes":9}"#);
-        client.write(header).await.unwrap();
+        client.write(header.clone()).await.unwrap();
         client.write(Bytes::from_static(b"half")).await.unwrap();
         // Another sender is refused only once the receiver has read the header.
         let has_begun = async || directory.path().read_dir().unwrap().count() > 0;
         testkit::clock::eventually(testkit::DEADLINE, "the partial file", has_begun).await;
         let other = connect(&receiver).await;
-        other.write(Bytes::from_static(b"x")).await.unwrap();
+        other.write(header).await.unwrap();
         let refused = other.read().await.unwrap();
         assert_eq!(refused, r#"{"failed":{"why":"another file is being received"}}"#);
         receiver.interrupt();
