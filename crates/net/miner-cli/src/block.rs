@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use cli_base::error::Hint;
 use cli_base::{note, say};
-use miner::address::{self, AddressError, ScriptKind};
+use miner::address::{self, ScriptKind};
 use miner::block::{Hashed, search};
 use miner::client::{Job, Outcome};
 use miner::template::{self, Template};
@@ -77,10 +77,48 @@ struct TemplateArgs {
 #[derive(Clone, Debug)]
 pub(super) struct Script(pub(super) Vec<u8>);
 
-pub(super) fn script(text: &str) -> Result<Script, AddressError> {
+/// Parses an address, a script in hex, or `raw(HEX)`, which is not checked.
+pub(super) fn script(text: &str) -> Result<Script, String> {
+    if let Some(hex) = text.strip_prefix("raw(").and_then(|it| it.strip_suffix(')')) {
+        return template::unhex(hex).map(Script).ok_or_else(|| "expected raw(HEX)".to_owned());
+    }
     // No address consists of hexadecimal digits only.
-    let script = template::unhex(text).map_or_else(|| address::script(text), Ok);
-    script.map(Script)
+    let Some(script) = template::unhex(text) else {
+        return address::script(text).map(Script).map_err(|error| error.to_string());
+    };
+    let what = match ScriptKind::of(&script) {
+        ScriptKind::BareHash => "looks like a bare hash or x-only key, not an output script",
+        ScriptKind::BareKey => "looks like a bare public key, not an output script",
+        ScriptKind::Other if is_malformed(&script) => "is a truncated or malformed script",
+        ScriptKind::Standard | ScriptKind::Other => return Ok(Script(script)),
+    };
+    Err(format!(
+        "this {what}, so the reward would be lost. Pass an address, or 'raw(HEX)' to pay to \
+         exactly these bytes"
+    ))
+}
+
+/// Whether a push runs past the end, or a witness program of version 0 has an invalid length. No
+/// input can spend such a script.
+fn is_malformed(mut script: &[u8]) -> bool {
+    if let [0, length @ 2..=40, program @ ..] = script
+        && program.len() == usize::from(*length)
+    {
+        return !matches!(length, 20 | 32);
+    }
+    while let [opcode, rest @ ..] = script {
+        // `OP_PUSHDATA1`, 2 and 4 have a little-endian length of that many bytes.
+        let (width, direct) = match opcode {
+            0..=0x4b => (0, usize::from(*opcode)),
+            0x4c..=0x4e => (1 << (opcode - 0x4c), 0),
+            _ => (0, 0),
+        };
+        let Some((length, rest)) = rest.split_at_checked(width) else { return true };
+        let length = length.iter().rev().fold(direct, |sum, byte| sum << 8 | usize::from(*byte));
+        let Some(rest) = rest.get(length..) else { return true };
+        script = rest;
+    }
+    false
 }
 
 /// The outcome of a search.
@@ -138,16 +176,12 @@ async fn solve(args: &BlockArgs, header: Header) -> Result<ExitCode> {
 
 /// Warns of a script that no wallet would recognize.
 pub(super) fn warn_of(script: &[u8]) {
-    let what = match ScriptKind::of(script) {
-        ScriptKind::Standard => return,
-        ScriptKind::BareHash => "looks like a bare hash or x-only key, not an output script",
-        ScriptKind::BareKey => "looks like a bare public key, not an output script",
-        ScriptKind::Other => "is not a standard output script",
-    };
-    note!(
-        "warning: --pay-to {what}. It is used as given, so the reward may be unspendable, or \
-         spendable by anyone: pass an address instead"
-    );
+    if ScriptKind::of(script) != ScriptKind::Standard {
+        note!(
+            "warning: --pay-to is not a standard output script. It is used as given, so the \
+             reward may be unspendable, or spendable by anyone: pass an address instead"
+        );
+    }
 }
 
 /// Searches successive headers of a template until one is solved.

@@ -308,9 +308,24 @@ fn a_block_is_made_of_a_template() {
     let paid = "160014751e76e8199196d454941c45d1b3a323f1433bd600000000\n";
     assert!(output.stdout.ends_with(paid.as_bytes()), "{output:?}");
     assert!(!String::from_utf8_lossy(&output.stderr).contains("warning"));
-    let words = ["block", "--template", path, "--pay-to", &paid[6..46]];
-    let errors = String::from_utf8(kontiki(&words).output().unwrap().stderr).unwrap();
-    assert!(errors.contains("looks like a bare hash"), "{errors}");
+    let hash = &paid[6..46];
+    for (hex, reason) in [
+        (hash.to_owned(), "a bare hash"),
+        ("ab".repeat(32), "a bare hash"),
+        (format!("02{}", "ab".repeat(32)), "a bare public key"),
+        (paid[2..44].to_owned(), "malformed"),
+        (format!("0013{}", &hash[2..]), "malformed"),
+        ("4d0001ab".to_owned(), "malformed"),
+    ] {
+        let output = kontiki(&["block", "--template", path, "--pay-to", &hex]).output().unwrap();
+        assert_eq!((output.status.code(), &output.stdout[..]), (Some(2), &b""[..]), "{hex}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
+    }
+    for (given, hex) in [(&format!("raw({hash})")[..], hash), ("4d0100ab87", "4d0100ab87")] {
+        let output = kontiki(&["block", "--template", path, "--pay-to", given]).output().unwrap();
+        assert!(output.stdout.ends_with(format!("{hex}00000000\n").as_bytes()), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("warning"));
+    }
     let typing_error = address.replace("w508", "w580");
     let words = ["block", "--template", path, "--pay-to", &typing_error];
     let output = kontiki(&words).output().unwrap();
