@@ -94,15 +94,15 @@ impl Accounts {
 
     /// Copies the accounts that the region created without a cluster to the cluster, unless that is
     /// done. It overwrites nothing, so an interrupted migration is repeated at the next start.
+    ///
+    /// An account whose name is taken becomes its character's own account. Later starts copy only
+    /// those: an earlier release skipped them, and the region may learn of a namesake late.
     pub(crate) async fn migrate(&self, dir: &Path, game: &Game) -> Result<(), StartError> {
         let (source, marker) = (dir.join(LOCAL_DIR), dir.join(MIGRATED_FILE));
-        let Some((location, connection)) = &self.cluster else {
-            return Ok(());
-        };
-        if !source.exists() || marker.exists() {
+        if !self.are_shared() || !source.exists() {
             return Ok(());
         }
-        let target = connection.get_or_try_init(|| Backend::open(location)).await?;
+        let is_done = marker.exists();
         let source = Backend::open(&Location::Directory(source)).await?;
         let prefix = person_key("");
         for (key, found) in source.store.list(&prefix).await? {
@@ -110,25 +110,49 @@ impl Accounts {
             let Some(person) = source.people.find(&folded).await? else {
                 continue;
             };
-            let name = person.name;
+            let (name, record) = (&person.name, &found.value[..]);
             // A shared account opens the character that holds its name, wherever that was created.
-            if game.is_name_held_elsewhere(&name) {
-                tracing::warn!(
-                    "the account of {name} is not migrated: a player of another region has this name"
-                );
+            if !game.is_name_held_elsewhere(name) && (is_done || self.copy(&key, record).await?) {
                 continue;
             }
-            let put = target.store.put_if(&key, &found.value, Expected::Absent);
-            if put.await?.is_ok() {
-                self.cache(&key, Some(&found.value)).await?;
-            } else {
-                tracing::warn!(
-                    "the cluster already has an account for {name}: its password applies"
-                );
+            let copy = self.copy_as_own(game, name, record);
+            if !is_done {
+                copy.await?;
+            } else if !matches!(timeout(READ_TIMEOUT, copy).await, Ok(Ok(()))) {
+                tracing::warn!("cannot migrate the account of {name}: the next start tries again");
+                break;
             }
         }
         source.store.close().await?;
-        Ok(files::replace(&marker, b"")?)
+        if !is_done {
+            files::replace(&marker, b"")?;
+        }
+        Ok(())
+    }
+
+    /// Creates a record in the cluster. Returns false if that has another player's under this key.
+    async fn copy(&self, key: &[u8], record: &[u8]) -> Result<bool, StoreError> {
+        let (location, connection) = self.cluster.as_ref().expect("the accounts are shared");
+        let target = &connection.get_or_try_init(|| Backend::open(location)).await?.store;
+        if target.put_if(key, record, Expected::Absent).await?.is_ok()
+            || target.get(key).await?.is_some_and(|it| it.value[..] == *record)
+        {
+            self.cache(key, Some(record)).await?;
+            return Ok(true);
+        }
+        // If this region has used the cluster's account, its password has changed since the copy.
+        Ok(self.local.store.get(key).await?.is_some())
+    }
+
+    /// Stores an account whose name is taken as the own account of its character.
+    async fn copy_as_own(&self, game: &Game, name: &str, record: &[u8]) -> Result<(), StoreError> {
+        let own = game.own_account_of_name(name).and_then(|it| ::accounts::name::fold(&it).ok());
+        // Without a character, the account has nothing to lose.
+        let Some(key) = own.map(|it| person_key(&it)) else { return Ok(()) };
+        if self.local.store.get(&key).await?.is_none() && self.copy(&key, record).await? {
+            tracing::info!("another player has the account {name}: both keep their passwords");
+        }
+        Ok(())
     }
 
     pub(crate) const fn are_shared(&self) -> bool {
@@ -143,9 +167,17 @@ impl Accounts {
     }
 
     /// Signs a player in or up. Wrong passwords are throttled per `source`, the client's address.
-    pub(crate) async fn check(&self, source: &str, account: Account) -> Result<(), NotSigned> {
+    /// `own` is the character's own account, which takes precedence if it exists.
+    pub(crate) async fn check(
+        &self,
+        source: &str,
+        mut account: Account,
+        own: Option<String>,
+    ) -> Result<(), NotSigned> {
+        let (Account::SignIn { name, .. } | Account::SignUp { name, .. }) = &mut account;
+        let backend = self.resolve(name, own).await?;
         let (Account::SignIn { name, .. } | Account::SignUp { name, .. }) = &account;
-        let outage = match self.refresh(name).await {
+        let outage = match backend {
             Ok(backend) => match backend.check(source, &account).await {
                 Err(PeopleError::Store(error)) if self.are_shared() => unreachable(&error),
                 Ok(()) if matches!(account, Account::SignUp { .. }) => {
@@ -165,14 +197,40 @@ impl Accounts {
         }
     }
 
-    pub(crate) async fn change_password(&self, change: PasswordChange) -> Result<(), NotSigned> {
+    /// Changes a password. `own` is as in [`Self::check`].
+    pub(crate) async fn change_password(
+        &self,
+        mut change: PasswordChange,
+        own: Option<String>,
+    ) -> Result<(), NotSigned> {
+        let people = &self.resolve(&mut change.name, own).await??.people;
         let PasswordChange { name, old, new } = &change;
-        let people = &self.refresh(name).await?.people;
         let changed = people.change_password(name, old, new).await;
         if matches!(changed, Ok(()) | Err(PeopleError::Store(_))) {
             self.refresh_after_write(name).await;
         }
         changed.map_err(refusal)
+    }
+
+    /// Replaces `name` with `own` if that account exists, and returns the outcome of
+    /// [`Self::refresh`] for it. The outer error means that the cache cannot answer either.
+    async fn resolve(
+        &self,
+        name: &mut String,
+        own: Option<String>,
+    ) -> Result<Result<&Backend, NotSigned>, NotSigned> {
+        if let Some(own) = own.filter(|_| self.are_shared()) {
+            let backend = self.refresh(&own).await;
+            let people = &backend.as_ref().copied().unwrap_or(&self.local).people;
+            if people.find(&own).await.map_err(refusal)?.is_some() {
+                *name = own;
+                return Ok(backend);
+            }
+            if backend.is_err() {
+                return Ok(backend);
+            }
+        }
+        Ok(self.refresh(name).await)
     }
 
     /// Brings the cached record of a name up to date, and returns the authoritative store.

@@ -259,15 +259,17 @@ impl EventLoop {
         for (id, account) in output.sign {
             let (accounts, answers) = (Arc::clone(&self.accounts), self.answers.clone());
             let source = self.sources.get(&id).cloned().unwrap_or_default();
+            let own = self.game.own_account_of_session(id);
             self.tasks.spawn(async move {
-                let answer = accounts.check(&source, account).await;
+                let answer = accounts.check(&source, account, own).await;
                 let _gone = answers.send(Input::Signed(id, answer)).await.is_err();
             });
         }
         for (id, change) in output.passwords {
             let (accounts, answers) = (Arc::clone(&self.accounts), self.answers.clone());
+            let own = self.game.own_account_of_session(id);
             self.tasks.spawn(async move {
-                let answer = accounts.change_password(change).await;
+                let answer = accounts.change_password(change, own).await;
                 let _gone = answers.send(Input::PasswordChanged(id, answer)).await.is_err();
             });
         }

@@ -206,13 +206,52 @@ fn local_accounts_migrate_to_a_cluster_and_overwrite_none() {
         drop(game);
         let game = Game::start(kontiki(), &data, &flags);
         for name in names {
-            let password = if *name == "bob" { "secret2" } else { "secret1" };
-            Dialog::play(kontiki(), &game).say(&format!("{name};{password}"), "Exits:");
+            Dialog::play(kontiki(), &game).say(&format!("{name};secret1"), "Exits:");
         }
     }
+    // Each of the two players called bob opens and changes only their own account.
+    let game = Game::start(kontiki(), &data, &flags);
+    let mut bob = Dialog::play(kontiki(), &game);
+    bob.say("bob;secret2", "not the password");
+    bob.say("secret1", "Exits:");
+    bob.say("password;secret1;secret3;secret3", "is changed");
+    drop((bob, game));
+    let other = Game::start(kontiki(), &dir.path().join("other"), &flags);
+    Dialog::play(kontiki(), &other).say("bob;secret2", "Exits:");
+
     // A completed migration does not need the cluster again.
     cluster.kill_node(0);
-    Game::start(kontiki(), &data, &flags);
+    let game = Game::start(kontiki(), &data, &flags);
+    Dialog::play(kontiki(), &game).say("bob;secret3", "Exits:");
+}
+
+#[test]
+fn a_namesake_that_an_earlier_migration_skipped_gets_its_own_account() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, first) = (Cluster::start(dir.path(), 1), free_ports(8));
+    let accounts = format!("--accounts={}", cluster.grpc(0));
+    let start = |region: &str, more: &str| {
+        let [own, other] = if region == "eu" { [first, first + 4] } else { [first + 4, first] };
+        let flags = format!("--region={region} --geo-port={own} --geo=127.0.0.1:{other} {more}");
+        Game::start(kontiki(), &dir.path().join(region), &flags)
+    };
+    for (region, password) in [("eu", "secret1"), ("us", "secret2")] {
+        let game = start(region, "");
+        let lines = format!("ann;yes;{password};{password};no;quit");
+        Dialog::play(kontiki(), &game).say(&lines, "Goodbye");
+    }
+    let (eu, us) = (start("eu", &accounts), start("us", ""));
+    let sign_in = |game: &Game, lines: &str| {
+        Dialog::play(kontiki(), game).say(&format!("{lines};quit"), "Goodbye").contains("Ann@us")
+    };
+    wait_until("us knows of the first Ann", || sign_in(&us, "ann;secret2"));
+    drop(us);
+    fs::write(dir.path().join("us/accounts-migrated"), "").unwrap();
+    let us = start("us", &accounts);
+    assert!(sign_in(&us, "ann@us;secret2"));
+    assert!(!sign_in(&us, "ann;secret1"));
+    Dialog::play(kontiki(), &us).say("ann@us;secret1", "not the password");
+    drop(eu);
 }
 
 #[test]

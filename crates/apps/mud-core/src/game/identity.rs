@@ -4,12 +4,19 @@
 //! folded name. So two players who register one name on both sides of a partition get separate
 //! characters, coins and things. The earlier one holds the plain name afterwards; the other is
 //! shown and addressed by the full id.
+//!
+//! When regions move their accounts to one cluster, only one account can keep a name. The other is
+//! stored under a name that belongs to its character: see [`own_account`].
 
-use crate::game::{Game, Person};
+use crate::game::state::Stage;
+use crate::game::{Game, Person, SessionId};
 use crate::names::skeletons;
 use crate::paint::{bad, exit};
 use crate::records::Role;
 use crate::words::{keywords, normalized, only};
+
+/// The longest name of an account, in characters.
+const ACCOUNT_CHARS_MAX: usize = 64;
 
 /// The name in a character id, which is also the name of its account.
 pub(super) fn base(who: &str) -> &str {
@@ -34,11 +41,60 @@ impl Game {
         registered(self, name).is_some_and(|who| has_other_home(self, &who))
     }
 
+    /// The [`own_account`] of the character that this region has created under a name.
+    ///
+    /// Internal: it may change in any release.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn own_account_of_name(&self, name: &str) -> Option<String> {
+        own_account(self, &local_character(self, name).filter(|it| !has_other_home(self, it))?)
+    }
+
+    /// The [`own_account`] of the character whose password a connection checks or changes. If that
+    /// account exists, it takes the place of the one in the request.
+    ///
+    /// Internal: it may change in any release.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn own_account_of_session(&self, id: SessionId) -> Option<String> {
+        match self.sessions.get(&id).map(|it| &it.stage) {
+            Some(Stage::Password(who, _)) => own_account(self, who),
+            _ => own_account(self, self.changing.get(&id)?),
+        }
+    }
+
     /// A character's name as it is shown.
     pub(super) fn name_of(&self, who: &str) -> String {
         let region = &handle(self, who)[base(who).len()..];
         self.character(who).map_or_else(|| who.to_owned(), |it| format!("{}{region}", it.name))
     }
+}
+
+/// The name of a shared account that opens only this character. It has the time of creation,
+/// because separate games may share a cluster and a region's name.
+fn own_account(game: &Game, who: &str) -> Option<String> {
+    let character = game.character(who).filter(|_| is_registered(game, who))?;
+    let name = format!("{}@{}@{}", base(who), character.made_ms, character.home);
+    Some(name.chars().take(ACCOUNT_CHARS_MAX).collect::<String>().trim_end().to_owned())
+}
+
+/// Whether a character needs its [`own_account`]: the shared account of a name belongs to the
+/// name's holder, and never opens a namesake.
+pub(super) fn is_shared_namesake(game: &Game, who: &str) -> bool {
+    !game.topology.has_local_accounts && holder(game, base(who)).is_some_and(|it| it != who)
+}
+
+/// The account that a sign-in as this character asks for.
+pub(super) fn account_for(game: &Game, who: &str) -> String {
+    let own = own_account(game, who).filter(|_| is_shared_namesake(game, who));
+    own.unwrap_or_else(|| base(who).to_owned())
+}
+
+/// The character of this region that has lost a name to the character `who`.
+pub(super) fn local_namesake(game: &Game, who: &str) -> Option<String> {
+    let local = local_id(game, base(who));
+    (local != who && is_registered(game, &local) && is_shared_namesake(game, &local))
+        .then_some(local)
 }
 
 /// The id for a character created now.
@@ -92,10 +148,14 @@ pub(super) fn pick<'a>(
 
 /// The character that signing in under a name leads to in this region.
 pub(super) fn character_for(game: &Game, typed: &str) -> Option<String> {
-    // A shared account belongs to the holder of its name, and never opens a namesake.
-    if !game.topology.has_local_accounts {
-        return registered(game, base(typed));
+    if game.topology.has_local_accounts {
+        return local_character(game, typed);
     }
+    registered(game, typed).or_else(|| registered(game, base(typed)))
+}
+
+/// The character that this region has created under a name, or else the name's holder.
+fn local_character(game: &Game, typed: &str) -> Option<String> {
     let name = normalized(typed);
     let local = local_id(game, &name);
     let is_own = |id: &String| game.character(id).is_some_and(|it| it.home == game.region);

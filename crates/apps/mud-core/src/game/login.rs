@@ -112,6 +112,10 @@ impl Game {
             }
             Err(NotSigned::Wrong) => {
                 say(self, id, &bad("That is not the password."));
+                if let Some(other) = identity::local_namesake(self, &who) {
+                    let other = self.name_of(&other);
+                    say(self, id, &format!("If you are {other}, connect again with that name."));
+                }
                 ask_for(self, id, Stage::Password(who, tries + 1));
             }
             Err(NotSigned::Taken) => {
@@ -123,7 +127,8 @@ impl Game {
                 ask_for(self, id, Stage::Password(who, 0));
             }
             Err(NotSigned::Elsewhere)
-                if self.character(&who).is_some_and(|it| it.home == self.region) =>
+                if self.character(&who).is_some_and(|it| it.home == self.region)
+                    || identity::is_shared_namesake(self, &who) =>
             {
                 refuse(self, id, ACCOUNT_LOST);
             }
@@ -200,7 +205,7 @@ pub(super) fn greet(game: &mut Game, id: SessionId, line: &str) {
         }
         Stage::Password(name, tries) => {
             let password = line.to_owned();
-            let account = Account::SignIn { name: base(&name).to_owned(), password };
+            let account = Account::SignIn { name: identity::account_for(game, &name), password };
             sign(game, id, Stage::Password(name, tries), account);
         }
         Stage::Reader(name) => match is_yes(line) {

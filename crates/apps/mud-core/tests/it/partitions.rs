@@ -271,9 +271,20 @@ fn a_shared_account_does_not_open_a_namesake() {
     }
     stage.heal();
     stage.connect("first", 1);
-    play(&mut stage, "first", "eve@us;secret1");
+    expect(&mut stage, "first", "eve@us;secret1", "has lost the account");
+    expect(&mut stage, "first", "eve;secret2", "If you are Eve@us, connect again");
+    play(&mut stage, "first", "secret1");
     assert!(stage.regions[1].game.is_connected("eve@eu"));
     assert!(!stage.regions[1].game.is_connected("eve@us"));
+
+    // The namesake's own account opens it from any region.
+    let own = stage.regions[1].game.own_account_of_name("Eve").unwrap();
+    assert_ne!(stage.regions[0].game.own_account_of_name("Eve").unwrap(), own);
+    let key = stage.account_key(1, &own);
+    stage.passwords.insert(key, "secret2".to_owned());
+    stage.connect("second", 0);
+    expect(&mut stage, "second", "Eve@us;secret1", "That is not the password.");
+    expect(&mut stage, "second", "secret2", "Others see you as Eve@us.");
 }
 
 #[test]

@@ -348,7 +348,7 @@ impl Stage {
         }
     }
 
-    fn account_key(&self, at: usize, name: &str) -> String {
+    pub(crate) fn account_key(&self, at: usize, name: &str) -> String {
         if self.has_local_accounts {
             format!("{}/{name}", self.regions[at].name)
         } else {
