@@ -22,11 +22,24 @@ const OTHER_VALUES: [&str; 5] = [
      monitoring.enabled=true,monitoring.credentialsSecret=prometheus",
 ];
 
+/// Values, a text that they must put into the manifests, and how often.
+const EFFECTS: [(&str, &str, usize); 4] = [
+    ("backup.location=s3://b/c,backup.keep=3", "[backup, \"s3://b/c\", --keep=3]", 1),
+    ("serviceAccountName=own", "serviceAccountName: ", 5),
+    ("jobResources.limits.memory=77Mi", "77Mi", 4),
+    // A job mounts the backups' claim at once, or `helm --wait` would wait for the first backup.
+    ("backup.enabled=true", "\nkind: Job\n", 1),
+];
+
 /// Writes the manifests, or with `check` fails if one is stale.
 pub(crate) fn run(check: bool) -> Result<()> {
     helm(&["lint", "--strict", CHART])?;
     for values in OTHER_VALUES {
         helm(&["template", "other", CHART, "--set", values])?;
+    }
+    for (values, text, expected) in EFFECTS {
+        let count = helm(&["template", "other", CHART, "--set", values])?.matches(text).count();
+        ensure!(count == expected, "{values} renders {text:?} {count} times, not {expected}");
     }
     let mut files = BTreeMap::<&str, Vec<&str>>::new();
     let rendered = helm(&["template", "kontiki", CHART])?;

@@ -6,6 +6,7 @@ mod archive;
 mod archive_faults;
 mod cluster;
 mod export;
+mod manual;
 mod status;
 #[expect(dead_code, reason = "other crates' tests use the rest")]
 #[path = "../../../../compute/mapreduce-data/tests/it/stores.rs"]
