@@ -1,5 +1,7 @@
 //! The command line of `kontiki import`, and the order of its steps.
 
+mod server;
+
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -9,29 +11,24 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use cli_base::process::{self, DUPLICATE_WINDOW};
 
-use crate::compare::{Repair, Scope, compare, evictions_if_reachable, is_before_redis_7};
-use crate::convert::{Converter, Expiry};
+use crate::convert::Expiry;
 use crate::deadlines::{Holds, now_ms};
 use crate::dump::Dump;
 use crate::endpoint::{Endpoint, Security, Side};
 use crate::error::{Error, Result};
-use crate::live::Stream;
 use crate::release::release;
-use crate::report::{Report, Stage, counted};
+use crate::report::{Report, counted};
 use crate::target::Target;
-use crate::translate::Translator;
 
 const PARTIAL: &str = "the target has a part of the data: run the import again with --flush";
-const UNRELEASED: &str = "keys in the target may never expire: run the import again with --flush, or keep them and run `kontiki import --enable-expiry`";
-const OUTDATED: &str = "the target lacks the latest writes: to copy again, use --flush";
-const UNREPAIRED: &str = "keys in the target may differ: run the import again with --flush";
-const UNCOMPARED: &str = "the import is complete, but was not compared";
 
 /// Copy data from Redis or Valkey: a dump file, or a running server.
 ///
-/// From a server, it copies all databases and then follows its writes. To cut over, stop the
-/// writers and press Ctrl-C: it applies the last writes and compares both sides. Exit codes: 0 if
-/// everything was imported, 1 if something was left out or differs, 2 if the import failed.
+/// From a server or a Redis Cluster, it copies all databases and then follows the writes. To cut
+/// over, wait for the line `ready`, stop the writers and press Ctrl-C: it applies the last writes
+/// and finishes comparing both sides. A source that forbids PSYNC is scanned instead, and needs
+/// keyspace notifications. Exit codes: 0 if everything was imported, 1 if something was left out or
+/// differs, 2 if the import failed.
 #[derive(Args, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub struct ImportArgs {
@@ -63,9 +60,13 @@ pub struct ImportArgs {
     /// Cut over as soon as the copy has caught up, without waiting for Ctrl-C
     #[arg(long)]
     no_follow: bool,
-    /// Skip the comparison after the cut-over
+    /// Skip the comparison. The cut-over then scans all keys to enable expiry
     #[arg(long)]
     no_compare: bool,
+    /// Enable expiry and compare all keys at the cut-over, instead of while following. The cut-over
+    /// then takes longer with every key
+    #[arg(long, conflicts_with = "no_compare")]
+    compare_all: bool,
     /// Directory for the received dump and for pending writes [default: the system's temporary
     /// directory]
     #[arg(long, value_name = "DIR")]
@@ -169,7 +170,12 @@ struct Import {
 impl Import {
     async fn enable_expiry(&self) -> Result {
         let mut target = Target::connect(&self.target, &self.report).await?;
-        release(&self.target, Holds { has_keys: true, has_fields: true }, &self.report).await?;
+        release(
+            &self.target,
+            Holds { has_keys: true, has_fields: true, ..Holds::default() },
+            &self.report,
+        )
+        .await?;
         target.note_hold(false).await?;
         self.report.say("all keys have their true expiry times");
         Ok(())
@@ -183,128 +189,17 @@ impl Import {
         };
         let (dump, mut target) = signals.interrupt(prepare).await?;
         let load = async {
-            self.load(&dump, Expiry::At(now_ms()), target.as_mut()).await?;
+            if let Some(target) = &mut target {
+                self.prepare(target).await?;
+            }
+            dump.load(Expiry::At(now_ms()), target.as_mut()).await?;
+            self.say_loaded();
             match &mut target {
                 Some(target) => target.finish().await,
                 None => Ok(()),
             }
         };
         signals.interrupt(load).await.map_err(|it| self.partial(it))
-    }
-
-    async fn server(&self, url: &str, signals: &mut Signals) -> Result {
-        let (args, report) = (&self.args, &self.report);
-        if args.merge {
-            let error =
-                Error::new("--merge needs a file: a server's FLUSHALL would delete other data");
-            return Err(error.with_hint("save its dump with `redis-cli --rdb dump.rdb`"));
-        }
-        let mut source = Endpoint::of_url(url, args.source_tls_dir.as_deref(), args.timeout)?;
-        let password = env::var("KONTIKI_SOURCE_PASSWORD").ok().map(Into::into);
-        source.password = source.password.or(password);
-        let prepare = async {
-            let target = self.connect().await?;
-            report.say(&format!("copying all databases of {}", source.addresses[0]));
-            let (stream, mut dump) = Stream::open(&source, &self.spool_dir, report).await?;
-            dump.verify().await?;
-            Ok((target, stream, dump))
-        };
-        let (mut target, mut stream, dump) = signals.interrupt(prepare).await?;
-        let load = self.load(&dump, Expiry::Held(Holds::default()), target.as_mut());
-        let converter = signals.interrupt(load).await.map_err(|it| self.partial(it))?;
-        let (Some(mut target), Expiry::Held(holds)) = (target, converter.expiry) else {
-            return Ok(());
-        };
-        drop(dump);
-        let mut translator = Translator::new(holds, converter.stream_database);
-        target.expects_repair = !args.no_compare;
-        report.begin(Stage::Following);
-        let mut followed = Ok(());
-        if !args.no_follow {
-            report.say("following writes; to cut over, stop the writers and press Ctrl-C");
-            followed = stream.follow((&mut translator, &mut target), signals.next()).await;
-        }
-        let has_hung_up = signals.has_hung_up;
-        let mut evicted = None;
-        let cut_over = async {
-            if followed.is_ok() {
-                report.say("cutting over");
-                // All evictions up to here still reach the target through the stream.
-                evicted = evictions_if_reachable(&source).await;
-                followed = stream.drain(&mut translator, &mut target).await;
-            }
-            stream.close(&mut target).await?;
-            let commands = counted(report.progress().done, "command");
-            report.say(&format!("applied {commands} after the dump"));
-            // Also if the source is lost, because the target may then have the only copy.
-            target.finish().await?;
-            release(&self.target, translator.holds, report).await?;
-            target.note_hold(false).await
-        };
-        if let Err(error) = signals.interrupt_unless_hung_up(cut_over).await {
-            return Err(followed.err().unwrap_or(error).with_hint(UNRELEASED));
-        }
-        followed.map_err(|it| it.with_hint(OUTDATED))?;
-        if has_hung_up {
-            return Err(Error::new("the terminal was closed").with_hint(OUTDATED));
-        }
-        if args.no_compare {
-            return Ok(());
-        }
-        self.compare((&source, evicted), target, &translator, signals).await
-    }
-
-    /// Compares the sides. If the replay may have been inexact, it first copies the keys that
-    /// differ again; the second comparison then still notices writers that were not stopped.
-    async fn compare(
-        &self,
-        (source, evicted): (&Endpoint, Option<u64>),
-        mut target: Target,
-        translator: &Translator,
-        signals: &mut Signals,
-    ) -> Result {
-        let (sides, report) = ((source, &self.target), &self.report);
-        let has_fields = translator.holds.has_fields;
-        let is_old = signals.interrupt(is_before_redis_7(source)).await;
-        let is_old = is_old.map_err(|it| it.with_hint(UNCOMPARED))?;
-        let scope = if is_old || translator.is_inexact || report.progress().refusals > 0 {
-            Some(Scope::All)
-        } else {
-            has_fields.then_some(Scope::Hashes)
-        };
-        let mut may_differ = true;
-        if let Some(scope) = scope {
-            target.expects_repair = false;
-            let repair = Repair::new(scope, target, source, evicted.unwrap_or(0));
-            let repaired = signals.interrupt(async move {
-                compare(sides, has_fields, Some(&repair), report).await?;
-                repair.finish().await
-            });
-            may_differ = repaired.await.map_err(|it| it.with_hint(UNREPAIRED))?;
-        }
-        if may_differ {
-            let compared = signals.interrupt(compare(sides, has_fields, None, report));
-            compared.await.map_err(|it| it.with_hint(UNCOMPARED))?;
-        }
-        let now = evictions_if_reachable(source).await;
-        if let Some((now, before)) = now.zip(evicted)
-            && now > before
-        {
-            let keys = counted(now - before, "key");
-            report.warn(&format!(
-                "the source evicted {keys} during the cut-over; keys that it lacks stay in the \
-                 cluster, whether they were evicted or are stale"
-            ));
-        }
-        let progress = *report.progress();
-        if progress.copied_again > 0 {
-            let keys = counted(progress.copied_again, "key");
-            report.say(&format!("copied {keys} again"));
-        }
-        let (keys, found) =
-            (counted(progress.done, "key"), counted(progress.differences, "difference"));
-        report.say(&format!("compared {keys}: {found}"));
-        Ok(())
     }
 
     /// Connects to a target that may be written; `None` in a dry run.
@@ -319,19 +214,7 @@ impl Import {
         Ok(Some(target))
     }
 
-    async fn load(
-        &self,
-        dump: &Dump,
-        expiry: Expiry,
-        mut target: Option<&mut Target>,
-    ) -> Result<Converter> {
-        if let Some(target) = target.as_mut().filter(|_| self.args.flush) {
-            target.flush().await?;
-        }
-        if let Some(target) = target.as_mut().filter(|_| matches!(expiry, Expiry::Held(_))) {
-            target.note_hold(true).await?;
-        }
-        let converter = dump.load(expiry, target).await?;
+    fn say_loaded(&self) {
         let progress = *self.report.progress();
         let verb = if self.args.dry_run { "would load" } else { "loaded" };
         let expired = match progress.expired {
@@ -339,7 +222,6 @@ impl Import {
             count => format!(", without {}", counted(count, "expired key")),
         };
         self.report.say(&format!("{verb} {}{expired}", counted(progress.keys, "key")));
-        Ok(converter)
     }
 
     fn partial(&self, error: Error) -> Error {
@@ -376,6 +258,11 @@ impl Signals {
                 return;
             }
         }
+    }
+
+    async fn stopped(&mut self) -> Result {
+        self.next().await;
+        Ok(())
     }
 
     /// Runs a step, which a signal abandons.

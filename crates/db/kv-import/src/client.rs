@@ -64,7 +64,7 @@ impl Client {
         let Endpoint { addresses, shared, .. } = &self.endpoint;
         let at = (self.first + self.attempts) % addresses.len();
         self.attempts += 1;
-        let connection = Connection::open(&self.endpoint, &addresses[at]).await?;
+        let connection = Connection::open(&self.endpoint, &self.endpoint.address(at)).await?;
         let mut shared = shared.lock();
         if shared.run_id.is_some() && shared.run_id != connection.run_id {
             // The replica may yet find that this process continues the stream.
@@ -74,14 +74,23 @@ impl Client {
         Ok(connection)
     }
 
+    /// The connection, for commands that change its state.
+    pub(crate) async fn into_connection(mut self) -> Result<Connection> {
+        match self.open.take() {
+            Some((connection, _)) => Ok(connection),
+            None => self.open_next().await,
+        }
+    }
+
     /// Sends requests once. After an error the connection is closed.
     pub(crate) async fn attempt(
         &mut self,
         database: u8,
         requests: &[&Request],
     ) -> Result<Vec<Value>> {
+        let open = self.open.take().filter(|it| self.endpoint.require_primary(&it.0).is_ok());
         let (mut connection, selected) =
-            if let Some(open) = self.open.take() { open } else { (self.open_next().await?, 0) };
+            if let Some(open) = open { open } else { (self.open_next().await?, 0) };
         if selected != database {
             connection.call(Request::of("SELECT").number(database)).await?;
         }

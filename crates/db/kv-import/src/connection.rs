@@ -151,6 +151,10 @@ impl Connection {
 }
 
 impl Peer {
+    pub(crate) fn address(&self) -> &str {
+        &self.address
+    }
+
     pub(crate) fn error(&self, cause: impl Display) -> Error {
         Error::new(self.describe(cause))
     }
@@ -163,6 +167,8 @@ impl Peer {
     pub(crate) fn check(&self, text: &str) -> Result {
         match text.split(' ').next().unwrap_or_default() {
             code if TRANSIENT.contains(&code) => Err(self.transient(text)),
+            // A failover or a resharding, which the cluster's topology will show.
+            "ASK" | "MOVED" if self.side == Side::Source => Err(self.transient(text)),
             "NOAUTH" | "NOPERM" | "MOVED" | "OOM" => Err(self.error(text)),
             _ if text.ends_with("of the cluster is upgraded") => Err(self.error(text)),
             _ => Ok(()),

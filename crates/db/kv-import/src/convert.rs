@@ -38,6 +38,8 @@ pub(crate) struct Converter {
     pub(crate) expiry: Expiry,
     /// The database that is selected at the start of the replication stream after the dump.
     pub(crate) stream_database: u64,
+    /// A hash field has had a deadline.
+    pub(crate) has_field_deadlines: bool,
     state: State,
     /// The number of keys so far.
     keys: u64,
@@ -99,7 +101,14 @@ struct Key {
 
 impl Converter {
     pub(crate) const fn new(expiry: Expiry) -> Self {
-        Self { expiry, stream_database: 0, state: State::Between, keys: 0, doomed: BTreeSet::new() }
+        Self {
+            expiry,
+            stream_database: 0,
+            has_field_deadlines: false,
+            state: State::Between,
+            keys: 0,
+            doomed: BTreeSet::new(),
+        }
     }
 
     pub(crate) fn convert(&mut self, event: Event<'_>, plan: &mut Plan) {
@@ -213,6 +222,7 @@ impl Converter {
             Ok(bytes) => bytes,
             Err(reason) => return self.abandon(reason, plan),
         };
+        self.has_field_deadlines |= matches!(element, Element::Field(_, _, Some(_)));
         match (&mut element, &mut self.expiry) {
             (Element::String(value), _) => {
                 let mut request = Request::of("SET").key(&key.name).arg(value.to_vec());

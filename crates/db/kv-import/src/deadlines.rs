@@ -1,9 +1,10 @@
-//! Postpones expiry until the cut-over.
+//! Postpones expiry while the target is far behind the source.
 //!
 //! The target lags behind the source. If it expired keys by itself, it could delete a key before
 //! the command that extends its life arrives. So, as on a Redis replica, only the source's `DEL`
 //! removes a key: every deadline is *held*, which moves it about 1,100 years ahead and keeps the
-//! order of deadlines. The cut-over *releases* them.
+//! order of deadlines. They are *released* while following if a comparison can then repair the
+//! keys that expire too early, and otherwise at the cut-over.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -18,22 +19,39 @@ const HOLD_MS: u64 = 35_000_000_000_000;
 /// below 0.
 const EARLIEST_MS: u64 = 1_000_000_000;
 
+/// The target's clock may be ahead of the importer's by this much.
+const CLOCK_ERROR_MS: u64 = 5_000;
+
 /// Holds the deadlines of one import, and remembers which kinds it has seen.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Holds {
     pub(crate) has_keys: bool,
     pub(crate) has_fields: bool,
+    /// New deadlines are true ones.
+    pub(crate) is_lifted: bool,
+    pub(crate) earliest_ms: Option<u64>,
 }
 
 impl Holds {
     pub(crate) fn key(&mut self, date_ms: u64) -> u64 {
         self.has_keys = true;
-        held(date_ms)
+        self.convert(date_ms)
     }
 
     pub(crate) fn field(&mut self, date_ms: u64) -> u64 {
         self.has_fields = true;
-        held(date_ms)
+        self.convert(date_ms)
+    }
+
+    /// Returns true if the target may have expired a key or a field by itself.
+    pub(crate) fn may_have_expired(self, now_ms: u64) -> bool {
+        self.is_lifted && self.earliest_ms.is_some_and(|it| it < now_ms + CLOCK_ERROR_MS)
+    }
+
+    fn convert(&mut self, date_ms: u64) -> u64 {
+        self.earliest_ms = Some(self.earliest_ms.map_or(date_ms, |it| it.min(date_ms)));
+        let held_ms = held(date_ms);
+        released(held_ms).filter(|_| self.is_lifted).unwrap_or(held_ms)
     }
 }
 

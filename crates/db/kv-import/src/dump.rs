@@ -91,6 +91,7 @@ impl Dump {
         expiry: Expiry,
         mut target: Option<&mut Target>,
     ) -> Result<Converter> {
+        self.report.progress().dump_bytes = self.file.metadata().map_err(disk_error)?.len();
         self.report.begin(Stage::Loading);
         let (dump, (sender, mut plans)) = (self.clone(), mpsc::channel(PLANS_AHEAD_MAX));
         let converted = spawn_blocking(move || {

@@ -10,6 +10,7 @@ use percent_encoding::percent_decode_str;
 use rustls_platform_verifier::BuilderVerifierExt;
 use url::Url;
 
+use crate::connection::Connection;
 use crate::error::{Error, Result};
 
 const DEFAULT_PORT: u16 = 6379;
@@ -41,6 +42,8 @@ pub(crate) struct Shared {
     /// The `run_id` of the source process whose replication stream is followed. Any other may have
     /// lost its data, so nothing is read from it.
     pub(crate) run_id: Option<String>,
+    /// For one of several shards: its primary, which replaces the addresses, and that node's epoch.
+    pub(crate) primary: Option<(String, u64)>,
 }
 
 #[derive(Clone)]
@@ -84,6 +87,25 @@ impl Security {
 }
 
 impl Endpoint {
+    pub(crate) fn address(&self, at: usize) -> String {
+        let primary = self.shared.lock().primary.clone();
+        primary.map_or_else(|| self.addresses[at].clone(), |it| it.0)
+    }
+
+    pub(crate) fn is_shard(&self) -> bool {
+        self.shared.lock().primary.is_some()
+    }
+
+    /// Fails if the connection's server is no longer the primary of this shard.
+    pub(crate) fn require_primary(&self, connection: &Connection) -> Result {
+        match &self.shared.lock().primary {
+            Some((address, _)) if address != connection.peer.address() => {
+                Err(connection.peer.transient(format!("its shard has failed over to {address}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Parses `redis://[[user]:password@]host[:port][/database]`. No error repeats the URL, which
     /// may contain a password.
     pub(crate) fn of_url(url: &str, tls_dir: Option<&Path>, timeout: Duration) -> Result<Self> {

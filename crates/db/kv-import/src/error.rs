@@ -9,6 +9,7 @@ pub struct Error {
     message: String,
     hint: Option<String>,
     is_transient: bool,
+    is_forbidden: bool,
 }
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Error>;
@@ -21,7 +22,7 @@ impl Error {
     }
 
     pub(crate) fn new(message: impl Display) -> Self {
-        Self { message: message.to_string(), hint: None, is_transient: false }
+        Self { message: message.to_string(), hint: None, is_transient: false, is_forbidden: false }
     }
 
     /// An error after which another attempt may succeed.
@@ -31,6 +32,15 @@ impl Error {
 
     pub(crate) const fn is_transient(&self) -> bool {
         self.is_transient
+    }
+
+    /// Marks the error as the source's refusal to replicate.
+    pub(crate) fn forbidden(self) -> Self {
+        Self { is_forbidden: true, ..self }
+    }
+
+    pub(crate) const fn is_forbidden(&self) -> bool {
+        self.is_forbidden
     }
 
     /// Adds a hint, after any that it has.

@@ -1,5 +1,7 @@
 //! Visits all keys of a database page by page, and pipelines the commands of concurrent visitors.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::iter;
@@ -20,6 +22,9 @@ pub(crate) const BYTES_IN_FLIGHT_MAX: u32 = 2 << 20;
 pub(crate) const SCAN_COUNT: usize = 2_000;
 const PIPELINE_MAX: usize = 1_024;
 
+/// More than a small hash table has elements, so that no large one is overlooked.
+const SAMPLES: &str = "1024";
+
 type Job = (Vec<Request>, oneshot::Sender<Result<Vec<Value>>>);
 
 /// One database of one server, for idempotent commands.
@@ -28,6 +33,8 @@ pub(crate) struct Keys {
     side: Side,
     /// Bytes of values in flight.
     budget: Semaphore,
+    /// The server has denied `MEMORY USAGE`.
+    refuses_sizes: AtomicBool,
 }
 
 impl Keys {
@@ -38,6 +45,7 @@ impl Keys {
             jobs: sender,
             side: endpoint.side,
             budget: Semaphore::new(BYTES_IN_FLIGHT_MAX as usize),
+            refuses_sizes: AtomicBool::new(false),
         }
     }
 
@@ -89,6 +97,22 @@ impl Keys {
     ) -> Result<Vec<Value>> {
         let requests = keys.iter().map(|key| Request::of(name).key(key));
         self.call_all(requests.collect()).await
+    }
+
+    /// The memory that keys take, unless the user may not ask for that.
+    pub(crate) async fn sizes(&self, keys: &[Bytes]) -> Result<Option<Vec<Value>>> {
+        if self.refuses_sizes.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let usage = |key| Request::of("MEMORY USAGE").key(key).arg("SAMPLES").arg(SAMPLES);
+        match self.replies(keys.iter().map(usage).collect()).await {
+            // Any other cause also fails the reads that follow.
+            Err(error) if !error.is_transient() => {
+                self.refuses_sizes.store(true, Ordering::Relaxed);
+                Ok(None)
+            }
+            sizes => sizes.map(Some),
+        }
     }
 
     /// Passes every key that exists throughout to `visit`, at least once.

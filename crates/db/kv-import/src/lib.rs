@@ -5,18 +5,22 @@
 //! The importer is a RESP client of both sides.
 //!
 //! ```text
-//! source - replica -+- dump file - convert ---+- target - cluster
-//!                   +- spool ----- translate -+
+//! shard - replica -+- dump file - convert ---+- target - cluster
+//!                  +- spool ----- translate -+
+//! shard - notifications - scan --- convert --+      (if the source forbids replication)
 //! ```
 //!
 //! `convert`, `translate` and `deadlines` are pure: they decide which commands the cluster gets.
-//! `target` applies each of them exactly once. At the cut-over, `release` restores the deadlines
-//! and `compare` checks the result, and copies keys again where the replay was not exact.
+//! `target` applies each of them exactly once. `release` restores the deadlines, and `compare`
+//! checks the result and copies keys again where the replay was not exact. `verify` runs both while
+//! following, so that the cut-over compares only the latest `changes`.
 //! `docs/guide/migrating-from-redis.md` is the user's guide.
 
 pub mod cli;
 
+mod changes;
 mod client;
+mod cluster;
 mod compare;
 mod connection;
 mod convert;
@@ -26,14 +30,18 @@ mod endpoint;
 mod error;
 mod keys;
 mod live;
+mod notifications;
 mod plan;
 mod release;
 mod replica;
 mod report;
 mod request;
+mod scan;
 mod spool;
+mod subscription;
 mod target;
 mod translate;
+mod verify;
 
 #[doc(hidden)]
 pub use deadlines::HOLD_KEY;

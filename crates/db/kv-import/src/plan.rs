@@ -1,5 +1,9 @@
 //! The commands that import a part of the source, and the items that cannot be imported.
 
+use std::sync::Arc;
+
+use kv_core::SlotSet;
+
 use crate::request::Request;
 
 /// A plan is full at this many commands or bytes, so that its transaction holds up no other client.
@@ -15,6 +19,8 @@ pub(crate) struct Plan {
     /// The keys that it completes, and those that it leaves out because they have expired.
     pub(crate) keys: u64,
     pub(crate) expired: u64,
+    /// The slots of the source's shard, if it has several. A flush deletes only their keys.
+    pub(crate) slots: Option<Arc<SlotSet>>,
     bytes: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Gives the target's keys and fields their true deadlines at the cut-over.
+//! Gives the target's keys and fields their true deadlines.
 
 use bytes::Bytes;
 use kv_core::database::DATABASES;
@@ -20,24 +20,29 @@ pub(crate) async fn release(target: &Endpoint, holds: Holds, report: &Report) ->
     for database in 0..DATABASES {
         let keys = Keys::open(target, database);
         let visit = async |page: Vec<Bytes>| {
-            if holds.has_fields {
-                let kinds = keys.call_on_each("TYPE", &page).await?;
-                let hashes = page.iter().zip(&kinds).filter(|it| string(it.1) == "hash");
-                let hashes = hashes.map(|(key, _)| key.clone()).collect();
-                visit_each(hashes, async |key| release_fields(&keys, &key).await).await?;
-            }
-            let deadlines = keys.call_on_each("PEXPIRETIME", &page).await?;
-            let writes = page.iter().zip(&deadlines).filter_map(|(key, deadline)| {
-                let date_ms = unsigned(deadline).and_then(released)?;
-                Some(Request::of("PEXPIREAT").key(key).number(date_ms))
-            });
-            keys.call_all(writes.collect()).await?;
+            release_page(&keys, &page, holds).await?;
             report.progress().done += page.len() as u64;
             Ok(())
         };
         keys.for_each_page(visit).await?;
     }
     Ok(())
+}
+
+/// Nothing else may write these keys meanwhile.
+pub(crate) async fn release_page(keys: &Keys, page: &[Bytes], holds: Holds) -> Result {
+    if holds.has_fields {
+        let kinds = keys.call_on_each("TYPE", page).await?;
+        let hashes = page.iter().zip(&kinds).filter(|it| string(it.1) == "hash");
+        let hashes = hashes.map(|(key, _)| key.clone()).collect();
+        visit_each(hashes, async |key| release_fields(keys, &key).await).await?;
+    }
+    let deadlines = keys.call_on_each("PEXPIRETIME", page).await?;
+    let writes = page.iter().zip(&deadlines).filter_map(|(key, deadline)| {
+        let date_ms = unsigned(deadline).and_then(released)?;
+        Some(Request::of("PEXPIREAT").key(key).number(date_ms))
+    });
+    keys.call_all(writes.collect()).await.map(drop)
 }
 
 async fn release_fields(keys: &Keys, key: &Bytes) -> Result {

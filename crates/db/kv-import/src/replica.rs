@@ -14,8 +14,8 @@ use crate::connection::Connection;
 use crate::endpoint::Endpoint;
 use crate::error::{Error, Result};
 use crate::report::{Report, Stage};
-use crate::request::Request;
-use crate::spool::{Spool, disk_error};
+use crate::request::{Request, info};
+use crate::spool::{Spool, Successor, disk_error};
 
 /// The source drops a replica that stays silent.
 const ACK_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,7 +41,9 @@ impl Replica {
         file: &mut File,
         report: &Report,
     ) -> Result<Self> {
-        let (mut connection, line) = handshake(endpoint, "?", "-1").await?;
+        let mut connection = Connection::open(endpoint, &endpoint.address(0)).await?;
+        let line = handshake(&mut connection, "?", "-1").await;
+        let line = line.map_err(|it| if it.is_transient() { it } else { it.forbidden() })?;
         let words = line.strip_prefix("+FULLRESYNC ").and_then(|it| it.split_once(' '));
         let Some((id, Ok(offset))) = words.map(|(id, offset)| (id.to_owned(), offset.parse()))
         else {
@@ -50,18 +52,31 @@ impl Replica {
         endpoint.shared.lock().run_id.clone_from(&connection.run_id);
         report.begin(Stage::Receiving);
         receive_dump(&mut connection, file, report).await?;
-        report.progress().received = offset;
         Ok(Self { endpoint: endpoint.clone(), connection, report: report.clone(), id, offset })
     }
 
     /// Spools the stream, reconnecting as long as the source can continue it. The acknowledged
     /// offset is the `applied` one, so `WAIT` at the source waits for the target.
-    pub(crate) async fn run(mut self, spool: Arc<Spool>, mut applied: watch::Receiver<u64>) {
+    pub(crate) async fn run(mut self, mut spool: Arc<Spool>, mut applied: watch::Receiver<u64>) {
         loop {
             let Err(error) = self.receive(&spool, &mut applied).await;
-            if let Err(error) = self.reconnect(error).await {
+            let before = (self.connection.run_id.clone(), self.offset);
+            if let Err(error) = self.reconnect(error.clone()).await {
                 return spool.close(error);
             }
+            let (run_id, offset) = (self.connection.run_id.clone(), self.offset);
+            if !self.endpoint.is_shard() || before == (run_id.clone(), offset) {
+                self.endpoint.shared.lock().run_id = run_id;
+                self.report.say(&format!("resumed at offset {offset}"));
+                continue;
+            }
+            let next = match spool.sibling() {
+                Ok(next) => Arc::new(next),
+                Err(error) => return spool.close(error),
+            };
+            let address = self.connection.peer.address().to_owned();
+            spool.close_for(Successor { spool: Arc::clone(&next), offset, address, run_id }, error);
+            spool = next;
         }
     }
 
@@ -75,7 +90,7 @@ impl Replica {
             let input = &mut self.connection.input;
             if !input.is_empty() {
                 self.offset += input.len() as u64;
-                self.report.progress().received = self.offset;
+                self.report.progress().received += input.len() as u64;
                 spool.append(input)?;
                 input.clear();
                 received_at = Instant::now();
@@ -88,6 +103,7 @@ impl Replica {
                 Ok(()) = applied.changed() => {}
                 _ = ticks.tick() => {}
             }
+            self.endpoint.require_primary(&self.connection)?;
             if received_at.elapsed() > SILENCE_MAX.max(self.endpoint.timeout) {
                 return Err(self.connection.peer.transient("it stopped responding"));
             }
@@ -100,10 +116,10 @@ impl Replica {
         if error.is_transient() {
             self.report.warn(&format!("{error}; reconnecting"));
         }
-        let (mut backoff, next) = (Backoff::default(), (self.offset + 1).to_string());
-        let (connection, line) = loop {
+        let mut backoff = Backoff::default();
+        let (connection, offset, line) = loop {
             backoff.after(error, self.endpoint.timeout).await?;
-            match handshake(&self.endpoint, &self.id, &next).await {
+            match Self::resume(&self.endpoint, &self.id, self.offset).await {
                 Ok(answered) => break answered,
                 Err(again) => error = again,
             }
@@ -118,39 +134,50 @@ impl Replica {
         if let Some(id) = id.strip_prefix(' ') {
             id.clone_into(&mut self.id);
         }
-        self.endpoint.shared.lock().run_id.clone_from(&connection.run_id);
-        self.connection = connection;
-        self.report.say(&format!("resumed at offset {}", self.offset));
+        (self.connection, self.offset) = (connection, offset);
         Ok(())
+    }
+
+    /// Asks for the stream after the last offset that the server shares with this replica. Returns
+    /// that offset and the reply.
+    async fn resume(
+        endpoint: &Endpoint,
+        id: &str,
+        mut offset: u64,
+    ) -> Result<(Connection, u64, String)> {
+        let mut connection = Connection::open(endpoint, &endpoint.address(0)).await?;
+        if endpoint.is_shard() {
+            let state = connection.call(Request::of("INFO replication")).await?;
+            let is = |name, value: &str| info(&state, name).is_some_and(|it| it == value);
+            // In both cases another node may yet be announced as the primary.
+            if !is("role", "master") {
+                return Err(connection.peer.transient("it is not its shard's primary"));
+            }
+            if !is("master_replid", id) {
+                let fork = info(&state, "second_repl_offset").and_then(|it| it.parse::<u64>().ok());
+                let fork = fork.filter(|_| is("master_replid2", id));
+                let cause = "it cannot continue the replication stream, because it was restarted";
+                let fork = fork.ok_or_else(|| connection.peer.transient(cause))?;
+                offset = offset.min(fork.saturating_sub(1));
+            }
+        }
+        let line = handshake(&mut connection, id, &(offset + 1).to_string()).await?;
+        Ok((connection, offset, line))
     }
 }
 
-/// Connects, and returns the reply to `PSYNC`. No port is announced, so Sentinel cannot promote it.
-async fn handshake(endpoint: &Endpoint, id: &str, offset: &str) -> Result<(Connection, String)> {
-    let mut connection = Connection::open(endpoint, &endpoint.addresses[0]).await?;
-    let asked = async {
-        let mut requests = vec![Request::of("REPLCONF capa eof capa psync2")];
-        // Valkey writes its newest format only for replicas that state a version which reads it.
-        requests.push(Request::of("REPLCONF version 9.0.0"));
-        connection.pipeline(&requests.iter().collect::<Vec<_>>()).await?;
-        let request = Request::of("PSYNC").arg(id.to_owned()).arg(offset.to_owned());
-        connection.send(&request).await?;
-        let line = line(&mut connection).await?;
-        match line.strip_prefix('-') {
-            Some(text) => {
-                connection.peer.check(text).and_then(|()| Err(connection.peer.error(text)))
-            }
-            None => Ok(line),
-        }
-    };
-    let line = asked.await.map_err(|error| match error.is_transient() {
-        true => error,
-        false => error.with_hint(
-            "the user needs +psync and +replconf; if a hosted service forbids them, import its \
-             backup as an RDB file",
-        ),
-    })?;
-    Ok((connection, line))
+/// Returns the reply to `PSYNC`. No port is announced, so Sentinel cannot promote the importer.
+async fn handshake(connection: &mut Connection, id: &str, offset: &str) -> Result<String> {
+    let mut requests = vec![Request::of("REPLCONF capa eof capa psync2")];
+    // Valkey writes its newest format only for replicas that state a version which reads it.
+    requests.push(Request::of("REPLCONF version 9.0.0"));
+    connection.pipeline(&requests.iter().collect::<Vec<_>>()).await?;
+    connection.send(&Request::of("PSYNC").arg(id.to_owned()).arg(offset.to_owned())).await?;
+    let line = line(connection).await?;
+    match line.strip_prefix('-') {
+        Some(text) => connection.peer.check(text).and_then(|()| Err(connection.peer.error(text))),
+        None => Ok(line),
+    }
 }
 
 /// The next line that is not empty. The source sends empty ones while it prepares the dump.
@@ -190,7 +217,7 @@ async fn receive_dump(connection: &mut Connection, file: &mut File, report: &Rep
         let count = end.unwrap_or_else(|| input.len().saturating_sub(delimiter.len()));
         file.write_all(&input.split_to(count)).map_err(disk_error)?;
         written += count as u64;
-        report.progress().done = written;
+        report.progress().done += count as u64;
         if end.is_some() {
             input.advance(delimiter.len());
             return Ok(());

@@ -30,25 +30,34 @@ pub(crate) enum Stage {
     Receiving,
     Verifying,
     Loading,
+    Scanning,
     Following,
     Releasing,
     Comparing,
+    Ready,
 }
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Progress {
     stage: Stage,
-    /// The bytes, commands or keys of this stage so far.
+    /// The target has been changed.
+    pub(crate) has_written: bool,
+    /// Writes are being followed beside the stage, and whether that is by copying whole keys.
+    pub(crate) is_following: bool,
+    pub(crate) is_scanning: bool,
+    /// The bytes or keys of this stage so far.
     pub(crate) done: u64,
     pub(crate) dump_bytes: u64,
-    /// Offsets in the replication stream.
+    /// The commands that were replayed, or the changed keys that were copied.
+    pub(crate) commands: u64,
+    /// Bytes of the replication streams.
     pub(crate) received: u64,
     pub(crate) applied: u64,
     pub(crate) keys: u64,
     pub(crate) expired: u64,
     pub(crate) losses: u64,
     pub(crate) differences: u64,
-    /// Replicated commands that failed at the target, and whose keys the cut-over repairs.
+    /// Replicated commands that failed at the target, and whose keys the comparison repairs.
     pub(crate) refusals: u64,
     pub(crate) copied_again: u64,
 }
@@ -85,7 +94,7 @@ impl Report {
     }
 
     pub(crate) fn refuse(&self, text: &str) {
-        let text = format!("{text}; its keys are copied again at the cut-over");
+        let text = format!("{text}; its keys will be copied again");
         self.list("refused", &text, |it| &mut it.refusals);
     }
 
@@ -147,17 +156,24 @@ impl Progress {
             let total = counted(self.keys.max(self.done), "key");
             format!("{} of about {total}", HumanCount(self.done))
         };
-        match self.stage {
+        let stage = match self.stage {
             Stage::Connecting => "waiting for the servers".to_owned(),
             Stage::Receiving => format!("receiving the dump: {bytes}"),
             Stage::Verifying => format!("verifying the dump: {bytes} of {total}"),
             Stage::Loading => format!("loading: {bytes} of {total}, {}", counted(self.keys, "key")),
-            Stage::Following => {
-                let behind = HumanBytes(self.received.saturating_sub(self.applied));
-                format!("applied {}, {behind} behind", counted(self.done, "command"))
-            }
+            Stage::Scanning => format!("scanning: {}", counted(self.keys, "key")),
+            Stage::Following => "following".to_owned(),
+            Stage::Ready => "ready".to_owned(),
             Stage::Releasing => format!("enabling expiry: {}", scanned()),
             Stage::Comparing => format!("comparing: {}", scanned()),
+        };
+        let behind = HumanBytes(self.received.saturating_sub(self.applied));
+        match (self.is_following, self.is_scanning) {
+            (false, _) => stage,
+            (true, true) => format!("copied {}", counted(self.commands, "changed key")),
+            (true, false) => {
+                format!("applied {}, {behind} behind; {stage}", counted(self.commands, "command"))
+            }
         }
     }
 }

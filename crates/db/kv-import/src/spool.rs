@@ -6,7 +6,8 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
@@ -21,6 +22,7 @@ const READ_BYTES_MAX: usize = 256 << 10;
 
 pub(crate) struct Spool {
     file: File,
+    directory: PathBuf,
     state: Mutex<State>,
     changed: Notify,
 }
@@ -31,12 +33,23 @@ struct State {
     written: u64,
     /// The reason why nothing more will be written.
     end: Option<Error>,
+    successor: Option<Successor>,
+}
+
+/// The stream of a shard's next primary.
+pub(crate) struct Successor {
+    pub(crate) spool: Arc<Spool>,
+    /// The offset after which it begins. The earlier stream may have gone further.
+    pub(crate) offset: u64,
+    pub(crate) address: String,
+    pub(crate) run_id: Option<String>,
 }
 
 impl Spool {
     pub(crate) fn new(directory: &Path) -> Result<Self> {
         Ok(Self {
             file: temporary_file(directory)?,
+            directory: directory.to_owned(),
             state: Mutex::default(),
             changed: Notify::new(),
         })
@@ -59,6 +72,29 @@ impl Spool {
     pub(crate) fn close(&self, error: Error) {
         self.state.lock().end = Some(error);
         self.changed.notify_one();
+    }
+
+    /// Another, empty spool in the same directory.
+    pub(crate) fn sibling(&self) -> Result<Self> {
+        Self::new(&self.directory)
+    }
+
+    /// As [`Self::close`], but the reader can then go on with another stream.
+    pub(crate) fn close_for(&self, successor: Successor, error: Error) {
+        self.state.lock().successor = Some(successor);
+        self.close(error);
+    }
+
+    /// The next stream, once this one has been read to its end.
+    pub(crate) fn take_successor(&self) -> Option<Successor> {
+        let mut state = self.state.lock();
+        let is_read = state.read == state.written;
+        state.successor.take_if(|_| is_read)
+    }
+
+    pub(crate) fn unread(&self) -> u64 {
+        let state = self.state.lock();
+        state.written - state.read
     }
 
     /// Waits for bytes, appends them to `out` and returns their number. It is safe to cancel.

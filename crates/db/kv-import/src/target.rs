@@ -8,12 +8,15 @@
 //! following a busy queue would exhaust the room for them.
 
 use std::mem::take;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_core::database::DATABASES;
 use kv_core::limits::STRING_BYTES_MAX;
+use kv_core::{SlotSet, hash_slot};
 use resp::Value;
 
+use crate::changes::Changes;
 use crate::client::{Backoff, Client};
 use crate::deadlines::HOLD_KEY;
 use crate::endpoint::Endpoint;
@@ -49,7 +52,11 @@ const TOO_MANY_KEYS: &str = "ERR SWAPDB, and FLUSHDB";
 pub(crate) struct Target {
     client: Client,
     report: Report,
-    /// The cut-over will copy the keys of a refused command again.
+    /// Gets the keys of each command once it has been applied.
+    pub(crate) changes: Option<Arc<Changes>>,
+    /// One bit for each database that a command may have put a key in.
+    databases: u16,
+    /// The comparison will copy the keys of a refused command again.
     pub(crate) expects_repair: bool,
     /// [`HOLD_KEY`] must exist.
     is_holding: bool,
@@ -81,6 +88,8 @@ impl Target {
         Ok(Self {
             client: Client::connect(endpoint).await?,
             report: report.clone(),
+            changes: None,
+            databases: 0,
             expects_repair: false,
             is_holding: false,
             marker: format!("kontiki:import:{id:016x}").into(),
@@ -93,6 +102,25 @@ impl Target {
 
     pub(crate) const fn marker(&self) -> &Bytes {
         &self.marker
+    }
+
+    pub(crate) const fn is_holding(&self) -> bool {
+        self.is_holding
+    }
+
+    pub(crate) const fn may_have_keys_in(&self, database: u8) -> bool {
+        self.databases & (1 << database) != 0
+    }
+
+    /// Notes the keys of these commands as changed.
+    pub(crate) fn note(&self, writes: &[(u8, Request)]) {
+        if let Some(changes) = &self.changes {
+            writes.iter().for_each(|(database, it)| changes.note_command(*database, it));
+        }
+    }
+
+    pub(crate) fn note_all(&self) {
+        self.changes.iter().for_each(|it| it.note_all());
     }
 
     pub(crate) async fn require_empty(&mut self) -> Result {
@@ -122,9 +150,19 @@ impl Target {
 
     /// Applies a plan, and reports each command that the cluster refuses.
     pub(crate) async fn apply(&mut self, plan: Plan) -> Result {
+        // A comparison that takes a name must find the write in the target.
+        let writes = if self.changes.is_some() { plan.writes.clone() } else { Vec::new() };
+        let applied = self.write(plan).await;
+        self.note(&writes);
+        applied
+    }
+
+    async fn write(&mut self, plan: Plan) -> Result {
         self.report.count(&plan);
         for (database, request) in plan.writes {
             let (bytes, crosses) = (request.bytes(), crosses_databases(&request));
+            let reaches_all = crosses || request.has(0, &["SWAPDB"]);
+            self.databases |= if reaches_all { u16::MAX } else { 1 << database };
             let is_alone = request.has(0, &WIDE) || request.has(0, &CODE);
             if request.0.iter().map(Bytes::len).sum::<usize>() > STRING_BYTES_MAX + (1 << 20)
                 || request.0.iter().any(|it| it.len() > STRING_BYTES_MAX)
@@ -146,9 +184,12 @@ impl Target {
                 // A flush would delete the note, and a swap would move it.
                 let hides_note = self.is_holding && request.has(0, &WIDE);
                 if hides_note {
-                    self.note_hold(false).await?;
+                    self.client.call(0, Request::of("DEL").arg(HOLD_KEY)).await?;
                 }
-                self.run_alone(database, &request).await?;
+                match plan.slots.as_deref().filter(|_| request.has(0, &["FLUSHALL", "FLUSHDB"])) {
+                    Some(slots) => self.flush_slots(database, &request, slots).await?,
+                    None => self.run_alone(database, &request).await?,
+                }
                 if hides_note {
                     self.note_hold(true).await?;
                 }
@@ -169,12 +210,14 @@ impl Target {
 
     /// Records in the cluster whether deadlines are held.
     pub(crate) async fn note_hold(&mut self, is_holding: bool) -> Result {
-        self.is_holding = is_holding;
+        self.is_holding |= is_holding;
         let request = match is_holding {
             true => Request::of("SET").arg(HOLD_KEY).arg("1"),
             false => Request::of("DEL").arg(HOLD_KEY),
         };
-        self.client.call(0, request).await.map(drop)
+        self.client.call(0, request).await?;
+        self.is_holding = is_holding;
+        Ok(())
     }
 
     /// Deletes the markers. `SWAPDB` may have moved one to any database.
@@ -199,7 +242,7 @@ impl Target {
         // A repeated `FUNCTION DELETE` finds nothing, and has the wanted result.
         match error_of(&replies[0]).filter(|it| it != "ERR Library not found") {
             Some(text) if request.has(0, &["FLUSHDB"]) && text.starts_with(TOO_MANY_KEYS) => {
-                self.delete_all(database).await?;
+                self.delete_all(database, &SlotSet::all()).await?;
             }
             Some(text) => self.lose(database, request, &text),
             None => {}
@@ -207,13 +250,25 @@ impl Target {
         Ok(())
     }
 
-    async fn delete_all(&mut self, database: u8) -> Result {
+    /// Applies the flush of one shard of the source.
+    async fn flush_slots(&mut self, selected: u8, request: &Request, slots: &SlotSet) -> Result {
+        for database in (0..DATABASES).filter(|it| *it == selected || request.has(0, &["FLUSHALL"]))
+        {
+            if self.client.call(database, Request::of("DBSIZE")).await? != Value::Integer(0) {
+                self.delete_all(database, slots).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn delete_all(&mut self, database: u8, slots: &SlotSet) -> Result {
         let mut next = Some(Bytes::from_static(b"0"));
         while let Some(cursor) = next {
             let scan = Request::of("SCAN").arg(cursor).arg("COUNT");
             let keys;
             (next, keys) = page(&self.client.call(database, scan.number(SCAN_COUNT)).await?);
-            let deletions = keys.iter().map(|key| Request::of("DEL").key(key));
+            let keys = keys.iter().filter(|key| slots.contains(hash_slot(key)));
+            let deletions = keys.map(|key| Request::of("DEL").key(key));
             self.waiting[usize::from(database)].extend(deletions);
             self.commit_waiting().await?;
         }
@@ -301,6 +356,10 @@ impl Target {
 
     fn lose(&self, database: u8, request: &Request, reason: &str) {
         let text = format!("{} in database {database}: {reason}", request.summary());
+        if let Some(changes) = &self.changes {
+            // Its syntax may be unknown, so any argument may be a key.
+            request.0[1..].iter().for_each(|it| changes.note(it));
+        }
         // The comparison covers only the keys of the cluster's databases. An unknown command may
         // have changed more, such as a module's index.
         let is_repairable = !request.has(0, &CODE)

@@ -227,7 +227,7 @@ mod tests {
                 (Translator::new(Holds::default(), 0), Plan::default());
             translator.translate(Request::of(sent), NOW_MS, &mut plan);
             assert_eq!(plan.writes, [(0, expected)], "{sent}");
-            let Holds { has_keys, has_fields } = translator.holds;
+            let Holds { has_keys, has_fields, .. } = translator.holds;
             assert_eq!(has_keys || has_fields, line.contains('@'), "{sent}");
         }
     }

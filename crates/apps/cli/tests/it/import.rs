@@ -153,8 +153,6 @@ fn a_live_import_survives_a_failover_and_a_broken_link() {
     write_round(&mut source, 0);
     let mut import = follow(&dir, &redis, &cluster);
     let mut client = Client::of(cluster.resp_url(2));
-    let held: u64 = client.run("PEXPIRETIME big").parse().unwrap();
-    assert!(held > 30_000_000_000_000, "only the source expires keys");
     for round in 1..16 {
         write_round(&mut source, round);
         match round {

@@ -130,7 +130,7 @@ fn a_url_as_the_target_is_refused_and_not_repeated() {
 #[test]
 fn small_values_are_compared_in_bulk_unless_the_source_denies_their_sizes() {
     for rule in ["+memory", "-memory"] {
-        let Some(mut it) = Following::start("") else {
+        let Some(mut it) = Following::start("--compare-all") else {
             return;
         };
         let fill = "for i = 1, 1000 do redis.call('setex', 's' .. i, 9000, i) \
@@ -163,7 +163,7 @@ fn limit_memory(it: &mut Following, headroom: u64) {
 
 #[test]
 fn no_key_is_lost_to_eviction_while_large_collections_are_compared() {
-    let Some(mut it) = Following::start("") else {
+    let Some(mut it) = Following::start("--compare-all") else {
         return;
     };
     it.write("CONFIG SET list-compress-depth 1");
@@ -183,7 +183,7 @@ fn no_key_is_lost_to_eviction_while_large_collections_are_compared() {
 
 #[test]
 fn a_key_that_the_source_evicts_during_the_comparison_survives_in_the_target() {
-    let Some(mut it) = Following::start("") else {
+    let Some(mut it) = Following::start("--compare-all") else {
         return;
     };
     // After `ZREMRANGEBYLEX` the importer copies again whatever differs.
@@ -479,7 +479,7 @@ fn a_field_that_the_source_skipped_as_expired_does_not_live_on() {
 
 #[test]
 fn status_warns_after_an_import_was_killed_and_expiry_can_be_enabled_without_the_source() {
-    let Some(mut it) = Following::start("") else { return };
+    let Some(mut it) = Following::start("--compare-all") else { return };
     it.write("FLUSHALL|SET session 1 EX 600");
     wait_until("the key arrives", || call::<i64>(&mut it.target, "TTL session") > 1 << 32);
     it.import.signal(Signal::KILL);

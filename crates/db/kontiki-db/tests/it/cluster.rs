@@ -126,7 +126,7 @@ impl Cluster {
         format!("127.0.0.1:{}", usize::from(self.port) + 3 * node + listener)
     }
 
-    fn command(&self, line: &str) -> Command {
+    pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_kontiki-db"));
         command.args(line.split_whitespace()).envs(self.environment.clone());
         command.current_dir(&self.dir).stdin(Stdio::null());

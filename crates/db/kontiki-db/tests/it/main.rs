@@ -1,4 +1,4 @@
-//! Real processes: archives, their faults, restores from them, and exports.
+//! Real processes: archives, their faults, restores from them, exports and imports.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -6,6 +6,7 @@ mod archive;
 mod archive_faults;
 mod cluster;
 mod export;
+mod import;
 mod manual;
 mod status;
 #[expect(dead_code, reason = "other crates' tests use the rest")]

@@ -1,8 +1,6 @@
-//! Compares the small values of a page of keys in a few round trips, while writers are stopped.
+//! Compares the small values of a page of keys in a few round trips.
 //!
 //! It only confirms that keys are identical. All others get the detailed comparison.
-
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use resp::Value;
@@ -18,13 +16,10 @@ const SMALL_BYTES_MAX: u64 = 8 << 10;
 /// LZF encodes at most 264 bytes in 3.
 const COMPRESSION_MAX: u64 = 88;
 
-/// More than a small hash table has elements, so that no large one is overlooked.
-const SAMPLES: &str = "1024";
-
 impl Database<'_> {
     /// Returns the keys that are large, or may differ.
     pub(super) async fn unconfirmed(&self, keys: Vec<Bytes>) -> Result<Vec<Bytes>> {
-        let Some(sizes) = self.sizes(&keys).await? else {
+        let Some(sizes) = self.source.sizes(&keys).await? else {
             return Ok(keys);
         };
         let (kinds, theirs, ours) = tokio::try_join!(
@@ -41,6 +36,7 @@ impl Database<'_> {
                     bytes_max = bytes_max.max(bytes);
                     small.push((key, read));
                 }
+                _ if theirs.is_none() && ours.is_none() => {}
                 _ => rest.push(key),
             }
         }
@@ -65,22 +61,6 @@ impl Database<'_> {
             }
         }
         Ok(rest)
-    }
-
-    /// The memory that keys take at the source, unless its user may not ask for that.
-    async fn sizes(&self, keys: &[Bytes]) -> Result<Option<Vec<Value>>> {
-        if self.refuses_sizes.load(Ordering::Relaxed) {
-            return Ok(None);
-        }
-        let usage = |key| Request::of("MEMORY USAGE").key(key).arg("SAMPLES").arg(SAMPLES);
-        match self.source.replies(keys.iter().map(usage).collect()).await {
-            // Any other cause also fails the detailed comparison.
-            Err(error) if !error.is_transient() => {
-                self.refuses_sizes.store(true, Ordering::Relaxed);
-                Ok(None)
-            }
-            sizes => sizes.map(Some),
-        }
     }
 
     /// The command that returns all of a value, and fails for any other type.

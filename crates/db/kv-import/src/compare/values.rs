@@ -12,9 +12,6 @@ use crate::error::Error;
 use crate::keys::{BYTES_IN_FLIGHT_MAX, Keys, bytes_of};
 use crate::request::{Request, error_of, is_too_large, items, page, quoted, string, unsigned};
 
-/// A difference is excused if the key or field expires within this time.
-const EXPIRY_MARGIN_MS: u64 = 60_000;
-
 /// The target's deadlines move with corrections of its calendar.
 const DEADLINE_TOLERANCE_MS: u64 = 5_000;
 
@@ -35,6 +32,8 @@ pub(super) struct Pair<'a> {
     /// The number of elements that are read at once.
     pub(super) page: usize,
     pub(super) has_field_deadlines: bool,
+    /// A field that expires within this time may differ.
+    pub(super) margin_ms: u64,
 }
 
 impl Pair<'_> {
@@ -139,8 +138,8 @@ impl Pair<'_> {
             }
             for (at, [name, value]) in pairs.as_chunks::<2>().0.iter().enumerate() {
                 let [own, others] = dates.each_ref().map(|it| items(it).get(at));
-                let is_expiring =
-                    own == Some(&Value::Integer(-2)) || own.and_then(unsigned).is_some_and(is_near);
+                let is_expiring = own == Some(&Value::Integer(-2))
+                    || own.and_then(unsigned).is_some_and(|it| is_near(it, self.margin_ms));
                 let dates = own.and_then(unsigned).zip(others.and_then(unsigned));
                 let is_same = items(&values).get(at) == Some(&Value::Bulk(value.clone()))
                     && dates.map_or(own == others, |(a, b)| are_close(a, b));
@@ -243,8 +242,8 @@ impl Pair<'_> {
 }
 
 /// Returns true if a deadline has passed, or will soon.
-pub(super) fn is_near(date_ms: u64) -> bool {
-    date_ms < now_ms() + EXPIRY_MARGIN_MS
+pub(super) fn is_near(date_ms: u64, margin_ms: u64) -> bool {
+    date_ms < now_ms() + margin_ms
 }
 
 /// Returns true if two deadlines are the same, as far as the import preserves them.
@@ -266,7 +265,7 @@ fn require(holds: bool, reason: &str) -> Checked {
 }
 
 /// A string in a reply that has names and values in turn.
-fn property(reply: &Value, name: &str) -> Option<Bytes> {
+pub(crate) fn property(reply: &Value, name: &str) -> Option<Bytes> {
     let mut pairs = items(reply).as_chunks::<2>().0.iter();
     pairs.find(|it| string(&it[0]) == name).map(|it| string(&it[1]))
 }
