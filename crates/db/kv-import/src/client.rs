@@ -88,6 +88,13 @@ impl Client {
         database: u8,
         requests: &[&Request],
     ) -> Result<Vec<Value>> {
+        tokio::select! {
+            error = self.endpoint.failover() => Err(error),
+            replies = self.exchange(database, requests) => replies,
+        }
+    }
+
+    async fn exchange(&mut self, database: u8, requests: &[&Request]) -> Result<Vec<Value>> {
         let open = self.open.take().filter(|it| self.endpoint.require_primary(&it.0).is_ok());
         let (mut connection, selected) =
             if let Some(open) = open { open } else { (self.open_next().await?, 0) };

@@ -15,6 +15,9 @@ use crate::error::{Error, Result};
 
 const DEFAULT_PORT: u16 = 6379;
 
+/// The interval at which a request that waits for a shard checks for a failover.
+const FAILOVER_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Side {
     Source,
@@ -94,6 +97,21 @@ impl Endpoint {
 
     pub(crate) fn is_shard(&self) -> bool {
         self.shared.lock().primary.is_some()
+    }
+
+    /// Completes once this shard has another primary than now, so that nothing waits for the whole
+    /// timeout on a frozen one.
+    pub(crate) fn failover(&self) -> impl Future<Output = Error> + use<> {
+        let shared = Arc::clone(&self.shared);
+        let primary = move || shared.lock().primary.as_ref().map(|it| it.0.clone());
+        let before = primary();
+        async move {
+            let Some(before) = before else { return std::future::pending().await };
+            while primary().as_ref() == Some(&before) {
+                tokio::time::sleep(FAILOVER_CHECK_INTERVAL).await;
+            }
+            Error::transient(format!("the source {before}: its shard has failed over"))
+        }
     }
 
     /// Fails if the connection's server is no longer the primary of this shard.

@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use kv_core::database::DATABASES;
-use resp::Value;
 
 use crate::changes::Changes;
 use crate::client::{Backoff, Client};
@@ -93,7 +92,11 @@ impl Listener {
         let mut backoff = Backoff::default();
         loop {
             backoff.after(error, self.endpoint.timeout).await?;
-            let (subscription, is_unproven) = match subscribe(&self.endpoint).await {
+            let subscribed = tokio::select! {
+                error = self.endpoint.failover() => Err(error),
+                subscribed = subscribe(&self.endpoint) => subscribed,
+            };
+            let (subscription, is_unproven) = match subscribed {
                 Ok(subscribed) => subscribed,
                 Err(again) => {
                     error = again;
@@ -134,7 +137,7 @@ async fn subscribe(endpoint: &Endpoint) -> Result<(Subscription, bool)> {
     };
     let request = patterns.iter().fold(Request::of("PSUBSCRIBE"), |it, name| it.arg(*name));
     // Redis subscribes to all patterns before it replies for the first.
-    let subscribed: Result<Value> = connection.call(request).await;
+    let subscribed = connection.call(request).await;
     subscribed.map_err(|it| it.with_hint("the user needs +psubscribe and &*"))?;
     Ok((Subscription::new(connection, endpoint.timeout), flags.is_none()))
 }

@@ -119,7 +119,11 @@ impl Replica {
         let mut backoff = Backoff::default();
         let (connection, offset, line) = loop {
             backoff.after(error, self.endpoint.timeout).await?;
-            match Self::resume(&self.endpoint, &self.id, self.offset).await {
+            let resumed = tokio::select! {
+                error = self.endpoint.failover() => Err(error),
+                resumed = Self::resume(&self.endpoint, &self.id, self.offset) => resumed,
+            };
+            match resumed {
                 Ok(answered) => break answered,
                 Err(again) => error = again,
             }

@@ -281,6 +281,19 @@ fn a_planned_failover_of_a_redis_cluster_loses_and_repeats_nothing() {
 }
 
 #[test]
+fn a_cut_over_does_not_wait_for_a_frozen_primary_that_was_replaced() {
+    let Some(mut source) = Sharded::start("") else { return };
+    let mut import = source.import("", "--timeout 600s");
+    import.until(1, "ready:");
+    source.replicate();
+    source.clients[0].run("CLIENT PAUSE 600000 ALL");
+    import.process.signal("-INT");
+    import.until(1, "cutting over");
+    source.clients[3].run("CLUSTER FAILOVER TAKEOVER");
+    import.ends(0, &["new primary", "compared 61 keys: 0 differences"]);
+}
+
+#[test]
 fn a_resharding_is_refused_by_name() {
     let Some(mut source) = Sharded::start("") else { return };
     let mut import = source.import("", "");
@@ -330,6 +343,8 @@ fn a_source_without_psync_and_without_notifications_is_refused_by_name() {
     let line = format!("import redis://{} --target 127.0.0.1:", redis.address());
     let line = format!("{line}{}", import.cluster.port);
     import.cluster.refuses(&format!("{line} --no-compare"), "needs its comparison");
+    let said = import.cluster.run(&format!("{line} --no-follow --dry-run")).unwrap();
+    assert!(said.contains("would load 1 key"), "{said}");
     let said = import.cluster.run(&format!("{line} --no-follow")).unwrap();
     assert!(said.contains("compared 1 key: 0 differences"), "{said}");
 

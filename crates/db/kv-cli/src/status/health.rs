@@ -112,7 +112,7 @@ impl Cluster {
                 format!("node {id} has lost its data: run `kontiki member replace {id}`")
             }
             Problem::ExpiryHeld => {
-                "no key expires until the cut-over of `kontiki import`. If that \
+                "keys may not expire until `kontiki import` has enabled expiry. If it \
                 was killed, run it again with --flush, or keep the data: `kontiki import \
                 --enable-expiry`"
                     .to_owned()

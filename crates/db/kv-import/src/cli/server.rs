@@ -248,9 +248,10 @@ impl Import {
         let mut followed = Ok(());
         if !args.no_follow {
             report.say(FOLLOWING);
+            let stop = listening(&scanner, shards, signals.stopped());
             followed = tokio::select! {
                 Err(error) = scanner.follow() => Err(error),
-                outcome = when_idle(replay, listening(&scanner, shards, signals.stopped())) => outcome,
+                outcome = when_idle(replay, stop) => outcome,
             };
         }
         if followed.is_ok() && signals.has_hung_up {
