@@ -171,7 +171,8 @@ fn abandon((storage, id): &Claim) {
     match abandoned.and_then(|()| publish::is_unfinished(&**storage, id)) {
         Ok(false) => {}
         Ok(true) => note!(
-            "warning: {} is only partly written; run the job again with --overwrite",
+            "warning: {} is only partly written; run the job again with --overwrite, and also with \
+             --resume if it keeps finished tasks",
             storage.location()
         ),
         Err(error) => tracing::warn!("cannot remove attempt files: {}", error.line()),
@@ -183,7 +184,7 @@ fn mention_checkpoints((storage, _): &Claim) {
     match checkpoint::count(&**storage) {
         Ok(0) => {}
         Ok(count) => note!(
-            "note: {} keeps the results of finished tasks ({count}): add --resume to reuse them",
+            "note: {} keeps the results of finished tasks ({count}): only --resume reuses them",
             storage.location()
         ),
         Err(error) => tracing::warn!(%error, "cannot list the job's checkpoints"),

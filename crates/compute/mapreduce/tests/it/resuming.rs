@@ -28,7 +28,7 @@ fn interrupt(lab: &Lab) {
     fs::write(lab.path("map.sh"), MAPPER).unwrap();
     fs::write(lab.path("stop"), "").unwrap();
     let said = failed(&run(lab, &["--workers=1"]).0);
-    assert!(said.contains("add --resume to reuse them"), "{said}");
+    assert!(said.contains("only --resume reuses them"), "{said}");
     fs::remove_file(lab.path("stop")).unwrap();
 }
 
