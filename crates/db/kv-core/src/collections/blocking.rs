@@ -79,7 +79,8 @@ fn pop(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
         if keyspace.open(key, kind)?.is_none() {
             continue;
         }
-        let mut popped = Output::new(true);
+        // It has one element, and `out` limits the reply.
+        let mut popped = Output::new(true).limited(usize::MAX);
         run_plain(keyspace, args[0], &[key], &mut popped)?;
         let Reply::Output(popped) = popped.finish() else {
             return Err(Failure::CORRUPT);

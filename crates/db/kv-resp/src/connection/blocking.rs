@@ -26,6 +26,7 @@ use super::notices::revoke;
 use crate::clients::Client;
 use crate::denials::Origin;
 use crate::error::CommandError;
+use crate::executor::Work;
 use crate::pushes::Unblock;
 use crate::query;
 use crate::session::Frontend;
@@ -384,13 +385,18 @@ impl Wait {
                 Pop { batch: self.session.wrap(take, || random::hex(32)), chosen, session: None };
             return self.pop(pop, false).await;
         }
-        let mut reply = query::read(database, &take).await?;
-        if reply == Reply::Error(ReplyError::AcrossGroups) {
-            let mut plain = Batch::new();
-            plain.push(&take);
-            let mut replies = frontend.execute_alone(plain).await?;
-            reply = replies.pop().ok_or(CommandError::NO_REPLY)?;
-        }
+        let reply = query::read(database, &take).await?;
+        let mut plain = Batch::new();
+        plain.push(&take);
+        let mut replies = match reply {
+            Reply::Error(ReplyError::AcrossGroups) => frontend.execute_alone(plain).await?,
+            // The executor builds the reply on this node, where it may be as long as a string.
+            Reply::Error(ReplyError::AnswerTooLarge) => {
+                frontend.run_optimistically(Work::Commands(plain)).await?.replies
+            }
+            reply => return settled(reply),
+        };
+        let reply = replies.pop().ok_or(CommandError::NO_REPLY)?;
         settled(reply)
     }
 

@@ -112,7 +112,8 @@ fn writes(pair: &mut Pair) {
 fn long_elements(pair: &mut Pair) {
     pair.check("RPUSH A first|LPUSH A #16400|RPUSH A last|LINSERT A AFTER first #17000|LLEN A");
     pair.check("LPUSH A new|RPOP A|BRPOP A 0|LPOS A first|COPY A B|LINDEX B 1|DEL B");
-    pair.check("LSET A 2 #33000|RPOPLPUSH A T|RENAME T B|LRANGE B 0 -1|DEL A B");
+    pair.check("LSET A 2 #33000|RPOPLPUSH A T|RENAME T B|LRANGE B 0 -1|BLPOP B 0|DEL A B");
+    pair.check("XADD B 1-1 result #33000|XREAD BLOCK 1 STREAMS B 0|DEL B");
     pair.check("RPUSH A #16400 x|LREM A 1 #16400|EVAL return(#redis.call('lpop',KEYS[1])) 1 A");
     pair.check("MULTI|HSET A status queued result #16400|XADD B 1-1 result #16400|EXEC");
     pair.check("HSET A status done|HSTRLEN A result|HMGET A status result|XREVRANGE B + -");
