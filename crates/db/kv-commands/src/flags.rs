@@ -40,7 +40,7 @@ impl Flags {
     pub const PUBSUB: Self = Self(1 << 15);
     /// Allowed while a RESP2 connection is subscribed.
     pub const WHILE_SUBSCRIBED: Self = Self(1 << 16);
-    /// A local command that scripts may call. It has no effect, so a retry may repeat it.
+    /// A local command that scripts may call. A retry of the script may repeat it without harm.
     pub const REPEATABLE: Self = Self(1 << 17);
     /// A local command that a transaction may run while it holds a view.
     pub const UNDER_VIEW: Self = Self(1 << 18);

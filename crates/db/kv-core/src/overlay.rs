@@ -78,10 +78,10 @@ pub enum Interrupt {
     Conflict,
     /// The source failed.
     Unavailable,
-    /// The commit, or the records that were read, exceed their limit.
+    /// The commit, the records that were read, or the flushes and swaps exceed their limit.
     TooLarge,
     /// The command needs more than the records of its keys: a lock, or a read of the whole
-    /// keyspace. Flushes and swaps need feature level 12, and an overlay takes 64 of them.
+    /// keyspace. Flushes and swaps need feature level 12.
     Unsupported,
 }
 

@@ -21,6 +21,10 @@ const fn local(name: &'static str, since: &'static str, text: &'static str) -> S
     Spec::local(name, 2).flags(Flags::NOSCRIPT).docs("scripting", since, text)
 }
 
+const fn help(name: &'static str, since: &'static str) -> Spec {
+    Spec::local(name, 2).flags(Flags::REPEATABLE).docs("scripting", since, "The subcommands.")
+}
+
 #[rustfmt::skip]
 const SCRIPT: &[Spec] = &[
     manages("script|exists", -3, "2.6.0", "Tests which scripts are known.")
@@ -29,7 +33,7 @@ const SCRIPT: &[Spec] = &[
     local("script|kill", "2.6.0", "Aborts the script that runs on this node."),
     manages("script|load", 3, "2.6.0", "Stores a script in the cluster.")
         .role(Script(ScriptAction::Load)),
-    local("script|help", "5.0.0", "The subcommands."),
+    help("script|help", "5.0.0"),
 ];
 
 #[rustfmt::skip]
@@ -49,7 +53,7 @@ const FUNCTION: &[Spec] = &[
         .role(Library(LibraryAction::Restore)),
     manages("function|stats", 2, "7.0.0", "The number of libraries and functions.")
         .role(Library(LibraryAction::Stats)),
-    local("function|help", "7.0.0", "The subcommands."),
+    help("function|help", "7.0.0"),
 ];
 
 #[rustfmt::skip]

@@ -27,7 +27,7 @@ const SLOWLOG: &[Spec] = &[
         "2.2.12",
         "The length of the slow log.",
     ),
-    Spec::local("slowlog|reset", 2).flags(Flags::ADMIN).docs(
+    Spec::local("slowlog|reset", 2).flags(Flags::ADMIN.with(Flags::REPEATABLE)).docs(
         "server",
         "2.2.12",
         "Empties the slow log.",
@@ -50,7 +50,7 @@ const COMMANDLOG: &[Spec] = &[
         "8.1.0",
         "The length of a command log.",
     ),
-    Spec::local("commandlog|reset", 3).flags(Flags::ADMIN).docs(
+    Spec::local("commandlog|reset", 3).flags(Flags::ADMIN.with(Flags::REPEATABLE)).docs(
         "server",
         "8.1.0",
         "Empties a command log.",

@@ -152,7 +152,7 @@ impl Overlay {
     /// Flushes or swaps databases. The overlay must have no layer yet.
     pub(super) fn add_layer(&mut self, change: Change) -> Result<Reply, Interrupt> {
         if self.depth == LAYERS_MAX {
-            return Err(Interrupt::Unsupported);
+            return Err(Interrupt::TooLarge);
         }
         self.wrote(&change.command());
         let mut overlay = Self {

@@ -171,8 +171,8 @@ impl Node {
             },
             Interrupt::TooLarge if self.frontend.handle.database().supports(Feature::Level11) => {
                 CommandError::fixed(
-                    "ERR a script or cross-shard command may write 1 GiB, read 2 GiB, and use \
-                     16 million keys and pages; nothing was written",
+                    "ERR a script or cross-shard command may write 1 GiB, read 2 GiB, use 16 \
+                     million keys and pages, and flush or swap 64 times; nothing was written",
                 )
             }
             Interrupt::TooLarge => CommandError::fixed(
@@ -184,8 +184,7 @@ impl Node {
             {
                 CommandError::fixed(
                     "CROSSSLOT a script or a cross-shard collection command cannot be combined with \
-                     lock commands, with more than 64 flushes and swaps, or with any of those under \
-                     a token; nothing was written",
+                     lock commands, or under a token with a whole-database command; nothing was written",
                 )
             }
             Interrupt::Unsupported => CommandError::fixed(

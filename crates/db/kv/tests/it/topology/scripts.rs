@@ -391,6 +391,7 @@ async fn errors_limits_watches_and_permissions() {
         (&[huge, "EXISTS big1"], ":0"),
         (&[&mine, huge, &theirs, "DEL mine big1 theirs"], ":2"),
         (&["EVAL_RO|return redis.call('del', 'k')|0"], "read-only scripts"),
+        (&["EVAL|redis.call('script', 'help') return redis.call('slowlog', 'reset')|0"], "+OK"),
         (&["EVAL|return redis.call('multi')|0"], "not allowed from script"),
         (&["EVAL|for i = 1, 65 do redis.call('flushall') end|0"], "nothing was written"),
         (&["EVAL|redis.call('set', 'n', 1) return #redis.call('keys', '?')|0"], ":2"),
