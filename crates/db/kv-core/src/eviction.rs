@@ -173,6 +173,15 @@ impl Limit {
         self.excess(used_bytes) > self.bytes / SLACK_PART
     }
 
+    /// The bytes that a node may write before it needs a newer decision. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn credit(self, used_bytes: u64) -> Option<u64> {
+        let slack = self.bytes / SLACK_PART;
+        let room = self.bytes.saturating_add(slack).saturating_sub(used_bytes);
+        (self.bytes > 0).then(|| room.max(slack / 2))
+    }
+
     /// Decides on writes. `stalled` is the time for which attempts to evict have failed.
     #[must_use]
     pub fn pressure(

@@ -191,7 +191,7 @@ impl<H: EvictionHost> Evictor<H> {
         let eligible = groups.iter().map(|it| self.eligible(it)).sum();
         let stalled = self.host.now().since(self.progressed);
         let pressure = self.decide(eligible, stalled);
-        self.host.announce(self.limit, pressure, self.used_bytes);
+        self.host.announce(self.limit, pressure, self.size.bytes + self.size.doubtful_bytes);
         let excess = self.limit.excess(self.used_bytes);
         if excess == 0 || eligible == 0 {
             self.progressed = self.host.now();

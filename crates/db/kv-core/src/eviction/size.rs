@@ -12,7 +12,7 @@ use super::{Limit, RECORD_BYTES, SLACK_PART, STALL_MAX};
 use crate::machine::StateMachine;
 
 /// Writes wait this long for a flush to free space, before keys are evicted instead.
-const PATIENCE: Duration = Duration::from_millis(50);
+const PATIENCE: Duration = Duration::from_millis(500);
 
 /// The size of one group, or of all.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -92,8 +92,8 @@ mod tests {
 
     #[test]
     fn writes_that_outrun_a_flush_wait_for_it_and_then_cause_evictions() {
-        let waits = [(0, 900, false, 100), (10, 1_001, true, 100), (40, 1_001, true, 100)];
-        let freed = [(5, 1_000, false, 100), (10, 1_200, true, 100), (49, 1_150, true, 100)];
+        let waits = [(0, 900, false, 100), (10, 1_001, true, 100), (490, 1_001, true, 100)];
+        let freed = [(5, 1_000, false, 100), (10, 1_200, true, 100), (499, 1_150, true, 100)];
         let counts = [(1, 1_150, false, 1_250), (10, 800, false, 900), (10, 0, false, 100)];
         check(true, &[&waits[..], &freed, &counts, &[(10, 900, false, 100)]].concat());
     }
@@ -107,6 +107,6 @@ mod tests {
     #[test]
     fn a_flush_of_data_beyond_the_limit_admits_writes_at_once() {
         let steps = [(0, 5_000, false, 100), (99, 4_000, false, 100), (10, 5_001, true, 100)];
-        check(true, &[&steps[..], &[(50, 5_001, false, 1_101)]].concat());
+        check(true, &[&steps[..], &[(500, 5_001, false, 1_101)]].concat());
     }
 }

@@ -65,6 +65,7 @@ impl Database {
         if Staging(self).is_needed_by(&batch) {
             return Staging(self).execute(batch.into()).await;
         }
+        self.home.node().push.eviction.count_write(batch.bytes().len());
         if self.home.node().shards.is_routed() || batch.is_foreseen() {
             return self.router.execute_anywhere(batch, order).await;
         }

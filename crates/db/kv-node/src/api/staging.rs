@@ -177,6 +177,7 @@ impl<'a> Staging<'a> {
     ) -> Boxed<'a, T> {
         Box::pin(async move {
             let node = self.0.home.node();
+            node.push.eviction.count_write(bytes);
             let memory = node.large_operations.admit(node.config.engine_memory, bytes).await;
             let (runtime, threads) = (Handle::current(), &self.0.home.replica.blocking_permits);
             let work = move || {

@@ -15,6 +15,9 @@ use crate::clock;
 /// A decision that writes must wait lapses unless it is repeated within this time.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
+/// A decision is overdue after this time, which exceeds the evictor's longest pause.
+const OVERDUE_MS: u64 = 120;
+
 /// The data that the access table covers without a limit: a million keys, in 8 MiB.
 const UNLIMITED_DATA_BYTES: u64 = 64 << 20;
 
@@ -36,6 +39,9 @@ pub struct Eviction {
     is_inspected: AtomicBool,
     pressure: AtomicU64,
     decided: Notify,
+    decided_at_ms: AtomicU64,
+    /// One more than the bytes that may still be written under that decision; 0 for any number.
+    credit: AtomicU64,
     used_bytes: AtomicU64,
     pub(super) evicted_keys: AtomicU64,
 }
@@ -68,6 +74,32 @@ impl Eviction {
         if self.pressure() == Pressure::Wait && timeout(SILENCE_MAX, decided).await.is_err() {
             self.set_pressure(Pressure::Admit);
         }
+    }
+
+    /// Counts the bytes of a batch. If they may have overrun the limit and the next decision is
+    /// overdue, as while the evictor waits for a frozen node, later writes wait for that decision.
+    #[inline]
+    pub(crate) fn count_write(&self, bytes: usize) {
+        if self.credit.load(Ordering::Relaxed) != 0 {
+            self.spend_credit(bytes as u64, now_ms());
+        }
+    }
+
+    fn spend_credit(&self, bytes: u64, now_ms: u64) {
+        let age_ms = now_ms.saturating_sub(self.decided_at_ms.load(Ordering::Relaxed));
+        // The credit ends with the wait, so that writes resume if no node decides at all.
+        let least = u64::from(age_ms < OVERDUE_MS);
+        let spend = |left: u64| (left != 0).then(|| left.saturating_sub(bytes).max(least));
+        let before = self.credit.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend);
+        if before.is_ok_and(|left| spend(left) == Some(0)) {
+            self.pressure.fetch_max(Pressure::Wait as u64, Ordering::Release);
+        }
+    }
+
+    fn renew_credit(&self, limit: Limit, used_bytes: u64) {
+        let credit = limit.credit(used_bytes).map_or(0, |bytes| bytes.saturating_add(1));
+        self.decided_at_ms.store(now_ms(), Ordering::Relaxed);
+        self.credit.store(credit, Ordering::Relaxed);
     }
 
     /// Admits a client's commands: waits while eviction catches up with those that add data, and
@@ -183,6 +215,7 @@ impl Eviction {
         self.limit.send_if_modified(|limit| {
             let has_changed = core::mem::replace(limit, new) != new;
             if has_changed {
+                self.renew_credit(new, new.bytes);
                 self.set_pressure(Pressure::Admit);
             }
             has_changed
@@ -209,6 +242,7 @@ impl Eviction {
         // The borrow excludes `configure`.
         let limit = self.limit.borrow();
         if limit.version == version {
+            self.renew_credit(*limit, used_bytes);
             self.set_pressure(Pressure::from_number(pressure));
         }
     }
@@ -221,4 +255,30 @@ impl Eviction {
 
 fn now_ms() -> u64 {
     clock::now().as_nanos() / 1_000_000
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_beyond_the_credit_wait_once_for_an_overdue_decision() {
+        let eviction = Eviction::default();
+        eviction.configure(Limit { bytes: 1_000, ..Limit::default() });
+        let after = |age_ms: u64, bytes: u64| {
+            eviction.spend_credit(bytes, eviction.decided_at_ms.load(Ordering::Relaxed) + age_ms);
+            eviction.pressure()
+        };
+        let decide = |pressure: Pressure, used| eviction.decide([0, pressure as u64, used, 0]);
+        decide(Pressure::Admit, 600);
+        assert_eq!([after(9_000, 500), after(9_000, 1)], [Pressure::Admit, Pressure::Wait]);
+        // The wait lapses.
+        eviction.set_pressure(Pressure::Admit);
+        assert_eq!(after(9_000, 9_000), Pressure::Admit);
+        decide(Pressure::Admit, 1_000);
+        let pressures = [after(OVERDUE_MS - 1, 9_000), after(OVERDUE_MS, 1)];
+        assert_eq!(pressures, [Pressure::Admit, Pressure::Wait]);
+        decide(Pressure::Refuse, 1_001);
+        assert_eq!(after(9_000, 9_000), Pressure::Refuse);
+    }
 }
