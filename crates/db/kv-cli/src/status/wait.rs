@@ -64,7 +64,11 @@ pub(super) async fn until_safe(args: &ClientArgs, timeout: Duration) -> Result<(
                     .has_reached(goal.get_or_insert_with(|| cluster.progress.clone()))
         });
         if is_safe {
-            return Ok((collected?, true));
+            let cluster = collected?;
+            if cluster.nodes.len() < 3 {
+                note!("warning: with fewer than three nodes, stopping one interrupts all requests");
+            }
+            return Ok((cluster, true));
         }
         if began.elapsed() >= timeout {
             let cluster = collected?;
