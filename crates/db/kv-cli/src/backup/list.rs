@@ -79,6 +79,7 @@ pub(super) fn run(from: &str, json: bool, verify: bool) -> Result<()> {
     if verify {
         for (folder, catalog) in &listing.archives {
             read_files(folder, &catalog.files(), &Cancel::new(), &mut |file| Ok(file.verify()?))?;
+            flushes::verify(folder)?;
         }
         for path in listing.dated.iter().map(|it| root.dated_path(*it)) {
             check(&Place::new(&path)?).map_err(|it| it.context(format!("cannot use {path}")))?;
