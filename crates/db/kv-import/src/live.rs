@@ -21,7 +21,7 @@ use crate::dump::Dump;
 use crate::error::{Error, Result};
 use crate::keys::Keys;
 use crate::plan::Plan;
-use crate::replica::Replica;
+use crate::replica::{RECEIVED, Replica};
 use crate::report::Report;
 use crate::request::{Request, info, string};
 use crate::spool::{Spool, Successor, temporary_file};
@@ -112,10 +112,16 @@ pub(crate) async fn follow(
         error
     };
     let mut runs: FuturesUnordered<_> = streams.iter_mut().map(run).collect();
-    tokio::select! {
+    let outcome = tokio::select! {
         Some(error) = runs.next() => Err(error),
         outcome = when_idle(replay, stop) => outcome,
+    };
+    drop(runs);
+    // Valkey's `CLUSTER SETSLOT` fails unless all replicas acknowledge it, and leaves its slot open.
+    for stream in streams.iter().filter(|it| outcome.is_err() && it.shard.slots.is_some()) {
+        stream.acknowledged.send_replace(RECEIVED);
     }
+    outcome
 }
 
 /// Waits for a step, and then for the write in progress.
@@ -243,7 +249,7 @@ impl Stream {
             self.apply_plan(replay).await?;
             self.report.progress().applied += self.decoded - self.applied.borrow().offset;
             self.applied.send_modify(|it| it.offset = self.decoded);
-            if !replay.is_closed {
+            if !replay.is_closed && *self.acknowledged.borrow() != RECEIVED {
                 // `FAILOVER` promotes the first replica that has acknowledged everything. `WAIT`
                 // and `SHUTDOWN` need the exact offset too, but they ask for it.
                 let withheld = u64::from(!self.is_asked);

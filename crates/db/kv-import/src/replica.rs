@@ -18,6 +18,9 @@ use crate::request::{Request, info};
 use crate::spool::{Spool, Successor, disk_error};
 
 /// The source drops a replica that stays silent.
+/// In place of an applied offset: everything is acknowledged as soon as it is received.
+pub(crate) const RECEIVED: u64 = u64::MAX;
+
 const ACK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An idle source sends a `PING` every ten seconds by default. This is its own `repl-timeout`.
@@ -98,7 +101,9 @@ impl Replica {
             tokio::select! {
                 received = self.connection.receive() => {
                     received?;
-                    continue;
+                    if *applied.borrow() != RECEIVED {
+                        continue;
+                    }
                 }
                 Ok(()) = applied.changed() => {}
                 _ = ticks.tick() => {}
@@ -107,7 +112,9 @@ impl Replica {
             if received_at.elapsed() > SILENCE_MAX.max(self.endpoint.timeout) {
                 return Err(self.connection.peer.transient("it stopped responding"));
             }
-            let request = Request::of("REPLCONF ACK").number(*applied.borrow_and_update());
+            let received = self.offset + self.connection.input.len() as u64;
+            let request =
+                Request::of("REPLCONF ACK").number(received.min(*applied.borrow_and_update()));
             self.connection.send(&request).await?;
         }
     }

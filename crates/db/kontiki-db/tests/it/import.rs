@@ -298,9 +298,9 @@ fn a_resharding_is_refused_by_name() {
     let Some(mut source) = Sharded::start("") else { return };
     let mut import = source.import("", "");
     import.until(1, "following");
-    let slot: u16 = source.clients[1].get("CLUSTER KEYSLOT {c}");
     let id: String = source.clients[2].get("CLUSTER MYID");
-    source.clients[1].run(&format!("CLUSTER SETSLOT {slot} MIGRATING {id}"));
+    // This primary has another replica, so the command needs the importer's acknowledgement too.
+    source.clients[0].run(&format!("CLUSTER SETSLOT 0 MIGRATING {id}"));
     import.ends(2, &["resharded"]);
     import.has_true_deadline("{c}0");
     let mut again = source.import("", "");
