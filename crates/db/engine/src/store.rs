@@ -10,6 +10,7 @@
 //! `images`, where the checkpoint finds it. When the checkpoint ends, no entry of the old parity is
 //! left.
 
+mod accounting;
 mod answers;
 mod changed;
 mod in_place;
@@ -396,42 +397,6 @@ impl Store {
             None => self.account_new(key, meta, value),
         }
         meta
-    }
-
-    /// Records that a user key was created with a deadline, or else deleted.
-    #[inline]
-    fn record_key(&mut self, key: Located<'_>, expires_ms: Option<u64>) {
-        self.counts.record(key.slot, key.bytes, expires_ms.is_some());
-        self.index.record(key.bytes, expires_ms);
-    }
-
-    #[inline]
-    fn account_bytes(&mut self, slot: u16, added: usize, removed: usize) {
-        self.data_bytes = self.data_bytes + added as u64 - removed as u64;
-        self.slot_bytes.change(slot, added as u64, removed as u64);
-    }
-
-    fn account_new(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) {
-        self.slot_removal.forget(key.slot);
-        if !meta.kind.is_hidden() {
-            self.record_key(key, Some(meta.expires_ms));
-        }
-        self.keys += 1;
-        self.account_bytes(key.slot, key.bytes.len() + value.len(), 0);
-        self.answers.add(meta, key.bytes.len() + value.len());
-        self.counts.expiring.record(key.bytes, meta, true);
-        self.move_deadline(key.bytes, 0, meta.expires_ms);
-    }
-
-    fn move_deadline(&mut self, key: &[u8], old_ms: u64, new_ms: u64) {
-        let before = self.deadlines.dirty_bytes();
-        if old_ms != 0 {
-            self.deadlines.remove(old_ms, key);
-        }
-        if new_ms != 0 {
-            self.deadlines.insert(new_ms, key);
-        }
-        self.dirty_bytes = (self.dirty_bytes + self.deadlines.dirty_bytes()).saturating_sub(before);
     }
 }
 
