@@ -167,8 +167,9 @@ impl Controller {
             Err(_) => unreachable!("the task is never aborted"),
         })?;
         tracing::info!("{} hosts a replica of {group}", self.node().identity.node);
-        self.node().replicas.add(Arc::clone(&begun.host.replica));
-        self.node().inbox.control(Control::Host(Box::new(begun)));
+        let replica = Arc::clone(&begun.host.replica);
+        let announce = || self.node().inbox.control(Control::Host(Box::new(begun)));
+        self.node().replicas.add_announced(replica, announce);
         Ok(())
     }
 }

@@ -171,6 +171,14 @@ impl Replicas {
         self.0.write().insert(replica.group, replica);
     }
 
+    /// Adds a replica to a running node. Nobody finds it before `announce` has told the Raft thread
+    /// of its group, which would drop the requests of an unknown one.
+    pub(crate) fn add_announced(&self, replica: Arc<Replica>, announce: impl FnOnce()) {
+        let mut replicas = self.0.write();
+        replicas.insert(replica.group, replica);
+        announce();
+    }
+
     pub(crate) fn get(&self, group: GroupId) -> Option<Arc<Replica>> {
         let replica = self.0.read().get(&group).cloned();
         replica.filter(|it| !it.is_retired())
