@@ -228,8 +228,10 @@ async fn a_follower_far_behind_gets_a_snapshot() {
     }
     cluster.start(behind).await;
     cluster.assert_agreement().await;
-    let first = cluster.handle(behind).monitor().status().first_index;
-    assert!(first > stands.next(), "{first}: it did not get a snapshot");
+    // A status shows the start of the log slightly later than the applied index.
+    let has_snapshot =
+        |it: &kv::node::NodeStatus| it.node_id == behind && it.first_index > stands.next();
+    cluster.until("a snapshot", |statuses| statuses.iter().any(has_snapshot)).await;
     // The installed snapshot survives a restart.
     cluster.kill(behind);
     cluster.start(behind).await;
