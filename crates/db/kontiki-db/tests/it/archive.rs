@@ -143,6 +143,32 @@ fn a_rolled_back_or_new_cluster_never_continues_the_old_history() {
 }
 
 #[test]
+fn a_copy_that_wrote_earlier_never_continues_the_archived_history() {
+    let mut cluster = archiving("");
+    let flags = std::mem::take(&mut cluster.flags);
+    let restart_after = |cluster: &mut Cluster, script: &str| {
+        cluster.nodes[0] = None;
+        let status = Command::new("sh").args(["-c", script]).current_dir(&cluster.dir).status();
+        assert!(status.unwrap().success());
+        cluster.restart(0);
+    };
+    // The copy's entries are older than the archived ones with the same indexes.
+    restart_after(&mut cluster, "cp -a data-1 original");
+    (0..100).for_each(|_| cluster.ask::<()>("INCR copy"));
+    cluster.flags = flags;
+    restart_after(&mut cluster, "mv data-1 copy && mv original data-1");
+    cluster.ask::<()>("SET original 1");
+    cluster.until_archived("archive", cluster.now());
+    restart_after(&mut cluster, "rm -r data-1 && mv copy data-1");
+    cluster.until_archived("archive", cluster.now());
+    let (_, latest) = cluster.periods("archive", "restorable").pop().unwrap();
+    let count: u32 = cluster.ask("GET copy");
+    cluster.rewind("archive", latest);
+    assert_eq!(cluster.ask::<Vec<String>>("KEYS *"), ["copy"]);
+    assert_eq!(cluster.ask::<u32>("GET copy"), count);
+}
+
+#[test]
 fn retention_deletes_old_files_and_the_rest_is_restored() {
     let mut cluster = archiving("--archive-retention 500ms --archive-full-interval 200ms");
     cluster.ask::<()>("SET kept 1");

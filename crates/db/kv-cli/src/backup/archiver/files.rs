@@ -6,7 +6,7 @@ use std::{fmt, thread};
 
 use anyhow::{Error, Result, ensure};
 use backup::About;
-use backup::archive::{Catalog, FileReader, FileWriter, Point, PointId, Positions};
+use backup::archive::{Catalog, FileReader, FileWriter, Point, PointId, Position, Positions};
 use kv::api::{ArchiveSource, GroupSnapshot};
 use kv_core::batch::take_payload_header;
 use stdx::{GroupId, LogIndex};
@@ -15,6 +15,10 @@ use crate::backup::folder::Folder;
 
 /// The pause after each MiB of a full backup, which leaves the CPU and the disk to clients.
 const FULL_PAUSE: Duration = Duration::from_millis(8);
+
+/// The entries that are searched for an archived time. A new leader's first times may be slightly
+/// behind the last one of its predecessor.
+const CHECKED_ENTRIES_MAX: usize = 256;
 
 /// The error when the cluster's logs do not continue the archive.
 #[derive(Debug)]
@@ -73,17 +77,30 @@ impl Files {
         Ok(Some(Tip { point, positions: file.positions }))
     }
 
-    /// Detects a cluster that was started from older copies of its directories: it has written
-    /// other entries, with later times, under the indexes of the archived ones.
+    /// Detects a cluster that was started from copies of its directories: it has written other
+    /// entries, with other times, under the indexes of the archived ones.
     pub(super) fn check_history(&self, tip: &Tip, now: &Positions) -> Result<()> {
         for (group, position) in tip.positions.iter().filter(|it| now.contains_key(it.0)) {
-            let entries = self.source.entries(*group, position.index, position.index);
-            for payload in entries.map_err(Error::msg)?.into_iter().flatten() {
-                let header = take_payload_header(&mut &payload[..]);
-                ensure!(!header.is_ok_and(|it| it.stamp.now_ms > position.now_ms), ROLLED_BACK);
-            }
+            ensure!(self.leads_to(*group, *position)?, ROLLED_BACK);
         }
         Ok(())
+    }
+
+    /// Whether a group's log gives it the archived time at the archived index, as far as the log
+    /// is retained. That time is the latest of any entry, which is nearly always the last one.
+    fn leads_to(&self, group: GroupId, position: Position) -> Result<bool> {
+        let mut has_earlier_time = false;
+        for index in (1..=position.index.get()).rev().take(CHECKED_ENTRIES_MAX).map(LogIndex::new) {
+            let entries = self.source.entries(group, index, index).map_err(Error::msg)?;
+            let Some(payload) = entries.as_ref().and_then(|it| it.first()) else { break };
+            // The entries of Raft itself have no time.
+            let Ok(header) = take_payload_header(&mut &payload[..]) else { continue };
+            if header.stamp.now_ms >= position.now_ms {
+                return Ok(header.stamp.now_ms == position.now_ms);
+            }
+            has_earlier_time = true;
+        }
+        Ok(!has_earlier_time)
     }
 
     /// Stores a point: the snapshots of its new groups, and each group's entries after `starts`.
