@@ -168,12 +168,13 @@ async fn scenario_1_sets_are_in_every_log_and_gets_cost_no_heartbeat() {
     five.expect_logged(&sets);
     assert_eq!(five.done("GET nobody").await, "");
     // Heartbeats are periodic, ten a second. Without a lease, each read would add one.
-    let before = five.count(five.leader, HEARTBEAT);
+    let (began, before) = (std::time::Instant::now(), five.count(five.leader, HEARTBEAT));
     for _ in 0..200 {
         assert_eq!(five.done("GET name1").await, "Jaggu");
     }
     let heartbeats = five.count(five.leader, HEARTBEAT) - before;
-    assert!(heartbeats < 100, "{heartbeats} heartbeats for 200 reads");
+    let periodic = usize::try_from(began.elapsed().as_millis() / 100).unwrap();
+    assert!(heartbeats < periodic + 50, "{heartbeats} heartbeats for 200 reads");
 
     let (leader, follower) = (five.leader + 1, five.followers()[0]);
     for line in [

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use kv::config::{Cluster, Config, OnFatal};
 use kv::node::Node;
+use testkit::DEADLINE;
 use wal::disk::{Disk, DiskFile, MemoryDisk};
 
 use crate::cluster::{put, within};
@@ -70,7 +71,8 @@ async fn child() {
         cluster: Cluster::Embedded,
         on_fatal: OnFatal::Abort,
         log_disk: Some(Arc::new(disk)),
-        disk_hang_timeout: Duration::from_secs(1),
+        // Printing a panic's backtrace can take longer than a second.
+        disk_hang_timeout: if fault == "hang" { Duration::from_secs(1) } else { DEADLINE },
         ..Config::default()
     };
     let node = Node::start(config.validate().unwrap()).await.unwrap();
