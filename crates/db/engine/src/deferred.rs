@@ -1,4 +1,5 @@
-//! Replies whose `KEYS` and `SCAN` results are computed after the view is dropped.
+//! Replies whose `KEYS`, `SCAN` and [long reads](crate::long_reads) are computed after the view is
+//! dropped.
 //!
 //! Matching a pattern takes seconds on a large database. So the view only yields a snapshot of the
 //! key index, which belongs to the same instant as the batch's other replies.
@@ -40,6 +41,16 @@ pub struct DeferredReplies {
     patterns: Vec<(usize, Vec<KeyPattern>)>,
     keys: Option<Keys>,
     scans: Vec<DeferredScan>,
+    pub(crate) long_reads: Option<Box<dyn UnfinishedReads>>,
+}
+
+/// Runs a collection command under the view, or leaves it for later.
+pub(crate) type RunCall<'a> = &'a dyn Fn(&Command<'_>) -> Result<Reply, EngineError>;
+
+/// The collection commands of a batch that a [`RunCall`] has left for later.
+pub(crate) trait UnfinishedReads: fmt::Debug + Send + Sync {
+    /// Runs them, and puts their replies among those of the batch.
+    fn finish(&mut self, replies: &mut [Reply]) -> Result<(), EngineError>;
 }
 
 /// All keys, and the state machine if it hides some of them as expired.
@@ -58,10 +69,12 @@ impl fmt::Debug for DeferredScan {
     }
 }
 
-/// A view that matches no key, and records the patterns instead.
-struct Deferring<'v, V> {
-    view: &'v V,
-    patterns: RefCell<Vec<KeyPattern>>,
+/// A view that leaves its slow work for later.
+struct Deferring<'a, V> {
+    view: &'a V,
+    /// If this is present, it matches no key, and records the patterns instead.
+    patterns: Option<RefCell<Vec<KeyPattern>>>,
+    run_call: RunCall<'a>,
 }
 
 impl DeferredReplies {
@@ -72,6 +85,7 @@ impl DeferredReplies {
             patterns: Vec::new(),
             keys: None,
             scans: Vec::new(),
+            long_reads: None,
         }
     }
 
@@ -79,22 +93,25 @@ impl DeferredReplies {
         self.replies.push(reply);
     }
 
-    /// Answers a command that contains `Keys`, except for those. `keys` is from the same view.
-    pub(crate) fn defer<V: View>(
+    /// Answers a command, except for its `Keys` if `keys` are given, which are from the same view.
+    /// Returns the bytes of the reply so far.
+    pub(crate) fn defer(
         &mut self,
-        view: &V,
+        view: &impl View<Error = EngineError>,
         command: &Command<'_>,
-        keys: Keys,
-    ) -> Result<(), V::Error> {
-        let patterns = RefCell::default();
-        let view = Deferring { view, patterns };
+        keys: Option<Keys>,
+        run_call: RunCall<'_>,
+    ) -> Result<usize, EngineError> {
+        let view = Deferring { view, patterns: keys.is_some().then(RefCell::default), run_call };
         let reply = view::answer(&view, command)?.unwrap_or(Reply::Ok);
-        let position = self.replies.len();
-        self.patterns.push((position, view.patterns.into_inner()));
-        self.deferred.push(command);
-        self.keys = Some(keys);
+        if let Some(patterns) = view.patterns {
+            self.patterns.push((self.replies.len(), patterns.into_inner()));
+            self.deferred.push(command);
+            self.keys = keys;
+        }
+        let bytes = reply.payload_bytes();
         self.replies.push(reply);
-        Ok(())
+        Ok(bytes)
     }
 
     pub(crate) fn defer_scan(
@@ -116,15 +133,18 @@ impl DeferredReplies {
     /// Whether [`Self::finish`] returns at once. Otherwise call it on a thread that may block.
     #[must_use]
     pub const fn is_finished(&self) -> bool {
-        self.keys.is_none() && self.scans.is_empty()
+        self.keys.is_none() && self.scans.is_empty() && self.long_reads.is_none()
     }
 
-    /// Matches the patterns, and returns one reply per command.
+    /// Does the remaining work, and returns one reply per command.
     ///
     /// # Errors
     ///
     /// When storage cannot be read.
     pub fn finish(mut self) -> Result<Vec<Reply>, EngineError> {
+        if let Some(mut long_reads) = self.long_reads {
+            long_reads.finish(&mut self.replies)?;
+        }
         for DeferredScan { position, finish } in self.scans {
             self.replies[position] = finish()?;
         }
@@ -175,19 +195,28 @@ fn matching(
     Ok(fits.then_some(items))
 }
 
-impl<V: View> View for Deferring<'_, V> {
-    type Error = V::Error;
+impl<V: View<Error = EngineError>> View for Deferring<'_, V> {
+    type Error = EngineError;
 
-    fn matching_pattern(&self, pattern: KeyPattern) -> Result<Vec<Bytes>, V::Error> {
-        self.patterns.borrow_mut().push(pattern);
+    fn matching_pattern(&self, pattern: KeyPattern) -> Result<Vec<Bytes>, EngineError> {
+        let Some(patterns) = &self.patterns else { return self.view.matching_pattern(pattern) };
+        patterns.borrow_mut().push(pattern);
         Ok(Vec::new())
     }
 
-    fn borrow_page(&self, key: &[u8]) -> Result<Option<Found<'_>>, V::Error> {
+    fn call(&self, command: &Command<'_>) -> Result<Reply, EngineError> {
+        (self.run_call)(command)
+    }
+
+    fn borrow(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
+        View::borrow(self.view, key)
+    }
+
+    fn borrow_page(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
         self.view.borrow_page(key)
     }
 
-    fn count_databases(&self, excluded: &SlotSet) -> Result<Counts, V::Error> {
+    fn count_databases(&self, excluded: &SlotSet) -> Result<Counts, EngineError> {
         self.view.count_databases(excluded)
     }
 
@@ -203,19 +232,19 @@ impl<V: View> View for Deferring<'_, V> {
         self.view.key_set_stamp()
     }
 
-    fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, V::Error> {
+    fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, EngineError> {
         self.view.record(key, with_value)
     }
 
-    fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, V::Error> {
+    fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {
         self.view.page(query)
     }
 
-    fn count_outside(&self, excluded: &SlotSet) -> Result<u64, V::Error> {
+    fn count_outside(&self, excluded: &SlotSet) -> Result<u64, EngineError> {
         self.view.count_outside(excluded)
     }
 
-    fn matching(&self, filter: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, V::Error> {
+    fn matching(&self, filter: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, EngineError> {
         self.view.matching(filter)
     }
 }

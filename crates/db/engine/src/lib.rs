@@ -66,6 +66,7 @@ mod key_counts;
 mod key_index;
 mod listing;
 mod load;
+mod long_reads;
 mod lsm;
 mod marker;
 mod memory;
@@ -120,6 +121,8 @@ pub use fjall_engine::FjallEngine;
 pub use found::{Found, ScanPage};
 pub use history::{History, HistoryFile, Subscriber};
 pub use kv_core::{ListItem, ListPage};
+#[doc(hidden)]
+pub use long_reads::ViewTimer;
 #[doc(hidden)]
 pub use marker::marker;
 pub use memory::MemoryEngine;

@@ -19,7 +19,7 @@ use kv_core::{
 use stdx::LogIndex;
 
 use crate::cursor::Position;
-use crate::deferred::DeferredReplies;
+use crate::deferred::{DeferredReplies, RunCall};
 use crate::error::EngineError;
 use crate::export::{Bookmark, Exported};
 use crate::fjall_view::FjallView;
@@ -427,6 +427,14 @@ impl ReadView<'_> {
     ///
     /// When storage cannot be read.
     pub fn answer_batch(&self, batch: &Batch) -> Result<DeferredReplies, EngineError> {
+        self.answer_batch_with(batch, &|command| self.call(command))
+    }
+
+    pub(crate) fn answer_batch_with(
+        &self,
+        batch: &Batch,
+        run_call: RunCall<'_>,
+    ) -> Result<DeferredReplies, EngineError> {
         let mut replies = DeferredReplies::with_capacity(batch.len());
         let commands: Vec<_> = batch.each().map(|(command, _)| command).collect();
         if commands.len() > 1 {
@@ -447,13 +455,16 @@ impl ReadView<'_> {
                 && let Source::Fjall(source) = &self.0
                 && let Some(keys) = source.key_snapshot()
             {
-                replies.defer(self, &command, (keys, source.hiding_machine()))?;
+                let keys = Some((keys, source.hiding_machine()));
+                bytes += replies.defer(self, &command, keys, run_call)?;
             } else if let Some(request) = ScanRequest::of(&command, self.machine())
                 && may_defer
                 && let Source::Fjall(source) = &self.0
                 && let Some(scan) = source.cold_scan(request.cursor, request.count)?
             {
                 replies.defer_scan(request, scan, source.hiding_machine());
+            } else if let Command::Call(_) | Command::Transaction(_) | Command::Read(_) = command {
+                bytes += replies.defer(self, &command, None, run_call)?;
             } else {
                 // `Tick` is the only such command that a view does not answer.
                 let reply = self.answer(&command)?.unwrap_or(Reply::Ok);

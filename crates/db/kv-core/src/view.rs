@@ -91,6 +91,15 @@ pub trait View {
         self.matching(&pattern.compile())
     }
 
+    /// Runs a collection command that only reads. Internal.
+    #[doc(hidden)]
+    fn call(&self, command: &Command<'_>) -> Result<Reply, Self::Error>
+    where
+        Self: Sized,
+    {
+        command.read(&mut Viewed(self)).unwrap_or(Ok(Reply::Ok))
+    }
+
     /// A stamp that two views of a group share only if no key was created or deleted between them;
     /// `None` if this view cannot tell. The default also changes with every other write.
     fn key_set_stamp(&self) -> Option<[u64; 2]> {
@@ -228,6 +237,7 @@ fn read<V: View>(
                 time,
             }))
         }
+        Command::Call(_) => return view.call(command),
         _ => return command.read(&mut Viewed(view)).unwrap_or(Ok(Reply::Ok)),
     })
 }

@@ -21,6 +21,7 @@ mod keepalive;
 mod large_put;
 mod listing;
 mod lock;
+mod long_reads;
 mod notices;
 mod observe;
 mod once;

@@ -16,6 +16,7 @@ mod expiry;
 mod full;
 mod halt;
 mod listing;
+mod long_reads;
 mod model;
 mod moving;
 mod readers;

@@ -353,7 +353,8 @@ pub(super) async fn answer_batch(
     batch: &Batch,
 ) -> Result<Option<Vec<Reply>>, EngineError> {
     let _prepared = database.home.prepare(batch).await?;
-    let replies = database.complete_view().map(|view| view.answer_batch(batch));
+    let engine = &database.home.replica.engine;
+    let replies = database.complete_view().map(|view| view.answer_batch_briefly(engine, batch));
     match replies.transpose()? {
         Some(replies) => database.home.finish(replies).await.map(Some),
         None => Ok(None),

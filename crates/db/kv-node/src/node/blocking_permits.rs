@@ -10,8 +10,8 @@ use tokio::task::spawn_blocking;
 /// Listings of one replica that build the key index or read the disk at the same time.
 const PREPARATIONS_MAX: usize = 8;
 
-/// `KEYS` commands that one replica matches, and that one node assembles, at the same time. Each
-/// may hold gigabytes. Others wait.
+/// `KEYS` commands and long reads that one replica finishes, and `KEYS` commands that one node
+/// assembles, at the same time. Each may hold gigabytes. Others wait.
 const BULK_READS_MAX: usize = 4;
 
 /// Watches of one replica that read the history file at the same time.

@@ -55,7 +55,7 @@ impl ReplicaHandle {
         })
     }
 
-    /// Matches the `KEYS` commands of a batch.
+    /// Matches the `KEYS` commands of a batch, and runs its long reads.
     pub(crate) async fn finish(&self, replies: DeferredReplies) -> Result<Vec<Reply>, EngineError> {
         if replies.is_finished() {
             return replies.finish();

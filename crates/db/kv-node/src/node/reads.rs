@@ -120,9 +120,9 @@ pub(crate) async fn answer_batch(
         fetching.wait().await;
     }
     if let Some(view) = replica.fresh_view_now(Freshness::Linearizable, || ReadSet::of(batch)) {
-        return Ok(view.answer_batch(batch));
+        return Ok(view.answer_batch_briefly(&replica.engine, batch));
     }
     handle.read_barrier().await?;
-    let batch = batch.clone();
-    Ok(replica.read(move |view| view.answer_batch(&batch)).await)
+    let (engine, batch) = (Arc::clone(&replica.engine), batch.clone());
+    Ok(replica.read(move |view| view.answer_batch_briefly(&engine, &batch)).await)
 }

@@ -23,6 +23,7 @@ use kv_node::api::{Database, Feature, Freshness, ReadSet, ReplyStream, Staging};
 use resp::Request;
 
 use super::batch::placement;
+use super::long_reads::may_be_long;
 use super::notices::OwnWrites;
 use super::once::KeptTerms;
 use super::output::Streamed;
@@ -55,8 +56,8 @@ struct Plan {
     writes: bool,
     /// The name of a listing that needs feature level 11 to run in the log.
     listing: Option<&'static str>,
-    /// It must not run under a view: `KEYS` would block writes, and a command such as `INFO` takes
-    /// a view of its own, which deadlocks with a waiting write.
+    /// It must not run under a view: `KEYS` or a long read would block writes, and a command such
+    /// as `INFO` takes a view of its own, which deadlocks with a waiting write.
     excludes_view: bool,
     /// The database of the next request.
     database: u8,
@@ -255,6 +256,9 @@ impl Plan {
                 let placement = placement(frontend.handle.database(), command.spec);
                 let reads = read.commands(command.spec, request, placement)?;
                 reads.iter().for_each(|read| self.commands.push(read));
+                self.excludes_view = self.excludes_view
+                    || !self.writes
+                        && may_be_long(frontend.handle.database(), command.spec, request);
                 self.fetches += 1;
                 Part::Read(command, read, reads.len())
             }

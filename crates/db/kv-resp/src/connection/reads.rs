@@ -15,6 +15,7 @@ use resp::{Decoder, Encoder, Request};
 
 use super::Connection;
 use super::auth::admit;
+use super::long_reads::Timed;
 use super::observe::replied;
 use super::output::Streamed;
 use crate::error::{CommandError, FromNode as _};
@@ -82,7 +83,8 @@ impl Connection {
             }
             let reads = || read_set(spec, request);
             guard.read(reads, |view| {
-                read.answer(spec, request, Source::Local(&mut Applied(view)), context, encoder)
+                let records = &mut Timed::new(Applied(view), spec, request);
+                read.answer(spec, request, Source::Local(records), context, encoder)
             })
         });
         let fallback = guard.fallback();

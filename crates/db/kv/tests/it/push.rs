@@ -20,6 +20,7 @@ mod pools;
 mod pubsub;
 mod replicas;
 mod restored_code;
+mod stalls;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
