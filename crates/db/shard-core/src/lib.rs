@@ -70,4 +70,4 @@ pub use router::{
 };
 pub use sizing::{Autoscaler, Sizing};
 #[doc(hidden)]
-pub use staging::{KeyLocks, LockHolder, copy_if_large, run_with_tail};
+pub use staging::{KeyLocks, LockHolder, copy_if_large, has_large_copy, run_with_tail};

@@ -18,7 +18,7 @@ use kv_core::staging::{StagingLimits, Tail, cut};
 use kv_core::{Batch, Command, Compare, Put, Reply, ReplyError, TransactionReply};
 use stdx::GroupId;
 
-pub use self::copy::copy_if_large;
+pub use self::copy::{copy_if_large, has_large_copy};
 use self::footprint::Footprint;
 pub use self::key_locks::{KeyLocks, LockHolder};
 use self::session::{Abort, NOT_KEPT, Session, Terms};

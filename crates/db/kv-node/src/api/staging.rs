@@ -7,7 +7,9 @@ use group_core::Outcome;
 use kv_core::staging::{StagingLimits, Tail};
 use kv_core::{Batch, Reply};
 use listen::Boxed;
-use shard_core::{Coordinator as _, KeyLocks, Order, copy_if_large, route, run_with_tail};
+use shard_core::{
+    Coordinator as _, KeyLocks, Order, copy_if_large, has_large_copy, route, run_with_tail,
+};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -59,6 +61,12 @@ impl<'a> Staging<'a> {
             let outcome = copy_if_large(&self.0.router, batch).await?;
             Some(outcome.map(|reply| vec![reply]))
         })
+    }
+
+    /// Whether the commands of a transaction include such a `COPY` or `RENAME`.
+    #[must_use]
+    pub fn has_large_copy(self, commands: &'a Batch) -> Boxed<'a, bool> {
+        Box::pin(has_large_copy(&self.0.router, commands))
     }
 
     /// For tests: this node stages small changes too, from now on.

@@ -131,7 +131,7 @@ impl Budget {
 }
 
 /// Whether a command may copy a large collection, as far as this node can tell.
-fn may_copy_pages(database: &Database, spec: &Spec, request: &Request<'_>) -> bool {
+pub(super) fn may_copy_pages(database: &Database, spec: &Spec, request: &Request<'_>) -> bool {
     let has_pages = |view: ReadView<'_>| {
         let source = view.get(&request[1]).ok().flatten();
         source.is_some_and(|it| !is_whole(it.meta.kind, &it.value))

@@ -22,7 +22,7 @@ use kv_node::api::accounts::scope_tokens;
 use kv_node::api::{Database, Feature, Freshness, ReadSet, ReplyStream, Staging};
 use resp::Request;
 
-use super::batch::placement;
+use super::batch::{may_copy_pages, placement};
 use super::long_reads::may_be_long;
 use super::notices::OwnWrites;
 use super::once::KeptTerms;
@@ -44,6 +44,7 @@ const COMMAND_BYTES: usize = size_of::<Part>() + 3 * size_of::<Reply>();
 
 /// A transaction as commands of the state machine.
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Plan {
     /// One for each queued request.
     parts: Vec<Part>,
@@ -65,6 +66,8 @@ struct Plan {
     database_changes: usize,
     /// It contains a script, so the executor must run all of it.
     has_script: bool,
+    /// It has a `COPY` or `RENAME` whose source may be a large collection.
+    may_copy_pages: bool,
     /// The number of requests that return stored values.
     fetches: usize,
     /// The numbers of the collection writes among those.
@@ -214,16 +217,19 @@ impl Plan {
     }
 
     /// Whether the executor can run it, and does so better: in the log, a scan would delay all
-    /// writes for as long as `KEYS`, and only the executor asks other nodes for accesses.
-    fn prefers_executor(&self, database: &Database, terms: &KeptTerms) -> bool {
+    /// writes for as long as `KEYS`, and a large copy until it is done. Only the executor asks other
+    /// nodes for accesses.
+    async fn prefers_executor(&self, database: &Database, terms: &KeptTerms) -> bool {
         let is_scan = |part: &&Part| matches!(part, Part::Listing(_, it) if it.is_scan());
         let scans = self.parts.iter().filter(is_scan).count();
         let asks = |part: &Part| matches!(part, Part::Read(it, ..) if it.spec.flags.has(Flags::READS_ACCESSES));
-        (self.writes && scans > 0 || self.parts.iter().any(asks))
+        let is_better = self.writes && scans > 0 || self.parts.iter().any(asks);
+        (is_better || self.may_copy_pages)
             && terms.is_empty()
             && self.tail.is_none()
             && database.supports(Feature::Level11)
             && self.commands.each().filter(|it| it.0.first_key().is_none()).count() == scans
+            && (is_better || Staging(database).has_large_copy(&self.commands).await)
     }
 
     /// Registers it if it `is_plain`: the executor knows neither of tokens nor of `NOLOOP`.
@@ -245,6 +251,8 @@ impl Plan {
         Ok(match command.spec.handler {
             Handler::Write(write) => {
                 self.writes = true;
+                self.may_copy_pages |= command.spec.keys.last == 2
+                    && may_copy_pages(frontend.handle.database(), command.spec, request);
                 self.database_changes += usize::from(databases::is_changed_by(command.spec));
                 if command.spec.fetches(request) {
                     self.fetches += 1;
@@ -308,7 +316,7 @@ impl Connection {
         let contender =
             plan.contend(&frontend, watched, terms.is_empty() && !self.mode.is_tracking);
         if plan.has_script
-            || plan.prefers_executor(database, terms)
+            || plan.prefers_executor(database, terms).await
             || plan.overflows(database, terms).await?
             || contender.as_ref().is_some_and(|it| it.is_contended)
         {

@@ -15,6 +15,9 @@ use crate::cross_shard::{Coordinator, RETRY, is_moving, reserved_key};
 /// The pages of the first read. Later reads adapt to their size.
 const FIRST_PAGES: usize = 64;
 
+/// The copies of one transaction that are measured. Each takes at least one read.
+const MEASURED_MAX: usize = 64;
+
 /// Runs a batch in stages if it is one command that copies many pages. `None` if nothing ran, and
 /// the batch must be routed. Internal.
 #[doc(hidden)]
@@ -48,6 +51,19 @@ pub async fn copy_if_large<C: Coordinator>(
         }
         attempts += 1;
     }
+}
+
+/// Whether some commands include one that [`copy_if_large`] would stage. Internal.
+#[doc(hidden)]
+pub async fn has_large_copy<C: Coordinator>(coordinator: &C, commands: &Batch) -> bool {
+    let Some(limits) = coordinator.staging_limits() else { return false };
+    let transfers = commands.each().filter_map(|(it, _)| Transfer::of(coordinator, limits, &it));
+    for transfer in Vec::from_iter(transfers.take(MEASURED_MAX)) {
+        if transfer.is_large().await == Some(true) {
+            return true;
+        }
+    }
+    false
 }
 
 struct Transfer<'a, C> {

@@ -48,3 +48,29 @@ async fn a_write_does_not_wait_for_a_long_read() {
         within("a write during a transaction", overtake_a_read(&site, transaction)).await;
     }
 }
+
+/// A group serves nothing else while it applies an entry, so the work of an entry must follow from
+/// its size: the pages of a large copy must arrive in the log.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_collection_is_copied_outside_its_group() {
+    let site = Site::of(1).await;
+    let mut client = site.connect(n(1)).await;
+    let element = format!(" {}", "x".repeat(900));
+    client.write(&format!("RPUSH small{}", element.repeat(50))).await;
+    client.write(&format!("RPUSH large{}", element.repeat(5_000))).await;
+    let logged_bytes = || site.cluster.handle(n(1)).monitor().applied_bytes();
+    for (command, reply, is_logged) in [
+        ("COPY small a", "[1 50]", false),
+        ("COPY large b", "[1 5000]", true),
+        ("RENAME large c", "[OK 5000]", true),
+        ("RENAME c {c}d", "[OK 5000]", false),
+        ("EVAL return(redis.call('copy','b','e')) 0 e", "[1 5000]", true),
+    ] {
+        let (before, target) = (logged_bytes(), command.rsplit(' ').next().unwrap());
+        client.send(&format!("MULTI\n{command}\nLLEN {target}\nEXEC")).await;
+        client.expect(&["OK", "QUEUED", "QUEUED", reply]).await;
+        // The count includes an entry only after its reply.
+        client.write("SET later 1").await;
+        assert_eq!(logged_bytes() - before > 40_000, is_logged, "{command}");
+    }
+}
