@@ -6,7 +6,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use kv_core::eviction::{ExpiringKeys, ExpiryCursor, Limit, Pressure, Usage};
 use kv_core::{Batch, Command, Reply};
-use push_core::wire::Request;
+use push_core::wire::{Request, Response};
 use shard_core::eviction::{EvictionHost, Evictor, GroupSize, IDLE_PERIOD};
 use stdx::{GroupId, Instant};
 use tokio::time::sleep;
@@ -15,6 +15,9 @@ use super::{expiring, sizes};
 use crate::api::{Database, Freshness, QueryError};
 use crate::clock;
 use crate::node::handle::ReplicaHandle;
+
+/// A node that owes a response for this long is left out, unless half an election timeout is longer.
+const SILENCE_MAX: Duration = Duration::from_millis(500);
 
 /// Follows the settings. Never returns.
 pub(crate) async fn run(home: ReplicaHandle) {
@@ -44,6 +47,15 @@ struct Host {
     database: Database,
 }
 
+impl Host {
+    /// Writes near the limit wait for the next decision, so that must not wait for a frozen node.
+    async fn ask_peers(&self, request: &Request) -> Vec<Response> {
+        let node = self.home.node();
+        let silence_max = SILENCE_MAX.max(node.config.raft.election_timeout_min / 2);
+        node.push.ask_responsive(request, silence_max).await
+    }
+}
+
 impl EvictionHost for Host {
     type Error = QueryError;
 
@@ -65,22 +77,18 @@ impl EvictionHost for Host {
     }
 
     async fn sizes(&self, step: u64) -> Vec<GroupSize> {
-        let responses = self.home.node().push.broadcast(&Request::Sizes(step));
-        let own = sizes::report(self.home.node(), step).await;
-        let mut groups: Vec<_> = sizes::parse(&own, step).collect();
-        for response in responses {
-            let counts = response.await.unwrap_or_default().counts;
-            groups.extend(sizes::parse(&counts, step));
-        }
-        groups
+        let request = Request::Sizes(step);
+        let (responses, own) =
+            tokio::join!(self.ask_peers(&request), sizes::report(self.home.node(), step));
+        let reports = responses.iter().map(|it| &it.counts).chain([&own]);
+        reports.flat_map(|it| sizes::parse(it, step)).collect()
     }
 
     async fn usage(&self, hashes: Vec<u64>) -> Vec<Usage> {
         let (hub, mut usages) = (&self.home.node().push, vec![Usage::NEVER; hashes.len()]);
         let mut reports = vec![hub.eviction.usage(&hashes)];
-        for response in hub.broadcast(&Request::Usage(hashes)) {
-            reports.push(response.await.unwrap_or_default().counts);
-        }
+        let responses = self.ask_peers(&Request::Usage(hashes)).await;
+        reports.extend(responses.into_iter().map(|it| it.counts));
         for report in reports {
             for (usage, &[idle_ms, count]) in usages.iter_mut().zip(report.as_chunks::<2>().0) {
                 usage.add(Usage { idle_ms, count });
@@ -93,7 +101,7 @@ impl EvictionHost for Host {
         let hub = &self.home.node().push;
         let decision = [limit.version, pressure as u64, used_bytes, hub.eviction.evicted_keys()];
         hub.eviction.decide(decision);
-        // The next measurement follows on the same links, and waits for them.
+        // The next measurement follows on the same links. The link to a silent node fails soon.
         drop(hub.broadcast(&Request::Pressure(decision)));
     }
 
@@ -117,14 +125,11 @@ impl EvictionHost for Host {
 
     async fn expiring(&self, group: GroupId, from: ExpiryCursor) -> ExpiringKeys {
         let own = expiring::report(self.home.node(), group, from.clone()).await;
-        if own.names.is_empty() {
-            for response in self.home.node().push.broadcast(&Request::Expiring(group, from)) {
-                if let Some(report) = response.await.ok().filter(|it| !it.names.is_empty()) {
-                    return expiring::parse(report);
-                }
-            }
+        if !own.names.is_empty() {
+            return expiring::parse(own);
         }
-        expiring::parse(own)
+        let reports = self.ask_peers(&Request::Expiring(group, from)).await;
+        expiring::parse(reports.into_iter().find(|it| !it.names.is_empty()).unwrap_or(own))
     }
 
     async fn ask(&self, group: GroupId, reads: Batch) -> Result<Vec<Reply>, QueryError> {

@@ -77,7 +77,7 @@ impl Eviction {
     }
 
     /// Counts the bytes of a batch. If they may have overrun the limit and the next decision is
-    /// overdue, as while the evictor waits for a frozen node, later writes wait for that decision.
+    /// overdue, as while the evicting node is replaced, later writes wait for that decision.
     #[inline]
     pub(crate) fn count_write(&self, bytes: usize) {
         if self.credit.load(Ordering::Relaxed) != 0 {

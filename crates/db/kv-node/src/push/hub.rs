@@ -2,6 +2,7 @@
 //! settings of keyspace events and eviction.
 
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use push_core::wire::{Request, Response};
 use push_core::{Outage, Prospect, Ticket, WaitQueues, Waiter, Wanted};
 use stdx::{GroupId, LogIndex, NodeId};
 use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::timeout;
 
 use crate::clock;
 use crate::eviction::state::Eviction;
@@ -134,6 +136,28 @@ impl Hub {
             link.queue(item.get_or_insert_with(|| encode(request)).clone(), is_publish)
         };
         links.values().map(send).collect()
+    }
+
+    /// Asks every peer, and returns the responses of those that do not fail or stay silent for
+    /// `silence_max`. A silent peer is not asked again until it responds, so it delays one call only.
+    pub(crate) async fn ask_responsive(
+        &self,
+        request: &Request,
+        silence_max: Duration,
+    ) -> Vec<Response> {
+        let mut links: Vec<_> = self.links.read().values().cloned().collect();
+        links.retain(|link| link.silence() < silence_max);
+        let (items, mut responses) = (encode(request), Vec::new());
+        let awaited: Vec<_> = links.iter().map(|link| link.send(items.clone())).collect();
+        for (link, mut response) in links.iter().zip(awaited) {
+            while let Some(left) = silence_max.checked_sub(link.silence()) {
+                if let Ok(outcome) = timeout(left, &mut response).await {
+                    responses.extend(outcome.ok());
+                    break;
+                }
+            }
+        }
+        responses
     }
 
     pub(super) fn has_waiters(&self) -> bool {

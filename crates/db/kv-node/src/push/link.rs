@@ -3,6 +3,7 @@
 //! It is bounded by backpressure: a client waits for its response, and the queue of a peer that
 //! does not respond in time is dropped and takes nothing more.
 
+use core::time::Duration;
 use std::collections::VecDeque;
 
 use bytes::{BufMut as _, Bytes};
@@ -30,6 +31,8 @@ struct State {
     unsent: Vec<Bytes>,
     /// One for each item, sent or not, in order, and whether it publishes messages.
     awaited: VecDeque<(oneshot::Sender<Response>, bool)>,
+    /// When the peer last responded, or was last given a request while it owed no response.
+    progressed: Option<Instant>,
     /// When a message was last dropped, until the peer has been told.
     dropped: Option<Instant>,
     /// The peer has timed out. Requests are dropped until it responds again.
@@ -64,6 +67,9 @@ impl Link {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
         if !state.is_stalled {
+            if state.awaited.is_empty() {
+                state.progressed = Some(clock::now());
+            }
             state.awaited.extend(items.iter().skip(1).map(|_| (oneshot::channel().0, is_publish)));
             state.unsent.extend(items);
             state.awaited.push_back((sender, is_publish));
@@ -81,9 +87,20 @@ impl Link {
 
     /// Completes the oldest request.
     pub(super) fn respond(&self, response: Response) {
-        let oldest = self.state.lock().awaited.pop_front();
+        let oldest = {
+            let mut state = self.state.lock();
+            state.progressed = Some(clock::now());
+            state.awaited.pop_front()
+        };
         // Most senders do not wait.
         drop(oldest.map(|(sender, _)| sender.send(response)));
+    }
+
+    /// For how long the peer has owed a response without sending any.
+    pub(super) fn silence(&self) -> Duration {
+        let state = self.state.lock();
+        let since = state.progressed.filter(|_| !state.awaited.is_empty());
+        since.map_or(Duration::ZERO, |at| clock::now().since(at))
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -100,6 +117,7 @@ impl Link {
     pub(super) fn connected(&self, may_tell: bool) {
         let mut state = self.state.lock();
         state.is_stalled = false;
+        state.progressed.get_or_insert_with(clock::now);
         if let Some(dropped) = state.dropped.take().filter(|_| may_tell) {
             let age = clock::now().since(dropped).as_millis();
             let mut item = ItemBuilder::new(Kind::Missed);

@@ -11,8 +11,9 @@ use tokio::net::TcpStream;
 use tonic::Code;
 
 use super::{Client, Site, compare_with_redis};
-use crate::cluster::{n, within};
+use crate::cluster::{TestCluster, n, within};
 use crate::frontends::Frontends;
+use crate::switch::Switch;
 
 fn keys(prefix: &str, count: usize) -> Vec<String> {
     (0..count).map(|number| format!("{prefix}{number}")).collect()
@@ -124,6 +125,21 @@ async fn a_new_leader_evicts_a_large_collection_and_no_other_key() {
     assert_eq!(subscriber.next().await, "[message __keyevent@2__:evicted list]");
     client.until("INFO stats", "evicted_keys:1\r").await;
     assert_eq!(existing(&mut client, &small).await, small.len());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn eviction_does_not_wait_for_a_silent_node() {
+    let mut cluster = TestCluster::new(3);
+    // No request to the silent node times out during the test.
+    cluster.tune = |config| config.leader_wait = 10 * DEADLINE;
+    let switch = Switch::start(&mut cluster).await;
+    let site = Site::around(cluster);
+    let [leader, other, silent] = site.roles().await;
+    let mut client = site.connect(leader).await;
+    client.retry("CONFIG SET maxmemory 100k maxmemory-policy allkeys-lru").await;
+    switch.break_links(&[[leader, silent], [silent, leader], [other, silent], [silent, other]]);
+    fill(&mut client, &keys("key", 300), "").await;
+    until_at_most(&mut client, 100).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
