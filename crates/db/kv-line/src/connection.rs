@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use accounts::commands::Access;
 use bytes::{Bytes, BytesMut};
 use kv_core::{AppendReturning, Batch, Command, Reply};
-use kv_node::api::accounts::{Bounds, Caller, Place, UNAUTHENTICATED_REQUEST_BYTES_MAX};
+use kv_node::api::accounts::{Bounds, Caller, Denied, Place, UNAUTHENTICATED_REQUEST_BYTES_MAX};
 use kv_node::api::push::Cluster;
 use kv_node::api::shards::Order;
 use kv_node::api::visitors::Frontend;
@@ -247,13 +247,16 @@ impl Connection {
     }
 
     async fn sign_in(&mut self, name: &[u8], password: &[u8]) -> Result<(), Failure> {
-        let permissions = self.handle.admission().permissions();
-        if !self.handle.admission().users_are_fresh().await {
+        let admission = self.handle.admission();
+        if !admission.users_are_fresh().await {
             return Err(Failure::Blind);
         }
-        let place = self.caller.place();
-        let signed_in = permissions.sign_in(place, &self.source, name, password).await?;
-        self.caller = signed_in.ok_or(Failure::WrongPassword)?;
+        let signed_in = admission.sign_in(self.caller.place(), &self.source, name, password).await;
+        self.caller = signed_in.map_err(|denied| match denied {
+            Denied::Busy(busy) => Failure::Busy(busy),
+            Denied::Behind => Failure::Blind,
+            _ => Failure::WrongPassword,
+        })?;
         Ok(())
     }
 

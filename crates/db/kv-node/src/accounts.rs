@@ -7,6 +7,7 @@ mod basic;
 mod bounds;
 mod permissions;
 mod revocation;
+mod sign_in;
 mod tokens;
 pub mod users;
 

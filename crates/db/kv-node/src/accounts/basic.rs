@@ -21,6 +21,13 @@ pub struct Applicant<'a> {
     pub identity: Option<&'a Identity>,
 }
 
+impl Applicant<'_> {
+    /// The name under which its failed attempts are throttled.
+    fn source(self) -> String {
+        self.address.map(|address| address.ip().to_string()).unwrap_or_default()
+    }
+}
+
 /// Why a request was not authenticated.
 #[derive(Clone, Debug, Error)]
 pub enum Denied {
@@ -63,7 +70,11 @@ impl Admission {
             let is_starting = self.permissions().are_unheard_of();
             return Err(if is_starting { Denied::Starting } else { Denied::Behind });
         }
-        self.authenticate_unconfirmed(applicant, credentials).await
+        let Some(credentials) = credentials else {
+            return self.authenticate_unconfirmed(applicant, None).await;
+        };
+        let (name, password) = parse_basic(credentials).ok_or(Denied::Malformed)?;
+        self.sign_in(applicant.place, &applicant.source(), &name, &password).await
     }
 
     /// As [`Self::authenticate`], but a node without a quorum uses the users that it last knew.
@@ -102,8 +113,7 @@ impl Admission {
             };
         };
         let (name, password) = parse_basic(credentials).ok_or(Denied::Malformed)?;
-        let source = applicant.address.map(|address| address.ip().to_string());
-        let source = source.unwrap_or_default();
+        let source = applicant.source();
         let signed_in = permissions.sign_in(applicant.place, &source, &name, &password);
         signed_in.await?.ok_or(Denied::Wrong)
     }

@@ -16,7 +16,8 @@ use kv_core::SystemRecords;
 use listen::{Identity, Reach, is_here};
 use parking_lot::RwLock;
 use passwords::{Attempt, Busy, Passwords, Proofs, sha256};
-use tokio::sync::watch;
+use stdx::Instant;
+use tokio::sync::{Mutex, watch};
 
 /// The name prefix of user records.
 pub(crate) const PREFIX: &[u8] = b"user/";
@@ -33,7 +34,7 @@ pub struct Known {
     /// The user's name.
     pub name: Box<[u8]>,
     /// The record's version; 0 if there is no record.
-    version: u64,
+    pub(super) version: u64,
     /// Its rules.
     pub user: User,
     hashes: Vec<Arc<str>>,
@@ -60,6 +61,15 @@ pub struct Permissions {
     /// Whether the view has been current at least once since the start. The state on disk may
     /// predate the first user.
     is_settled: AtomicBool,
+    /// The latest barrier for refused clients. It is locked during the next one.
+    pub(super) catch_up: Mutex<Option<CatchUp>>,
+}
+
+/// A read barrier that refused clients have shared.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CatchUp {
+    pub(super) began: Instant,
+    pub(super) has_succeeded: bool,
 }
 
 /// Whether a client's network is trusted.
@@ -211,6 +221,7 @@ impl Permissions {
             latest: AtomicU64::new(0),
             revision: AtomicU64::new(0),
             is_settled: AtomicBool::new(false),
+            catch_up: Mutex::default(),
         };
         permissions.applied(records);
         permissions

@@ -9,7 +9,9 @@ use kv_commands::arguments::text;
 use kv_commands::hello::{NO_PASSWORD, UNAUTHENTICATED, WRONG_PASSWORD};
 use kv_commands::{Command, Control, Flags, Handler, Role, Spec};
 use kv_core::database::split;
-use kv_node::api::accounts::{Caller, Known, Scope, UserError, users};
+use kv_node::api::accounts::{
+    Caller, DEFAULT_USER, Denied as Refused, Known, Scope, UserError, users,
+};
 use resp::Request;
 
 use super::notices::Mode;
@@ -335,14 +337,10 @@ impl UserCommand<'_> {
 
     async fn run_auth(&mut self, words: &[Vec<u8>]) -> Result<(), CommandError> {
         self.check_confirmed()?;
-        let users = self.session.frontend.handle.admission().permissions().users();
         let (name, password) = match words {
             [_, password] => {
-                let default = users.get(kv_node::api::accounts::DEFAULT_USER);
-                if default.is_some_and(|known| known.user.needs_no_password) {
-                    return Err(NO_PASSWORD);
-                }
-                (kv_node::api::accounts::DEFAULT_USER, password)
+                check_default_has_password(self.session.frontend).await?;
+                (DEFAULT_USER, password)
             }
             [_, name, password] => (&name[..], password),
             _ => return Err(CommandError::SYNTAX),
@@ -371,25 +369,19 @@ impl UserCommand<'_> {
         let frontend = self.session.frontend;
         let source = self.session.client.peer.ip().to_string();
         let place = self.auth.caller.place();
-        let permissions = frontend.handle.admission().permissions();
-        let signed_in = permissions.sign_in(place, &source, name, password).await;
-        match signed_in {
-            Ok(Some(caller)) => {
+        let error = match frontend.handle.admission().sign_in(place, &source, name, password).await
+        {
+            Ok(caller) => {
                 self.auth.set_caller(self.session.client, Some(caller));
-                Ok(())
+                return Ok(());
             }
-            Ok(None) => {
-                frontend.note_denial(
-                    self.session.client,
-                    Reason::Auth,
-                    b"AUTH".to_vec(),
-                    name,
-                    Origin::TopLevel,
-                );
-                Err(WRONG_PASSWORD)
-            }
-            Err(busy) => Err(CommandError::new(format!("TRYAGAIN {busy}"))),
-        }
+            Err(Refused::Busy(busy)) => return Err(CommandError::new(format!("TRYAGAIN {busy}"))),
+            Err(Refused::Behind) => Auth::unconfirmed_error(frontend),
+            Err(_) => WRONG_PASSWORD,
+        };
+        let client = self.session.client;
+        frontend.note_denial(client, Reason::Auth, b"AUTH".to_vec(), name, Origin::TopLevel);
+        Err(error)
     }
 
     async fn run_change(
@@ -416,6 +408,20 @@ impl UserCommand<'_> {
         self.output.encoder(*self.session.protocol).ok();
         Ok(())
     }
+}
+
+/// Refuses `AUTH` without a name, as Redis does, unless the default user has a password. Another
+/// node may just have set one.
+async fn check_default_has_password(frontend: &Frontend) -> Result<(), CommandError> {
+    let admission = frontend.handle.admission();
+    let has_none = || {
+        let users = admission.permissions().users();
+        users.get(DEFAULT_USER).is_some_and(|known| known.user.needs_no_password)
+    };
+    if has_none() && !admission.catch_up_with_users().await {
+        return Err(Auth::unconfirmed_error(frontend));
+    }
+    if has_none() { Err(NO_PASSWORD) } else { Ok(()) }
 }
 
 /// Converts the error, in Redis's wording where it has one.

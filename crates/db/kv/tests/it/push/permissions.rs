@@ -1,7 +1,10 @@
-//! ACL rules for messages that are pushed to a connection.
+//! ACL rules for messages that are pushed to a connection, and passwords that another node has set.
+
+use std::time::Duration;
 
 use super::{Client, Site};
-use crate::cluster::n;
+use crate::cluster::{TestCluster, n};
+use crate::switch::Switch;
 
 /// A node with an administrator's connection, and the user `app`, who has the keys `mine:*`.
 async fn site() -> (Site, Client) {
@@ -84,4 +87,25 @@ async fn a_comparison_needs_read_access_and_a_first_argument_holds_in_every_data
     assert!(!client.call("GET r").await.starts_with('-'));
     assert_eq!(client.call("DELEX w").await, "0");
     assert!(client.call("DELEX w IFEQ 1").await.starts_with("-NOPERM"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_lags_never_calls_an_acknowledged_password_wrong() {
+    let mut cluster = TestCluster::new(3);
+    cluster.tune = |config| config.read_timeout = Duration::from_millis(500);
+    let switch = Switch::start(&mut cluster).await;
+    let site = Site::around(cluster);
+    let [leader, other, behind] = site.roles().await;
+    let (mut admin, mut client) = (site.connect(leader).await, site.connect(behind).await);
+    // The node now knows that there are no users.
+    client.retry("GET key").await;
+    switch.break_links(&[[leader, behind], [behind, leader], [other, behind], [behind, other]]);
+    assert_eq!(admin.retry("ACL SETUSER late on >secret +@all").await, "OK");
+    for line in ["AUTH late secret", "AUTH secret"] {
+        let reply = client.call(line).await;
+        assert!(reply.starts_with("-CLUSTERDOWN"), "{line}: {reply}");
+    }
+    switch.break_links(&[]);
+    assert_eq!(client.retry("AUTH late secret").await, "OK");
+    assert!(client.retry("AUTH late other").await.starts_with("-WRONGPASS"));
 }
