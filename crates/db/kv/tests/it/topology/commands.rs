@@ -206,7 +206,9 @@ impl Model {
             "incr" => 1,
             "decr" => -1,
             "incrby" => integer(&arguments[1])?,
-            _ => -integer(&arguments[1])?,
+            _ => integer(&arguments[1])?
+                .checked_neg()
+                .ok_or_else(|| Expect::redis_error("ERR decrement would overflow"))?,
         };
         Ok(match self.increment(key, by) {
             Ok(sum) => Expect::integer(sum),
@@ -244,9 +246,17 @@ impl Model {
             number.ok_or_else(|| Expect::redis_error("ERR value is not a valid float"))
         };
         let key = writable(&arguments[0])?;
+        if self.value(key).iter().chain([&arguments[1]]).any(|it| is_beyond_f64(it)) {
+            // The reply supplies the whole result, and Redis must give the same.
+            if let Some(text) = bulk_of(found) {
+                self.update(key, text.clone());
+            }
+            return Ok(Expect::Exactly(found.clone()));
+        }
         let old = self.value(key).as_ref().map_or(Ok(0.0), float)?;
         let by = float(&arguments[1])?;
-        let (sum, error_max) = (old + by, (old.abs() + by.abs()) * 1e-12);
+        // The reply has at most 17 digits after the point.
+        let (sum, error_max) = (old + by, (old.abs() + by.abs()) * 1e-12 + 1e-17);
         let is_close = |text: &&Bytes| float(text).is_ok_and(|it| (it - sum).abs() <= error_max);
         let text = bulk_of(found).filter(is_close).cloned();
         let text = text.unwrap_or_else(|| sum.to_string().into());
@@ -347,6 +357,14 @@ pub(super) fn lock_name(name: &Bytes) -> Result<&Bytes, Expect> {
 pub(super) fn lock_ttl(text: &[u8]) -> Result<(), Expect> {
     let is_valid = LOCK_TTL_MS.contains(&integer(text)?.try_into().unwrap());
     is_valid.then_some(()).ok_or(Expect::Error("ERR"))
+}
+
+/// Whether C's `strtold` may read a text differently than Rust reads an `f64`.
+fn is_beyond_f64(text: &[u8]) -> bool {
+    let number = str::from_utf8(text).ok().and_then(|it| it.parse::<f64>().ok());
+    let is_out_of_range = |it: f64| !it.is_finite() || !it.is_normal() && text.contains(&b'e');
+    text.len() <= FLOAT_BYTES_MAX
+        && (text.starts_with(b"0x") || number.is_some_and(is_out_of_range))
 }
 
 fn not_an_integer() -> Expect {

@@ -16,6 +16,13 @@ pub(super) const KEYS: [&[u8]; 9] =
 const VALUES: [&str; 7] = ["", "1", "-7", "10.5", "word", "9223372036854775807", "p\r\nq"];
 const NUMBERS: [&str; 6] = ["0", "1", "-1", "3", "-4", "x"];
 
+/// Texts at the edges of what counts as an integer or a float, separated by `|`.
+const UNUSUAL_VALUES: &str = "0|-0|+5| 5|5 |007|.5|5.|0.1|1e3|3.0e2|1e-7|1e17|1e18|-1e-18|1e400\
+    |1e5000|1e-5000|inf|-inf|nan|0x1A|0x.8p3|9223372036854775806|9223372036854775808\
+    |-9223372036854775808|99999999999999999999|1.000000000000000001|0.30000000000000004\
+    |123456789.987654321|3.14159265358979323846264338327950288";
+const UNUSUAL_NUMBERS: &str = "|100|9223372036854775807|-9223372036854775807|-9223372036854775808";
+
 /// Key counts on both sides of the limit for reads that share a batch with writes.
 const MANY: [usize; 4] = [63, 64, 65, 130];
 
@@ -237,7 +244,7 @@ impl Generator {
                     }
                     continue;
                 }
-                "N" => (*self.prng.choose(&NUMBERS).unwrap()).to_owned(),
+                "N" => self.choose(&NUMBERS, UNUSUAL_NUMBERS).to_owned(),
                 "D" => format!("{:016x}", digest(&self.value())),
                 "SLOT" => hash_slot(&self.key()).to_string(),
                 "T" => (self.ttl_ms() / 1_000).to_string(),
@@ -266,7 +273,14 @@ impl Generator {
     }
 
     pub(super) fn value(&mut self) -> Bytes {
-        Bytes::from(*self.prng.choose(&VALUES).unwrap())
+        Bytes::from(self.choose(&VALUES, UNUSUAL_VALUES))
+    }
+
+    /// Mostly one of the few usual texts, so that comparisons of values often hold.
+    fn choose(&mut self, usual: &[&'static str], unusual: &'static str) -> &'static str {
+        let unusual: Vec<_> = unusual.split('|').collect();
+        let texts = if self.prng.chance(1, 3) { &unusual } else { usual };
+        self.prng.choose(texts).unwrap()
     }
 
     /// A whole number of hours that no earlier call returned, so the order of two deadlines does
