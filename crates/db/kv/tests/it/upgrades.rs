@@ -1,5 +1,6 @@
-//! Rolling upgrades. A node held at the oldest feature level stands in for an old release: it sends
-//! and stores the same bytes.
+//! Rolling upgrades. A node held at an older feature level stands in for an old release: it sends
+//! and stores the same bytes. Each scenario starts from the previous release's level, and from the
+//! oldest one, whose nodes do not negotiate.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,15 +14,41 @@ use crate::cluster::{TestCluster, n, within};
 use crate::members::{joining, started};
 use crate::shards::{change, get, group, run, set};
 
-const NEW: Feature = Feature::ScopedRequests;
+const PREVIOUS: u32 = Feature::LEVEL_MAX - 1;
+const NEW: u32 = Feature::LEVEL_MAX;
 
-fn old(config: &mut Config) {
-    config.feature_level_max = Feature::LEVEL_MIN;
+/// Makes two tests of each scenario.
+macro_rules! from_old_levels {
+    ($($scenario:ident),* $(,)?) => {$(
+        mod $scenario {
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn from_the_previous_level() {
+                super::$scenario::<{ super::PREVIOUS }>().await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn from_the_oldest_level() {
+                super::$scenario::<{ super::Feature::LEVEL_MIN }>().await;
+            }
+        }
+    )*};
 }
 
-async fn old_cluster(size: u64) -> TestCluster {
+from_old_levels!(
+    a_sharded_cluster_is_upgraded_under_load_and_stays_upgraded,
+    an_upgrade_is_reversible_while_an_old_member_is_down,
+    a_new_cluster_has_the_newest_level_at_once_and_refuses_old_nodes,
+    new_nodes_take_the_level_of_an_old_cluster,
+    a_node_alone_is_upgraded_when_it_starts,
+);
+
+fn old<const OLD: u32>(config: &mut Config) {
+    config.feature_level_max = OLD;
+}
+
+async fn old_cluster<const OLD: u32>(size: u64) -> TestCluster {
     let mut cluster = TestCluster::new(size);
-    cluster.tune = old;
+    cluster.tune = old::<OLD>;
     for id in 1..=size {
         cluster.start(n(id)).await;
     }
@@ -36,24 +63,26 @@ async fn restart(cluster: &mut TestCluster, id: NodeId) {
     cluster.leader().await;
 }
 
-fn enabled(cluster: &TestCluster) -> Vec<bool> {
-    let nodes = cluster.nodes.values();
-    nodes.map(|node| node.handle().database().supports(NEW)).collect()
+fn level(node: &Node) -> u32 {
+    node.handle().monitor().feature_levels().enabled
+}
+
+fn levels(cluster: &TestCluster) -> Vec<u32> {
+    cluster.nodes.values().map(level).collect()
 }
 
 async fn until_enabled(cluster: &TestCluster) {
-    let everywhere = |_: &[_]| !enabled(cluster).contains(&false);
+    let everywhere = |_: &[_]| levels(cluster).iter().all(|it| *it == NEW);
     cluster.until("the new level", everywhere).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sharded_cluster_is_upgraded_under_load_and_stays_upgraded() {
-    let mut cluster = old_cluster(3).await;
+async fn a_sharded_cluster_is_upgraded_under_load_and_stays_upgraded<const OLD: u32>() {
+    let mut cluster = old_cluster::<OLD>(3).await;
     let nodes = vec![n(1), n(2), n(3)];
     change(&cluster.handle(n(1)), |it| it.join(group(2), nodes.clone())).await;
     let mut count = 0;
     for (id, client) in [(1, 2), (2, 3), (3, 1)] {
-        assert_eq!(enabled(&cluster), [false; 3], "before node {id}");
+        assert_eq!(levels(&cluster), [OLD; 3], "before node {id}");
         let (handle, stop) = (cluster.handle(n(client)), Arc::<AtomicBool>::default());
         let is_stopped = Arc::clone(&stop);
         let load = tokio::spawn(async move {
@@ -76,55 +105,52 @@ async fn a_sharded_cluster_is_upgraded_under_load_and_stays_upgraded() {
         cluster.kill(n(id));
     }
     let mut downgraded = cluster.config(n(3));
-    old(&mut downgraded);
+    old::<OLD>(&mut downgraded);
     let error = cluster.try_start_with(downgraded).await.unwrap_err();
     assert!(matches!(error, StartError::FeatureLevel { .. }), "{error}");
     cluster.start(n(1)).await;
-    assert_eq!(enabled(&cluster), [true], "without any peer");
+    assert_eq!(levels(&cluster), [NEW], "without any peer");
     cluster.start(n(2)).await;
     let found = get(&cluster.handle(n(2)), "a").await;
     assert_eq!(found, Some(count.to_string()));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgrade_is_reversible_while_an_old_member_is_down() {
-    let mut cluster = old_cluster(3).await;
+async fn an_upgrade_is_reversible_while_an_old_member_is_down<const OLD: u32>() {
+    let mut cluster = old_cluster::<OLD>(3).await;
     restart(&mut cluster, n(1)).await;
     restart(&mut cluster, n(2)).await;
     cluster.shut_down(n(3)).await;
     cluster.leader().await;
-    cluster.tune = old;
+    cluster.tune = old::<OLD>;
     restart(&mut cluster, n(2)).await;
     cluster.tune = |_| {};
     restart(&mut cluster, n(2)).await;
-    assert_eq!(enabled(&cluster), [false; 2]);
+    assert_eq!(levels(&cluster), [OLD; 2]);
     let leader = cluster.handle(cluster.leader().await);
     within("the removal", leader.admin().remove_member(n(3))).await.unwrap();
     until_enabled(&cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_cluster_has_the_newest_level_at_once_and_refuses_old_nodes() {
+async fn a_new_cluster_has_the_newest_level_at_once_and_refuses_old_nodes<const OLD: u32>() {
     let mut cluster = TestCluster::new(3);
     cluster.start(n(1)).await;
-    assert_eq!(enabled(&cluster), [true]);
+    assert_eq!(levels(&cluster), [NEW]);
     cluster.start(n(2)).await;
     set(&cluster.handle(n(2)), "key", "value").await;
-    assert_eq!(enabled(&cluster), [true; 2], "node 3 has never started");
+    assert_eq!(levels(&cluster), [NEW; 2], "node 3 has never started");
     let mut config = joining(&cluster, n(4), n(1));
-    old(&mut config);
+    old::<OLD>(&mut config);
     let refused = within("the refusal", Node::start(config.validate().unwrap())).await;
     let error = refused.unwrap_err().to_string();
     assert!(error.contains("n4 is too old for this cluster"), "{error}");
     assert_eq!(cluster.handle(n(1)).monitor().status().members.len(), 3);
     let joined = started(joining(&cluster, n(4), n(1))).await;
-    assert!(joined.handle().database().supports(NEW));
+    assert_eq!(level(&joined), NEW);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_nodes_take_the_level_of_an_old_cluster() {
+async fn new_nodes_take_the_level_of_an_old_cluster<const OLD: u32>() {
     let mut cluster = TestCluster::new(3);
-    cluster.tune = old;
+    cluster.tune = old::<OLD>;
     cluster.start(n(1)).await;
     cluster.start(n(2)).await;
     set(&cluster.handle(n(1)), "key", "value").await;
@@ -133,17 +159,16 @@ async fn new_nodes_take_the_level_of_an_old_cluster() {
     let joined = started(joining(&cluster, n(4), n(1))).await;
     cluster.nodes.insert(n(4), joined);
     cluster.assert_agreement().await;
-    assert_eq!(enabled(&cluster), [false; 4]);
+    assert_eq!(levels(&cluster), [OLD; 4]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_alone_is_upgraded_when_it_starts() {
+async fn a_node_alone_is_upgraded_when_it_starts<const OLD: u32>() {
     for kind in [Cluster::Single, Cluster::Embedded] {
-        let mut cluster = old_cluster(1).await;
-        assert_eq!(enabled(&cluster), [false]);
+        let mut cluster = old_cluster::<OLD>(1).await;
+        assert_eq!(levels(&cluster), [OLD]);
         cluster.shut_down(n(1)).await;
         let config = Config { cluster: kind, ..cluster.config(n(1)) };
         let node = cluster.try_start_with(config).await.unwrap();
-        assert!(node.handle().database().supports(NEW));
+        assert_eq!(level(&node), NEW);
     }
 }
