@@ -146,8 +146,9 @@ pub(crate) struct Settings {
     /// [default: 10s]
     #[arg(long, env = "KONTIKI_LOAD_PERIOD", value_name = "DURATION")]
     load_period: Option<Span>,
-    /// Memory for cached records, such as 4GiB
-    /// [default: 4 GiB, but at most half of the machine's or container's memory]
+    /// Memory for cached records, such as 16GiB; other records are read from the disk. The default
+    /// never exceeds 4 GiB, so set this on a large machine. Peers on loopback divide the machine's
+    /// memory among them [default: up to half of the machine's or container's memory, at most 4 GiB]
     #[arg(long, env = "KONTIKI_ENGINE_MEMORY", value_name = "SIZE")]
     engine_memory: Option<ByteSize>,
     /// Compress snapshots for followers, and all tables of a new replica. For data beyond memory

@@ -65,6 +65,10 @@ enum Action {
         client: ClientArgs,
     },
     /// Change a user's password. Sessions that used the old one end within a second.
+    ///
+    /// The new password comes from `KONTIKI_NEW_PASSWORD`, `--new-password-file` or a prompt. It
+    /// replaces all passwords of the user. The manual's page `operations/users.md` describes
+    /// passwords, how to rotate one without disconnecting clients, and how to replace a lost one.
     Passwd {
         /// The user name. Every user may change its own password.
         name: String,
