@@ -56,6 +56,8 @@ pub(super) struct Pipeline {
 
 pub(super) struct Generator {
     pub(super) prng: Prng,
+    /// It is part of each idempotency key, because saved replies outlast the flush between runs.
+    seed: u64,
     decks: Vec<Deck>,
     /// Counts the deadlines and idempotency keys, to make each unique.
     serial: u64,
@@ -88,7 +90,7 @@ impl Generator {
             prng.shuffle(&mut templates);
             decks.push(Deck { mode, is_portable, templates });
         }
-        Self { prng, decks, serial: 0, retries: Vec::new() }
+        Self { prng, seed, decks, serial: 0, retries: Vec::new() }
     }
 
     /// The next pipeline, until all decks are dealt.
@@ -292,7 +294,7 @@ impl Generator {
 
     pub(super) fn unique_name(&mut self) -> Bytes {
         self.serial += 1;
-        format!("token-{}", self.serial).into()
+        format!("token-{}-{}", self.seed, self.serial).into()
     }
 
     /// Mostly the latest fencing token; otherwise an older one, or one that was never issued.
