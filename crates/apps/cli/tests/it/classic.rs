@@ -168,7 +168,7 @@ async fn scenario_1_sets_are_in_every_log_and_gets_cost_no_heartbeat() {
     five.expect_logged(&sets);
     assert_eq!(five.done("GET nobody").await, "");
     // Heartbeats are periodic, ten a second. Without a lease, each read would add one.
-    let (began, before) = (std::time::Instant::now(), five.count(five.leader, HEARTBEAT));
+    let (began, before) = (Instant::now(), five.count(five.leader, HEARTBEAT));
     for _ in 0..200 {
         assert_eq!(five.done("GET name1").await, "Jaggu");
     }
