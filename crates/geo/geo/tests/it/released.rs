@@ -43,12 +43,9 @@ impl Release {
         geo::backup::restore(&files.join("geo.backup"), &root.path().join("geo/backup")).unwrap();
         let expected = fs::read(files.join("geo.expected.json")).unwrap();
         let expected: Json = serde_json::from_slice(&expected).unwrap();
-        let mut ports = Vec::new();
-        for port in expected["ports"].as_array().unwrap() {
-            testkit::eventually("a former port is free", || {
-                TcpListener::bind(format!("127.0.0.1:{port}")).map(|it| ports.push(it)).is_ok()
-            });
-        }
+        // A port that is taken is nearly always a client's, and stays so for a minute after its use.
+        let ports = expected["ports"].as_array().unwrap().iter();
+        let ports = ports.flat_map(|port| TcpListener::bind(format!("127.0.0.1:{port}"))).collect();
         Self { expected, root, started: Instant::now(), _former_ports: ports }
     }
 
