@@ -15,6 +15,7 @@ use crate::history::{History, Subscriber};
 use crate::options::Budget;
 use crate::rendezvous::Waiting;
 use crate::snapshot::SnapshotSource;
+use crate::unclaimed::UnclaimedReplies;
 use crate::view::ReadView;
 
 /// Storage of one Raft group's state machine: one thread applies, many read.
@@ -198,6 +199,13 @@ pub trait Engine: Send + Sync {
     #[doc(hidden)]
     fn pauses_moves(&self, _now_ms: u64) -> bool {
         false
+    }
+
+    /// From now on, the reply of a command may be a [`kv_core::pinned::Handle`] that names this
+    /// node. `None` if this engine has no pins. Internal.
+    #[doc(hidden)]
+    fn pin_replies(&self, _node: u64) -> Option<Arc<UnclaimedReplies>> {
+        None
     }
 
     /// Changes the memory budget. An engine with a disk evicts records to meet it.

@@ -39,6 +39,7 @@ use crate::slots::{Located, Slot, WARM_COUNT};
 use crate::snapshot::SnapshotSource;
 use crate::state::State;
 use crate::store::{ChangedList, Store};
+use crate::unclaimed::UnclaimedReplies;
 use crate::view::{ReadView, Source};
 
 /// Spins on the lock before a reader blocks: 10 to 40 us.
@@ -518,6 +519,8 @@ impl Engine for FjallEngine {
         self.poison_on_error(target.promote(&self.dir, &old))?;
         let mut next = State::new(store, saved);
         let mut state = self.state.write();
+        state.store.detach_pins();
+        next.store.unclaimed = state.store.unclaimed.take();
         next.store.snapshot_images = state.store.last_snapshot_images();
         self.applied.store(next.applied.get(), Ordering::Release);
         let replaced = std::mem::replace(&mut *state, next);
@@ -615,6 +618,11 @@ impl Engine for FjallEngine {
 
     fn pauses_moves(&self, now_ms: u64) -> bool {
         self.pruner.pauses_moves(now_ms)
+    }
+
+    fn pin_replies(&self, node: u64) -> Option<Arc<UnclaimedReplies>> {
+        let unclaimed = &mut self.state.write().store.unclaimed;
+        Some(Arc::clone(unclaimed.get_or_insert_with(|| Arc::new(UnclaimedReplies::new(node)))))
     }
 
     fn set_budget(&self, budget: Budget) {

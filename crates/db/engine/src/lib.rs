@@ -94,10 +94,12 @@ mod snapshot_images;
 mod spill;
 mod state;
 mod store;
+mod store_pins;
 mod summary;
 mod sweep_cursor;
 mod table_filter;
 mod table_set;
+mod unclaimed;
 mod union;
 mod view;
 mod warm_up;
@@ -125,7 +127,9 @@ pub use marker::marker;
 pub use memory::MemoryEngine;
 pub use options::{Budget, Options};
 #[doc(hidden)]
-pub use pinned_view::{PinError, PinnedView};
+pub use pin::PinError;
+#[doc(hidden)]
+pub use pinned_view::PinnedView;
 pub use preparation::Preparation;
 #[doc(hidden)]
 pub use read_latency::is_disk_slow;
@@ -134,6 +138,8 @@ pub use slots::KeyHash;
 pub use snapshot::{SnapshotReader, SnapshotSource};
 #[doc(hidden)]
 pub use sweep_cursor::SweepCursor;
+#[doc(hidden)]
+pub use unclaimed::UnclaimedReplies;
 pub use union::Union;
 pub use view::{ReadView, cursor_of_slot, slot_of_cursor};
 pub use warm_up::is_warming_up;

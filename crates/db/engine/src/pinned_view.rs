@@ -1,41 +1,36 @@
 //! Reads through a [pin](crate::pin).
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kv_core::batch::Rules;
+use kv_core::collections::page_count;
 use kv_core::opcode::{Found, Records};
+use kv_core::pinned::PinnedKey;
 use kv_core::remap::Location;
-use kv_core::{ClusterTime, Meta};
-use parking_lot::Mutex;
+use kv_core::{Batch, ClusterTime, Meta};
 
 use crate::engine::Engine;
-use crate::error::EngineError;
-use crate::pin::Pinned;
+use crate::pin::{Lookup, PinError, PinnedState};
+use crate::unclaimed::UnclaimedReplies;
 use crate::view::{ReadView, Source};
 
-/// Some keys as of one view. Unlike that, it can be held for long.
+/// Some keys as of one instant. Unlike a view, it can be held for long.
 pub struct PinnedView {
     engine: Arc<dyn Engine>,
-    time: ClusterTime,
-    /// The keys that exist, each with its metadata and the key of its record.
-    keys: BTreeMap<Vec<u8>, (Meta, Vec<u8>)>,
-    pinned: Arc<Mutex<Pinned>>,
+    state: Arc<PinnedState>,
 }
 
-/// Why a pinned key cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub enum PinError {
-    /// The engine no longer has its old state.
-    #[error("the data was flushed, or too much of it was overwritten, while it was being read")]
-    Lost,
-    /// The storage failed.
-    #[error(transparent)]
-    Storage(#[from] EngineError),
+impl UnclaimedReplies {
+    /// Takes the command of a handle, and its keys in this `engine`.
+    pub fn claim(&self, engine: &Arc<dyn Engine>, id: u64) -> Option<(Batch, PinnedView)> {
+        let (command, state) = self.take(id)?;
+        Some((command, PinnedView { engine: Arc::clone(engine), state }))
+    }
 }
 
 impl PinnedView {
-    /// Pins keys of a view of `engine`.
+    /// Pins keys of a view of `engine`, for reads.
     ///
     /// # Errors
     ///
@@ -46,31 +41,27 @@ impl PinnedView {
         names: &[&[u8]],
     ) -> Result<Self, PinError> {
         let Source::Fjall(source) = &view.0 else { return Err(PinError::Lost) };
-        let (mut keys, mut pinned) = (BTreeMap::new(), Pinned::default());
-        for &key in names {
-            let Some(found) = view.get(key)? else { continue };
-            let record = match view.locate(key)? {
+        let mut keys = Vec::new();
+        for &name in names {
+            let Some(found) = view.get(name)? else { continue };
+            let record = match view.locate(name)? {
                 Location::Old(source) => source.to_vec(),
-                Location::Settled | Location::Absent => key.to_vec(),
+                Location::Settled | Location::Absent => name.to_vec(),
             };
-            pinned.add(&record, found.meta, &found.value);
-            keys.insert(key.to_vec(), (found.meta, record));
+            let pages = page_count(found.meta.kind, &found.value);
+            keys.push(PinnedKey { name: name.to_vec(), record, meta: found.meta, pages });
         }
-        let pinned = Arc::new(Mutex::new(pinned));
-        source.store().pins.add(&pinned);
-        Ok(Self { engine, time: view.time(), keys, pinned })
+        let pin = source.store().pins.add(&keys, false);
+        let state = PinnedState::new(pin, keys, view.time(), Rules::BoundedCleanup);
+        Ok(Self { engine, state: Arc::new(state) })
     }
 
     fn stored(&self, key: &[u8]) -> Result<Option<(Meta, Vec<u8>)>, PinError> {
         let view = self.engine.view();
-        if !matches!(&view.0, Source::Fjall(it) if it.store().pins.contains(&self.pinned)) {
-            return Err(PinError::Lost);
-        }
-        let image = self.pinned.lock().image(key);
-        if image.is_some() {
-            return Ok(image);
-        }
-        Ok(view.get_page(key)?.map(|it| (it.meta, it.value.into_owned())))
+        Ok(match self.state.pin.find(key)? {
+            Lookup::Saved(record) => record,
+            Lookup::Unchanged => view.get_page(key)?.map(|it| (it.meta, it.value.into_owned())),
+        })
     }
 }
 
@@ -78,11 +69,15 @@ impl Records for PinnedView {
     type Error = PinError;
 
     fn time(&self) -> ClusterTime {
-        self.time
+        self.state.time
+    }
+
+    fn rules(&self) -> Rules {
+        self.state.rules
     }
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, PinError> {
-        let Some((meta, record)) = self.keys.get(key) else { return Ok(None) };
+        let Some((meta, record)) = self.state.keys.get(key) else { return Ok(None) };
         Ok(Some((*meta, Cow::Owned(self.stored(record)?.ok_or(PinError::Lost)?.1))))
     }
 

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use kv_core::collections::is_reserved;
 use kv_core::database::Counts;
 use kv_core::layout::split_value;
+use kv_core::pinned::ReplyPins;
 use kv_core::table::{KeyRange, Uncached};
 use kv_core::{
     Kind, ListPage, ListQuery, Meta, Patch, Record, SlotSet, Splice, StateMachine, Table,
@@ -47,6 +48,7 @@ use crate::slot_removal::SlotRemoval;
 use crate::slots::{Located, Slots};
 use crate::snapshot_images::SnapshotImages;
 use crate::summary::Summary;
+use crate::unclaimed::UnclaimedReplies;
 
 /// The status of a checkpoint.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -98,6 +100,8 @@ pub(crate) struct Store {
     /// Old images for an open snapshot.
     pub(crate) snapshot_images: Option<Box<SnapshotImages>>,
     pub(crate) pins: Pins,
+    /// `None` unless the engine's owner redeems the handles of pinned replies.
+    pub(crate) unclaimed: Option<Arc<UnclaimedReplies>>,
     pub(crate) slot_removal: SlotRemoval,
     pub(crate) counts: KeyCounts,
     pub(crate) index: KeyIndex,
@@ -127,6 +131,8 @@ impl Store {
         }
         Self {
             slots,
+            pins: Pins::new(disk.path.parent().unwrap_or(&disk.path)),
+            unclaimed: None,
             disk,
             deadlines: summary.deadlines,
             complete,
@@ -147,7 +153,6 @@ impl Store {
             checkpoint: Checkpoint::Idle,
             checkpoints_ended: 0,
             snapshot_images: None,
-            pins: Pins::default(),
             slot_removal: SlotRemoval::default(),
             counts: summary.counts,
             index: KeyIndex::default(),
@@ -600,8 +605,8 @@ impl Table for Store {
     }
 
     fn clear(&mut self) -> Result<(), EngineError> {
+        self.detach_pins();
         self.snapshot_images = self.last_snapshot_images();
-        self.pins = Pins::default();
         discard(std::mem::take(&mut self.slots), self.resident_keys);
         self.deadlines.clear();
         (self.complete, self.unloaded_from) = (true, None);
@@ -625,6 +630,11 @@ impl Table for Store {
     #[inline]
     fn has_pages(&self) -> bool {
         self.answers.pages > 0
+    }
+
+    #[inline]
+    fn reply_pins(&self) -> Option<&dyn ReplyPins> {
+        self.unclaimed.is_some().then_some(self)
     }
 
     fn first_due(&mut self, now_ms: u64) -> Result<Option<Box<[u8]>>, EngineError> {

@@ -1,6 +1,6 @@
 //! Encodes the reply to a read as its pieces arrive.
 
-use kv_core::streamed::Piece;
+use kv_core::streamed::{Assembly, Piece};
 use kv_core::{Reply, ReplyError};
 use resp::{Encoder, Request};
 
@@ -16,21 +16,20 @@ use crate::spec::{Spec, Streamed};
 #[derive(Debug)]
 pub struct StreamedReply<'a> {
     spec: &'static Spec,
-    request: Request<'a>,
-    layout: Layout,
+    layout: Layout<'a>,
     /// A part of the current command's reply is written.
     has_begun: bool,
     open: Vec<(usize, bool)>,
 }
 
 #[derive(Debug)]
-enum Layout {
+enum Layout<'a> {
     /// It is that of its only command.
     Single,
     /// An array of values, which has reached this argument.
-    Values(usize),
-    /// It is computed from whole replies.
-    Computed(Read, Vec<Reply>),
+    Values(Request<'a>, usize),
+    /// It is computed from whole replies, the next of which is being put together.
+    Computed((Read, Request<'a>), Vec<Reply>, Assembly),
 }
 
 impl<'a> StreamedReply<'a> {
@@ -43,15 +42,21 @@ impl<'a> StreamedReply<'a> {
         let layout = match spec.streamed {
             Some(Streamed::Values) => {
                 out.array(request.len() - 1);
-                Layout::Values(0)
+                Layout::Values(request, 0)
             }
             Some(Streamed::Value) if is_key(&request[1]) => Layout::Single,
             _ if spec.op.is_some() && spec.role == Role::Ordinary => Layout::Single,
-            _ => Layout::Computed(read, Vec::new()),
+            _ => Layout::Computed((read, request), Vec::new(), Assembly::default()),
         };
-        let mut reply = Self { spec, request, layout, has_begun: false, open: Vec::new() };
+        let mut reply = Self { spec, layout, has_begun: false, open: Vec::new() };
         reply.advance(out);
         reply
+    }
+
+    /// Begins the reply to a write.
+    #[must_use]
+    pub const fn of_write(spec: &'static Spec) -> Self {
+        Self { spec, layout: Layout::Single, has_begun: false, open: Vec::new() }
     }
 
     /// Takes the next piece. Returns true if it was the last of its command.
@@ -60,13 +65,15 @@ impl<'a> StreamedReply<'a> {
     ///
     /// When a command fails after a part of its reply was written.
     pub fn push(&mut self, piece: Piece, out: &mut Encoder<'_>) -> Result<bool, CommandError> {
-        let is_last = matches!(piece, Piece::Last(_) | Piece::Failed(_));
+        let is_last = piece.is_last();
         let has_begun = core::mem::replace(&mut self.has_begun, !is_last);
         match (&mut self.layout, piece) {
-            (Layout::Computed(_, replies), Piece::Last(reply) | Piece::Failed(reply)) => {
-                replies.push(if has_begun { Reply::Error(ReplyError::TooLarge) } else { reply });
+            // No command computes its reply from a large string.
+            (Layout::Computed(..), Piece::Length(_) | Piece::Text(_)) => {}
+            (Layout::Computed(_, replies, assembly), Piece::Last(Reply::Ok)) if has_begun => {
+                replies.extend(assembly.push(Piece::Failed(Reply::Error(ReplyError::TooLarge))));
             }
-            (Layout::Computed(..), _) => {}
+            (Layout::Computed(_, replies, assembly), piece) => replies.extend(assembly.push(piece)),
             (_, Piece::Tokens(tokens) | Piece::Last(Reply::Output(tokens))) => {
                 write_tokens(&tokens, &mut self.open, out);
             }
@@ -74,7 +81,7 @@ impl<'a> StreamedReply<'a> {
             (_, Piece::Text(text)) => out.raw(&text),
             (_, Piece::Last(Reply::Ok)) if has_begun => out.raw(b"\r\n"),
             _ if has_begun => return Err(CommandError::NO_REPLY),
-            (Layout::Values(_), Piece::Last(Reply::Error(ReplyError::WrongType))) => out.null(),
+            (Layout::Values(..), Piece::Last(Reply::Error(ReplyError::WrongType))) => out.null(),
             (_, Piece::Last(reply) | Piece::Failed(reply)) => {
                 write_reply(&reply, self.spec.name, Shape::Plain, out);
             }
@@ -87,18 +94,17 @@ impl<'a> StreamedReply<'a> {
 
     /// Ends the reply, after the last piece of its last command.
     pub fn end(self, context: &mut Context<'_>, out: &mut Encoder<'_>) {
-        if let Layout::Computed(read, replies) = self.layout {
-            let done =
-                read.answer(self.spec, &self.request, Source::Replies(&replies), context, out);
+        if let Layout::Computed((read, request), replies, _) = self.layout {
+            let done = read.answer(self.spec, &request, Source::Replies(&replies), context, out);
             done.unwrap_or_else(|error| out.error(error.text()));
         }
     }
 
     /// Skips to the next key that has a command.
     fn advance(&mut self, out: &mut Encoder<'_>) {
-        if let Layout::Values(at) = &mut self.layout {
+        if let Layout::Values(request, at) = &mut self.layout {
             *at += 1;
-            while self.request.get(*at).is_some_and(|key| !is_key(key)) {
+            while request.get(*at).is_some_and(|key| !is_key(key)) {
                 out.null();
                 *at += 1;
             }

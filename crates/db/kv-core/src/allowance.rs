@@ -14,8 +14,13 @@
 //! further commands on keys, as if those were locked, and their routers retry them in order.
 
 use crate::batch::Rules;
-use crate::limits::{BATCH_REPLY_BYTES_MAX, CREATED_BYTES_MAX, LOGGED_REPLY_BYTES_MAX};
+use crate::limits::{
+    ANSWER_BYTES_MAX, BATCH_REPLY_BYTES_MAX, CREATED_BYTES_MAX, LOGGED_REPLY_BYTES_MAX,
+};
 use crate::reply::{Reply, ReplyError};
+
+/// The bytes of replies that one entry builds in memory, besides those that are saved.
+const ENTRY_ROOM: usize = ANSWER_BYTES_MAX;
 
 /// The size from which a reply is large in an entry that is scaled down.
 const SCALED_REPLY_BYTES_MAX: usize = 16 << 10;
@@ -46,6 +51,8 @@ pub(crate) struct Allowance {
     pub(crate) reply: ReplyState,
     /// The bytes that writes may return before the entry is full.
     pub(crate) reply_room: usize,
+    /// The bytes of replies that this replica may still build, before it pins them.
+    pub(crate) inline_room: usize,
     bytes: usize,
 }
 
@@ -58,11 +65,24 @@ pub(crate) struct ReplyState {
     pub(crate) is_rerun: bool,
     /// It has reached the lower limit, so it is complete only where it has a client.
     pub(crate) is_large: bool,
+    /// The limit of the current attempt: see [`crate::pinned`].
+    pub(crate) inline_bytes_max: Option<usize>,
+    /// It is saved, and so has this room instead of the entry's, the same on every replica.
+    pub(crate) saved_room: Option<usize>,
+    /// If it is large, every replica pins it under this id.
+    pub(crate) shared_id: Option<u64>,
 }
 
 impl ReplyState {
     pub(crate) const fn new(has_client: bool) -> Self {
-        Self { has_client, is_rerun: false, is_large: false }
+        Self {
+            has_client,
+            is_rerun: false,
+            is_large: false,
+            inline_bytes_max: None,
+            saved_room: None,
+            shared_id: None,
+        }
     }
 
     /// What all replicas may save of the reply.
@@ -88,6 +108,7 @@ impl Allowance {
             moved_bytes: 0,
             reply,
             reply_room,
+            inline_room: ENTRY_ROOM,
             bytes,
         }
     }
@@ -101,6 +122,13 @@ impl Allowance {
         }
     }
 
+    /// Counts a reply that was built in memory, and that could have been pinned.
+    #[inline]
+    pub(crate) fn spend_room(&mut self, bytes: usize) {
+        let room = self.reply.saved_room.as_mut().unwrap_or(&mut self.inline_room);
+        *room = room.saturating_sub(bytes);
+    }
+
     #[inline]
     pub(crate) const fn is_full(self) -> bool {
         self.reply_room == 0
@@ -110,12 +138,11 @@ impl Allowance {
     #[inline]
     pub(crate) fn reply_bytes_max(self, usual: usize) -> usize {
         if self.reply.is_rerun {
-            LOGGED_REPLY_BYTES_MAX
-        } else if self.is_scaled_down && self.rules >= Rules::RecentRemovals {
-            SCALED_REPLY_BYTES_MAX
-        } else {
-            usual
+            return LOGGED_REPLY_BYTES_MAX;
         }
+        let is_scaled_down = self.is_scaled_down && self.rules >= Rules::RecentRemovals;
+        let bytes_max = if is_scaled_down { SCALED_REPLY_BYTES_MAX } else { usual };
+        bytes_max.min(self.reply.inline_bytes_max.unwrap_or(usize::MAX))
     }
 
     pub(crate) const fn bytes(self) -> usize {

@@ -69,7 +69,7 @@ pub use self::keyspace::{Collection, Direction, Keyspace, MAPS_MAX, Map};
 pub use self::op::Blocking;
 pub use self::op::{Args, KeySpec, Op, Run};
 pub use self::output::{Group, Output, Token, take_short_bulk, take_token, tokens};
-pub(crate) use self::output::{bulk_reply, refusal};
+pub(crate) use self::output::{begin_bulk, bulk_reply, refusal};
 #[doc(hidden)]
 pub use self::page_copy::{CopiedRecord, PageCopy};
 pub use self::pages::is_reserved;

@@ -4,6 +4,8 @@
 //! A command whose reply is too large has changed nothing, and runs again with the limit
 //! [`crate::limits::LOGGED_REPLY_BYTES_MAX`]. Only the replica that answers the client builds such
 //! a reply, so no replica saves it, and a replay needs no memory for it.
+//!
+//! From [`Rules::Level12`] that replica builds it only if it cannot be [pinned](crate::pinned).
 
 use crate::batch::Rules;
 use crate::execution::Execution;

@@ -76,11 +76,14 @@ pub mod opcode;
 mod options;
 pub mod overlay;
 mod patched;
+#[doc(hidden)]
+pub mod pinned;
 pub mod planted;
 mod properties;
 #[doc(hidden)]
 pub mod remap;
 pub mod reply;
+mod reply_pins;
 pub mod restore;
 #[doc(hidden)]
 pub mod rollout;

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
 use crate::collections::{
-    Done, Failure, Keyspace, PIECE_BYTES, Token, refusal, take_token, transact, with_content,
+    Done, Failure, Keyspace, PIECE_BYTES, Token, begin_bulk, refusal, take_token, transact,
+    with_content,
 };
 use crate::command::Command;
-use crate::limits::{BATCH_BYTES_MAX, STRING_BYTES_MAX};
+use crate::limits::{BATCH_BYTES_MAX, LOGGED_REPLY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::opcode::Records;
 use crate::reply::{Reply, ReplyError};
 use crate::types::strings::{StringCommand, offsets};
@@ -42,7 +43,56 @@ pub enum Piece {
 /// Takes the next piece, if there is one yet. Returns false once the client has gone.
 pub type Sink = Arc<dyn Fn(Option<Piece>) -> bool + Send + Sync>;
 
+/// Puts the pieces of a reply together again.
+#[derive(Debug, Default)]
+pub struct Assembly {
+    bytes: Vec<u8>,
+    /// The reply is a string that fits [`Reply::Value`], instead of tokens.
+    is_value: bool,
+}
+
+impl Assembly {
+    /// Takes the next piece. After the last one it returns the reply, and begins another.
+    pub fn push(&mut self, piece: Piece) -> Option<Reply> {
+        match piece {
+            Piece::Tokens(bytes) | Piece::Text(bytes) => self.bytes.extend_from_slice(&bytes),
+            Piece::Length(length) if self.bytes.is_empty() && length <= VALUE_BYTES_MAX as u64 => {
+                self.is_value = true;
+            }
+            Piece::Length(length) => begin_bulk(&mut self.bytes, length),
+            Piece::Last(last) => return Some(core::mem::take(self).end(last)),
+            Piece::Failed(reply) => {
+                *self = Self::default();
+                return Some(reply);
+            }
+        }
+        None
+    }
+
+    /// The bytes so far.
+    #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn end(mut self, last: Reply) -> Reply {
+        match last {
+            _ if self.is_value => return Reply::Value(Some(self.bytes.into())),
+            whole if self.bytes.is_empty() => return whole,
+            Reply::Output(tokens) => self.bytes.extend_from_slice(&tokens),
+            _ => {}
+        }
+        Reply::Output(self.bytes.into())
+    }
+}
+
 impl Piece {
+    /// Whether it ends its reply.
+    #[must_use]
+    pub const fn is_last(&self) -> bool {
+        matches!(self, Self::Last(_) | Self::Failed(_))
+    }
+
     /// Appends the binary form.
     pub fn encode(&self, buf: &mut BytesMut) {
         buf.put_u8(match self {
@@ -92,16 +142,40 @@ pub fn read<R: Records + ?Sized>(
     records: &mut R,
     sink: &Sink,
 ) -> Result<bool, R::Error> {
+    if !command.is_read() || command.reads_unnamed_keys() {
+        return Ok(sink(Some(Piece::Failed(Reply::Error(ReplyError::AnswerTooLarge)))));
+    }
+    run(command, records, sink, STRING_BYTES_MAX)
+}
+
+/// The same for the command of a [pinned reply](crate::pinned). Its writes are discarded.
+///
+/// # Errors
+///
+/// As [`read`].
+pub fn repeat<R: Records + ?Sized>(
+    command: &Command<'_>,
+    records: &mut R,
+    sink: &Sink,
+) -> Result<bool, R::Error> {
+    run(command, records, sink, LOGGED_REPLY_BYTES_MAX)
+}
+
+/// `repeated_bytes_max` limits the reply of a command that can repeat an element.
+fn run<R: Records + ?Sized>(
+    command: &Command<'_>,
+    records: &mut R,
+    sink: &Sink,
+    repeated_bytes_max: usize,
+) -> Result<bool, R::Error> {
     let range = match *command {
         Command::Get { key } => Some((key, 0, -1)),
         Command::String(StringCommand::Range { key, start, end }) => Some((key, start, end)),
         _ => None,
     };
-    let outcome = if !command.is_read() || command.reads_unnamed_keys() {
-        Err(Failure::Reply(ReplyError::AnswerTooLarge))
-    } else if let Command::Call(call) = command {
+    let outcome = if let Command::Call(call) = command {
         let bytes_max = match call.op().is_random || call.args().len() > UNREPEATED_ARGUMENTS_MAX {
-            true => STRING_BYTES_MAX,
+            true => repeated_bytes_max,
             false => usize::try_from(STREAMED_BYTES_MAX).unwrap_or(usize::MAX),
         };
         let shared = Arc::clone(sink);

@@ -12,6 +12,7 @@ pub use crate::edits::{Patch, Splice};
 use crate::effects::Effect;
 use crate::listing::{ListPage, ListQuery};
 use crate::lock::Passed;
+use crate::reply_pins::ReplyPins;
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::value::Meta;
@@ -357,6 +358,12 @@ pub trait Table {
     #[doc(hidden)]
     fn output_bytes_max(&self) -> usize {
         crate::limits::OUTPUT_BYTES_MAX
+    }
+
+    /// `None` if large replies must be built in memory. Internal.
+    #[doc(hidden)]
+    fn reply_pins(&self) -> Option<&dyn ReplyPins> {
+        None
     }
 
     /// Mixed into the ids of new collections. Only a table that does not know the version floors,

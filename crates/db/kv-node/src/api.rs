@@ -10,6 +10,7 @@ pub(crate) mod database;
 mod leased_reads;
 mod local_reads;
 pub(crate) mod monitor;
+mod pinned_replies;
 mod pipeline;
 mod problems;
 mod reads;
@@ -41,6 +42,8 @@ pub use group_core::{Freshness, ReadSet};
 pub use leased_reads::LeasedReads;
 pub use local_reads::LocalReads;
 pub use monitor::{GroupStatus, Monitor, NodeReport};
+#[doc(hidden)]
+pub use pinned_replies::PinnedReplies;
 #[doc(hidden)]
 pub use pipeline::Pipeline;
 #[doc(hidden)]

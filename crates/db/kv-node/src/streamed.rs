@@ -1,22 +1,25 @@
-//! Streams the replies to reads from a pinned view of one replica, on this node or a peer.
+//! Streams replies from pins, on this node or a peer.
 //!
-//! A peer is asked in a [`PeerSession`]. The first item names the group, and a chunk has the
-//! reads. The peer confirms its pin with an empty chunk, and answers each further chunk with pieces.
+//! A peer is asked in a [`PeerSession`]. For reads, the first item names the group, and a chunk has
+//! the reads, which the peer pins. For logged commands, which have their pins already, a chunk has
+//! the ids of those. The peer confirms with an empty chunk, and answers each further chunk with
+//! pieces. A piece that exceeds an item continues in the next chunk.
 
 use core::time::Duration;
 use std::sync::Arc;
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use engine::{Engine, PinnedView, ReadView};
 use group_core::{Freshness, ReadSet};
-use kv_core::Batch;
 use kv_core::streamed::{self, Piece, Sink};
+use kv_core::{Batch, DecodeError, Reply, ReplyError};
 use stdx::{GroupId, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::node::handle::ReplicaHandle;
-use crate::transport::frame::{FrameError, Kind, take_u64};
+use crate::node::shared::Shared;
+use crate::transport::frame::{FrameError, HEADER_BYTES, ITEM_BYTES_MAX, Kind, take_u64};
 use crate::transport::peers::Transport;
 use crate::transport::session::{Connection, PeerSession, SessionError};
 
@@ -29,14 +32,19 @@ const CHUNK_BYTES_AIM: usize = 1 << 20;
 /// How long a read waits for one of a replica's threads.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The pieces of the replies of one group, in order. Dropping it ends the read.
-pub(crate) enum GroupStream {
+/// Ends the reply of a logged command whose pin is gone. The next replies still follow.
+pub(crate) const LOST: Piece = Piece::Failed(Reply::Error(ReplyError::Undecided));
+
+type Sender = mpsc::Sender<Result<Piece, String>>;
+
+/// The pieces of some replies from one node, in order. Dropping it releases their pins.
+pub(crate) enum PieceStream {
     Local(mpsc::Receiver<Result<Piece, String>>),
     /// With the rest of the last chunk.
     Remote(Box<PeerSession>, Bytes),
 }
 
-impl GroupStream {
+impl PieceStream {
     /// Returns once the keys are pinned at this node's replica.
     pub(crate) async fn local(
         handle: &ReplicaHandle,
@@ -52,14 +60,11 @@ impl GroupStream {
         let engine = Arc::clone(&handle.replica.engine);
         let pinning = handle.replica.read(move |view| (pin(engine, view, &reads), reads));
         let (pinned, reads) = pinning.await;
-        let (pinned, (sender, pieces)) = (pinned?, mpsc::channel(PIECES_MAX));
-        // It waits for the client, and so must not occupy one of the runtime's blocking threads.
-        let thread = std::thread::Builder::new().name("large-reply".to_owned());
-        let spawned = thread.spawn(move || {
-            produce(&reads, pinned, &sender);
+        let pinned = pinned?;
+        Self::spawn(move |sender| {
+            produce(&reads, pinned, sender);
             drop(turn);
-        });
-        spawned.map(|_| Self::Local(pieces)).map_err(text)
+        })
     }
 
     /// The same at a peer.
@@ -76,15 +81,56 @@ impl GroupStream {
         Ok(Self::Remote(peer, chunk))
     }
 
+    /// Claims the pins of logged commands on this node. Fails if it has none of them.
+    ///
+    /// Unlike a read, this takes no permit: the commands have run, and must not be refused. A
+    /// connection has one claim at a time.
+    pub(crate) fn claim_local(node: &Shared, ids: &[u64]) -> Result<Self, String> {
+        let replicas = node.replicas.all();
+        let claim =
+            |id: &u64| replicas.iter().find_map(|it| it.unclaimed.as_ref()?.claim(&it.engine, *id));
+        let claimed: Vec<_> = ids.iter().map(claim).collect();
+        if claimed.iter().all(Option::is_none) {
+            return Err(format!("{} does not have its pin", node.identity.node));
+        }
+        Self::spawn(move |sender| repeat(claimed, &sink(sender)))
+    }
+
+    /// The same at a peer.
+    pub(crate) async fn claim_remote(
+        transport: &Transport,
+        node: NodeId,
+        ids: &[u64],
+    ) -> Result<Self, String> {
+        let opened = PeerSession::open(transport, node, Kind::Claim, |_| {}).await;
+        let mut peer = Box::new(opened.map_err(text)?);
+        let request: Vec<_> = ids.iter().flat_map(|id| id.to_le_bytes()).collect();
+        let chunk = peer.ask(&request).await.map_err(text)?;
+        Ok(Self::Remote(peer, chunk))
+    }
+
+    /// The producer waits for the client, and so must not occupy a blocking thread of the runtime.
+    fn spawn(producer: impl FnOnce(&Sender) + Send + 'static) -> Result<Self, String> {
+        let (sender, pieces) = mpsc::channel(PIECES_MAX);
+        let thread = std::thread::Builder::new().name("large-reply".to_owned());
+        thread.spawn(move || producer(&sender)).map(|_| Self::Local(pieces)).map_err(text)
+    }
+
     pub(crate) async fn next(&mut self) -> Result<Piece, String> {
         match self {
             Self::Local(pieces) => pieces.recv().await.ok_or("the read has ended early")?,
-            Self::Remote(peer, chunk) => {
-                if chunk.is_empty() {
-                    *chunk = peer.ask(&[]).await.map_err(text)?;
+            Self::Remote(peer, chunk) => loop {
+                let mut rest = chunk.clone();
+                match Piece::decode(&mut rest) {
+                    Err(DecodeError::Truncated { .. }) => {}
+                    piece => {
+                        *chunk = rest;
+                        return piece.map_err(text);
+                    }
                 }
-                Piece::decode(chunk).map_err(text)
-            }
+                let more = peer.ask(&[]).await.map_err(text)?;
+                *chunk = if chunk.is_empty() { more } else { [&chunk[..], &more].concat().into() };
+            },
         }
     }
 }
@@ -98,12 +144,16 @@ fn pin(engine: Arc<dyn Engine>, view: &ReadView<'_>, reads: &Batch) -> Result<Pi
     PinnedView::new(engine, view, &keys).map_err(text)
 }
 
-fn produce(reads: &Batch, mut pinned: PinnedView, sender: &mpsc::Sender<Result<Piece, String>>) {
+fn sink(sender: &Sender) -> Sink {
     let pieces = sender.clone();
-    let sink: Sink = Arc::new(move |piece| match piece {
+    Arc::new(move |piece| match piece {
         Some(piece) => pieces.blocking_send(Ok(piece)).is_ok(),
         None => !pieces.is_closed(),
-    });
+    })
+}
+
+fn produce(reads: &Batch, mut pinned: PinnedView, sender: &Sender) {
+    let sink = sink(sender);
     for (read, _) in reads.each() {
         match streamed::read(&read, &mut pinned, &sink) {
             Ok(true) => {}
@@ -114,7 +164,37 @@ fn produce(reads: &Batch, mut pinned: PinnedView, sender: &mpsc::Sender<Result<P
     }
 }
 
-/// Serves a peer until it disconnects.
+/// Repeats logged commands, and releases each pin after its reply.
+fn repeat(claimed: Vec<Option<(Batch, PinnedView)>>, sink: &Sink) {
+    for claim in claimed {
+        let repeated = claim.and_then(|(batch, mut pinned)| {
+            let outcome = streamed::repeat(&batch.each().next()?.0, &mut pinned, sink);
+            outcome.inspect_err(|error| tracing::warn!("a large reply is lost: {error}")).ok()
+        });
+        if !repeated.unwrap_or_else(|| sink(Some(LOST))) {
+            return;
+        }
+    }
+}
+
+/// Serves the claim of a peer until it disconnects.
+pub(crate) async fn answer_claim(
+    home: &ReplicaHandle,
+    hello: Bytes,
+    connection: Connection,
+) -> Result<(), FrameError> {
+    let mut peer = PeerSession::accept(&home.transport, hello, connection).await?;
+    let serving = async {
+        let mut request = peer.receive().await?;
+        let ids: Vec<_> = core::iter::from_fn(|| request.try_get_u64_le().ok()).collect();
+        let stream = PieceStream::claim_local(home.node(), &ids).map_err(SessionError::Refused)?;
+        send_pieces(stream, &mut peer).await
+    };
+    let outcome = serving.await;
+    peer.close(outcome).await
+}
+
+/// Serves the reads of a peer until it disconnects.
 pub(crate) async fn answer_read(
     home: &ReplicaHandle,
     mut body: Bytes,
@@ -133,14 +213,17 @@ async fn serve(
 ) -> Result<(), SessionError> {
     let reads = Batch::decode(peer.receive().await?).map_err(SessionError::refused)?;
     let replica = home.near(group).ok_or_else(|| SessionError::refused("the group has moved"))?;
-    let opened = GroupStream::local(&replica, reads, Freshness::Linearizable).await;
-    let (mut stream, mut chunk) = (opened.map_err(SessionError::Refused)?, BytesMut::new());
+    let opened = PieceStream::local(&replica, reads, Freshness::Linearizable).await;
+    send_pieces(opened.map_err(SessionError::Refused)?, peer).await
+}
+
+async fn send_pieces(mut stream: PieceStream, peer: &mut PeerSession) -> Result<(), SessionError> {
+    let mut chunk = BytesMut::new();
     loop {
-        peer.ask(&chunk).await?;
-        chunk.clear();
+        peer.ask(&chunk.split_to(chunk.len().min(ITEM_BYTES_MAX - HEADER_BYTES))).await?;
         while chunk.is_empty()
             || chunk.len() < CHUNK_BYTES_AIM
-                && matches!(&stream, GroupStream::Local(pieces) if !pieces.is_empty())
+                && matches!(&stream, PieceStream::Local(pieces) if !pieces.is_empty())
         {
             stream.next().await.map_err(SessionError::Refused)?.encode(&mut chunk);
         }

@@ -14,6 +14,7 @@ mod backlog;
 mod batch;
 mod blocking;
 mod cold;
+mod compat;
 mod database;
 mod dump;
 mod exec;
@@ -26,11 +27,9 @@ mod observe;
 mod once;
 mod optimistic;
 mod output;
-mod overflow;
 mod push;
 mod reads;
 mod redirect;
-mod reruns;
 mod run;
 pub(super) mod slots;
 mod socket;
@@ -46,7 +45,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use kv_commands::{
     Command, Control, Flags, Handler, ListingHandler, Lookup, Read, Role, Shape, unknown,
 };
@@ -59,7 +58,7 @@ use resp::{Decoder, Encoder, Protocol, Request};
 use self::auth::{Auth, Denial, admit};
 use self::batch::Budget;
 use self::large_put::LargePut;
-use self::output::{Output, Streamed};
+use self::output::Output;
 use super::clients::Client;
 use super::denials::Origin;
 use super::error::{CommandError, check_lengths, not_upgraded};
@@ -92,7 +91,8 @@ enum Next {
     Execute,
     /// The next reads may need records from disk.
     Fetch(Batch),
-    /// The executor should run the last write, at this offset of the input, if this read is large.
+    /// Below feature level 12: the executor should run the last write, at this offset of the
+    /// input, if this read is large.
     Estimate(usize, Batch),
     /// Large replies must be streamed.
     Stream,
@@ -326,7 +326,7 @@ impl Connection {
                 let result = write(&request, &mut self.batch);
                 consume_write(self, command, bytes, result);
                 let write = self.batch.bytes().get(offset..).filter(|_| gets_string)?;
-                let read = overflow::candidates(self.frontend.handle.database(), write)?;
+                let read = compat::candidates(self.frontend.handle.database(), write)?;
                 Some(Next::Estimate(at, read))
             }
             _ => self.dispatch(command),
@@ -477,7 +477,7 @@ fn has_large_request(connection: &Connection) -> bool {
 async fn run_transaction(connection: &mut Connection) {
     let (began, before) = (Instant::now(), connection.output.bytes());
     connection.execute_transaction().await;
-    observe::replied_to_segment(connection, connection.output.bytes().saturating_sub(before));
+    observe::replied_to_exec(connection, connection.output.bytes().saturating_sub(before));
     let exec = connection.client.last_command.load(Ordering::Relaxed);
     let spent = began.elapsed();
     connection.frontend.stats.thread(connection.thread).spend(exec, spent);
@@ -502,20 +502,6 @@ fn consume_write(
         }
         Err(error) => connection.refuse(error),
     }
-}
-
-/// See [`Next::Estimate`].
-async fn divert_if_large(connection: &mut Connection, at: usize, read: Batch) {
-    if !overflow::is_likely(connection.frontend.handle.database(), &read).await {
-        return;
-    }
-    connection.mark();
-    connection.pending.pop();
-    let all = core::mem::take(&mut connection.batch);
-    all.each().take(all.len() - 1).for_each(|(_, it)| connection.batch.push_encoded(it));
-    connection.execute().await;
-    let request = Bytes::copy_from_slice(&connection.input[at..connection.done]);
-    connection.output.stream(Streamed::Write(request));
 }
 
 /// Answers `SYNC`, which is a connection's last request.

@@ -156,7 +156,8 @@ impl Frontend {
         outcome.await.map_err(|_| CommandError::UNKNOWN)?
     }
 
-    /// Runs a batch of one command, whichever groups its keys are in.
+    /// Runs a batch of one command, whichever groups its keys are in. The reply may contain
+    /// handles of [pinned ones](kv_core::pinned).
     pub(crate) async fn execute_alone(
         self: &Arc<Self>,
         batch: Batch,

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use kv_core::pinned::Handle;
 use kv_core::{Batch, Command, Deadline, Expiry, Reply};
 
 /// The bytes of keys whose changes are awaited. Further writes cancel nothing.
@@ -122,6 +123,7 @@ fn for_each_changed<'a>(command: &Command<'a>, reply: &Reply, visit: &mut dyn Fn
         | (Command::Increment { .. }, Reply::Integer(_))
         | (Command::IncrementFloat { .. }, Reply::Float(_))
         | (Command::GetDelete { .. }, Reply::Value(Some(_))) => true,
+        (Command::GetDelete { .. }, reply) => Handle::of(reply).is_some(),
         (Command::Append { value, .. }, Reply::Integer(_)) => !value.is_empty(),
         (Command::Delete { .. }, Reply::Integer(count)) => {
             usize::try_from(*count) == Ok(keys.len())

@@ -1,6 +1,7 @@
 //! The idempotency keys of one connection's pops.
 
-use kv_core::{Batch, Command, Condition, Once, RequestName, hash_slot};
+use kv_core::pinned::no_op;
+use kv_core::{Batch, Command, Once, RequestName, hash_slot};
 
 /// The time for which the reply of a pop is saved. It must exceed the time for which the pop is
 /// repeated.
@@ -43,10 +44,8 @@ impl PopSession {
     /// Large replies would otherwise fill the group's limit. The request may be lost, or overtaken by
     /// the next pop.
     pub fn release(&mut self, key: &[u8], reply_bytes: usize) -> Option<Batch> {
-        // No key has this version, so nothing is deleted.
-        let condition = Condition::IfVersion(u64::MAX);
         (reply_bytes >= RELEASED_BYTES_MIN && self.slot == Some(hash_slot(key)))
-            .then(|| self.wrap(Command::DeleteIf { key, condition }, String::new))
+            .then(|| self.wrap(no_op(key), String::new))
     }
 
     /// Begins a new session, because the latest pop has an unknown outcome. A copy of that pop may

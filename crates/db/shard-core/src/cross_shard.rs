@@ -125,6 +125,12 @@ pub trait Coordinator: Sync {
         None
     }
 
+    /// Whether every group [pins](kv_core::pinned) large replies. Internal.
+    #[doc(hidden)]
+    fn pins_replies(&self) -> bool {
+        false
+    }
+
     /// A globally unique id.
     fn unique(&self) -> [u8; 16];
 

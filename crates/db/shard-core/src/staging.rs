@@ -69,6 +69,11 @@ async fn retry<C: Coordinator>(
 ) -> Option<Result<Reply, C::Error>> {
     let (terms, command) = Terms::of(command, tail.is_some());
     let footprint = Footprint::of(command, tail)?;
+    let earlier = match terms.recall(coordinator).await {
+        Ok(earlier) => earlier,
+        Err(abort) => return Some(abort),
+    };
+    let terms = terms.with_earlier(earlier.as_ref());
     let (mut backoff, mut attempts) = (coordinator.patience(), 0);
     loop {
         let session = Session::new(coordinator, limits, terms, &footprint, attempts)?;
@@ -136,6 +141,7 @@ async fn upload<C: Coordinator>(
         // A retry must not find the saved reply, in this key's slot, before the change is visible.
         _ => session.compare(command.first_key().map(Compare::anchor).as_slice()).await?,
     };
+    session.end_if_repeated().await?;
     if !succeeded && command.foreseen().is_some() {
         return Err(Ok(CONFLICT));
     }

@@ -18,6 +18,7 @@ mod halt;
 mod listing;
 mod model;
 mod moving;
+mod pins;
 mod readers;
 mod redis;
 mod remap;

@@ -5,6 +5,7 @@ use crate::database::Counts;
 use crate::effects::Effect;
 use crate::listing::{ListPage, ListQuery};
 use crate::lock::Passed;
+use crate::reply_pins::ReplyPins;
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
 use crate::table::{KeyRange, Patch, Record, Splice, Table, Uncached};
@@ -241,6 +242,11 @@ impl<T: Table> Table for Recorded<'_, T> {
             self.changes.expire(T::bytes(key), T::slot(key), version);
         }
         Ok(removed)
+    }
+
+    #[inline]
+    fn reply_pins(&self) -> Option<&dyn ReplyPins> {
+        self.table.reply_pins()
     }
 
     fn id_salt(&self) -> u64 {

@@ -346,6 +346,12 @@ pub(crate) fn bulk_reply(
     out.check().map(|()| out.finish())
 }
 
+/// Appends what precedes the text of a bulk string.
+pub(crate) fn begin_bulk(tokens: &mut Vec<u8>, length: u64) {
+    tokens.push(BULK);
+    put_varint(tokens, length);
+}
+
 /// The reply of a command that has failed.
 pub(crate) fn refusal(failure: Failure) -> Reply {
     let mut out = Output::new(true);

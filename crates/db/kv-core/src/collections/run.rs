@@ -12,8 +12,9 @@ use super::output::{Output, refusal};
 use super::{Call, Keyspace, is_reserved};
 use crate::command::Command;
 use crate::execution::Execution;
-use crate::large_reply::rerun;
+use crate::limits::OUTPUT_BYTES_MAX;
 use crate::opcode::Effect;
+use crate::pinned::{execute_large, inline_bytes_max};
 use crate::reply::{Reply, ReplyError};
 use crate::table::Table;
 
@@ -97,8 +98,10 @@ impl<T: Table> Execution<'_, T> {
         mut replies: Option<&mut Vec<Reply>>,
     ) -> Result<usize, T::Error> {
         let (mut count, mut is_interrupted, mut allowance) = (0, false, *self.allowance);
+        let bytes_max = inline_bytes_max(self, &commands[0]).filter(|_| replies.is_some());
         let outcome = transact(self, &mut |keyspace| {
-            let mut out = Output::new(replies.is_some());
+            let mut out =
+                Output::new(replies.is_some()).limited(bytes_max.unwrap_or(OUTPUT_BYTES_MAX));
             let commands = look_ahead(keyspace, commands).unwrap_or(commands);
             for call in commands.iter().filter_map(as_call) {
                 let done = call.run(keyspace, &mut out);
@@ -126,11 +129,8 @@ impl<T: Table> Execution<'_, T> {
                 writes.apply(self)?;
             }
             (Err(_), _) if is_interrupted => self.apply_buffered(&commands[..count], None)?,
-            (Err(Failure::Reply(ReplyError::AnswerTooLarge)), replies)
-                if count == 0
-                    && let Some(call) = as_call(&commands[0]) =>
-            {
-                let reply = rerun(self, false, |it| call.execute(it))?;
+            (Err(Failure::Reply(ReplyError::AnswerTooLarge)), replies) if count == 0 => {
+                let reply = execute_large(self, &commands[0])?;
                 if let Some(replies) = replies {
                     replies.push(reply);
                 }

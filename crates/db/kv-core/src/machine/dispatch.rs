@@ -3,10 +3,9 @@
 use crate::collections::is_reserved;
 use crate::command::Command;
 use crate::execution::Execution;
-use crate::large_reply::rerun;
+use crate::pinned;
 use crate::reply::{Reply, ReplyError};
 use crate::table::Table;
-use crate::types;
 use crate::types::databases::settle;
 use crate::versions::Versions;
 
@@ -52,12 +51,7 @@ impl<T: Table> Execution<'_, T> {
             data => {
                 self.allowance.hides_expired =
                     self.allowance.has_backlog && data.reads_unnamed_keys();
-                let reply = match types::execute(data, &mut self) {
-                    Ok(Reply::Error(ReplyError::AnswerTooLarge)) => {
-                        rerun(&mut self, data.is_read(), |it| types::execute(data, it))
-                    }
-                    reply => reply,
-                };
+                let reply = pinned::execute(&mut self, data);
                 self.allowance.hides_expired = false;
                 reply
             }

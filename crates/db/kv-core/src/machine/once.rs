@@ -9,6 +9,7 @@ use crate::limits::{
     ANSWER_KEPT_BYTES_MAX, ANSWERS_BYTES_MAX, ANSWERS_MAX, POP_REPLY_KEPT_BYTES_MAX,
 };
 use crate::once::{Once, RequestName, answer_key};
+use crate::pinned::{Handle, SAVED_ROOM};
 use crate::planted::planted;
 use crate::reply::{Reply, ReplyError};
 use crate::slot::hash_slot;
@@ -33,10 +34,16 @@ impl<T: Table> Execution<'_, T> {
         } else {
             answer_key(slot, name.bytes)
         };
-        if let Some(known) = self.answers().known(&key, name.sequence)? {
-            return Ok(known);
-        }
         let is_session = name.sequence > 0 && self.allowance.rules >= Rules::BoundedGrowth;
+        // The reply of a pop is the only copy of its elements. If it is too long to be saved, every
+        // replica pins it, so that it outlives the leader.
+        let is_pop = is_session && matches!(command, Command::Call(_));
+        let can_pin = self.allowance.rules >= Rules::Level12 && self.table.reply_pins().is_some();
+        let shared_id = (is_pop && can_pin).then(|| Handle::shared_id(name.bytes, name.sequence));
+        if let Some(known) = self.answers().known(&key, name.sequence)? {
+            let id = shared_id.filter(|_| known == Reply::Error(ReplyError::AnswerNotKept));
+            return Ok(id.map_or(known, |id| Handle { node: None, id, is_write: true }.reply()));
+        }
         // A few bytes replace the session's reply, which is how a full group gets room again.
         let releases = is_session
             && matches!(command, Command::DeleteIf { .. })
@@ -44,11 +51,15 @@ impl<T: Table> Execution<'_, T> {
         if !self.answers().make_room(slot, *name)? && !releases {
             return Ok(Reply::Error(ReplyError::TooManyAnswers));
         }
+        if releases && let Some(pins) = self.table.reply_pins() {
+            pins.unpin(Handle::shared_id(name.bytes, name.sequence - 1));
+        }
         // Every replica saves the reply, so each must compute it.
+        let room = if is_pop { POP_REPLY_KEPT_BYTES_MAX } else { SAVED_ROOM };
+        (self.allowance.reply.saved_room, self.allowance.reply.shared_id) = (Some(room), shared_id);
         let reply = self.run_part(command, true)?;
         let saved = self.allowance.reply.saved(&reply);
         // Below level 12, `Clear` has removed the other saved replies; its own is kept.
-        let is_pop = is_session && matches!(command, Command::Call(_));
         if is_pop && saved.payload_bytes() <= POP_REPLY_KEPT_BYTES_MAX {
             self.answers()
                 .keep_encoded(&key, name.sequence, name.keep_ms, |kept| saved.encode(kept))?;

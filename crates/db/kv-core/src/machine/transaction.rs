@@ -5,6 +5,7 @@ use crate::command::Command;
 use crate::execution::Execution;
 use crate::limits::{ANSWER_BYTES_MAX, LOGGED_REPLY_BYTES_MAX};
 use crate::listing::MATCHED_KEY_BYTES;
+use crate::pinned::inline_bytes_max;
 use crate::planted::planted;
 use crate::reply::{Reply, ReplyError, TransactionReply};
 use crate::table::Table;
@@ -30,7 +31,10 @@ impl<T: Table> Execution<'_, T> {
                 && (command.first_key().is_some()
                     || is_keys
                     || matches!(command, Command::List(_)));
-            let reply = if is_read && bytes_left == 0 {
+            // Its reply takes little memory, or else it is pinned.
+            let is_bounded =
+                self.table.reply_pins().is_some() && inline_bytes_max(&self, command).is_some();
+            let reply = if is_read && bytes_left == 0 && !is_bounded {
                 // Not every replica skips it. On the others, a listing ends a remap.
                 settle::before(&mut self, command)?;
                 Reply::Error(ReplyError::AnswerTooLarge)
@@ -47,7 +51,10 @@ impl<T: Table> Execution<'_, T> {
                 Reply::Listing(page) if is_keys => page.items.len(),
                 _ => 0,
             };
-            let bytes = reply.payload_bytes() + matched * MATCHED_KEY_BYTES;
+            let bytes = match is_bounded {
+                true => 0,
+                false => reply.payload_bytes() + matched * MATCHED_KEY_BYTES,
+            };
             if bytes > bytes_left {
                 bytes_left = 0;
                 // A write that has run must not look refused.

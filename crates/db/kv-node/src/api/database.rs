@@ -10,6 +10,7 @@ use kv_core::timekeeper::ASTRAY_MS;
 use kv_core::{Batch, Command, ListQuery, Reply};
 use stdx::{GroupId, LogIndex};
 
+use super::pinned_replies::PinnedReplies;
 use super::staging::Staging;
 use crate::clock;
 use crate::config::LogFormat;
@@ -32,11 +33,14 @@ pub const ANSWER_KEPT: Duration = Duration::from_secs(600);
 pub struct Database {
     pub(crate) home: ReplicaHandle,
     pub(super) router: Router,
+    /// For pipelines that write: see [`Router::logs_large_reads`].
+    pub(super) pipeline_router: Router,
 }
 
 impl From<&ReplicaHandle> for Database {
     fn from(home: &ReplicaHandle) -> Self {
-        Self { home: home.clone(), router: Router::new(home) }
+        let router = Router::new(home);
+        Self { home: home.clone(), pipeline_router: router.clone().logging_large_reads(), router }
     }
 }
 
@@ -62,23 +66,34 @@ impl Database {
         batch: Batch,
         order: Order,
     ) -> Result<Vec<Reply>, ExecuteError> {
+        let replies = self.execute_pinned(&self.router, batch, order).await?;
+        Ok(PinnedReplies::collect(self, replies).await)
+    }
+
+    /// As [`Self::execute_ordered`], but a large reply may be a [`kv_core::pinned::Handle`].
+    pub(super) async fn execute_pinned(
+        &self,
+        router: &Router,
+        batch: Batch,
+        order: Order,
+    ) -> Result<Vec<Reply>, ExecuteError> {
         if Staging(self).is_needed_by(&batch) {
             return Staging(self).execute(batch.into()).await;
         }
         self.home.node().push.eviction.count_write(batch.bytes().len());
         if self.home.node().shards.is_routed() || batch.is_foreseen() {
-            return self.router.execute_anywhere(batch, order).await;
+            return router.execute_anywhere(batch, order).await;
         }
         // Only a leader with a lease knows for certain that the cluster is not sharded.
         if self.try_read().is_none()
             && !self.home.is_all_at_home(&batch).await.map_err(execute_error)?
         {
-            return self.router.execute_anywhere(batch, order).await;
+            return router.execute_anywhere(batch, order).await;
         }
         // Even there, a staged transaction may lock some keys before the batch is applied.
         let replies = self.home.execute_in_group(batch.clone()).await?;
         if replies.iter().any(is_moving) {
-            return self.router.execute_moved(&batch, replies, order).await;
+            return router.execute_moved(&batch, replies, order).await;
         }
         Ok(replies)
     }
@@ -274,7 +289,8 @@ impl Database {
     ///
     /// As [`Self::execute`].
     pub async fn ask(&self, group: GroupId, batch: Batch) -> Result<Vec<Reply>, ExecuteError> {
-        self.router.groups().ask(group, batch).await
+        let replies = self.router.groups().ask(group, batch).await?;
+        Ok(PinnedReplies::collect(self, replies).await)
     }
 
     /// Whether the keys are in several groups. [`Self::view`] then has only some of them.

@@ -1,4 +1,4 @@
-//! A client's pipeline on a full disk: its commands are admitted one by one, as in Redis.
+//! Runs a client's pipeline. On a full disk its commands are admitted one by one, as in Redis.
 
 use kv_core::{Batch, Reply, ReplyError};
 use listen::Boxed;
@@ -6,6 +6,7 @@ use shard_core::{Order, safe_to_retry};
 
 use super::Database;
 use crate::error::ExecuteError;
+use crate::shards::router::Router;
 
 type Outcome = Result<Vec<Reply>, ExecuteError>;
 
@@ -16,7 +17,8 @@ const REFUSED: Reply = Reply::Error(ReplyError::DiskFull);
 pub struct Pipeline<'a>(pub &'a Database);
 
 impl<'a> Pipeline<'a> {
-    /// As [`Database::execute_ordered`], but a full disk refuses only the commands that add data.
+    /// As [`Database::execute_ordered`], but a full disk refuses only the commands that add data,
+    /// and a large reply may be the handle of a [pinned one](super::PinnedReplies).
     ///
     /// # Errors
     ///
@@ -24,7 +26,7 @@ impl<'a> Pipeline<'a> {
     pub async fn execute(self, batch: Batch, order: Order) -> Outcome {
         let may_be_refused = batch.len() > 1 && self.0.home.node().full_disk.is_any_full();
         let kept = may_be_refused.then(|| batch.clone());
-        let outcome = self.0.execute_ordered(batch, order).await;
+        let outcome = self.0.execute_pinned(self.router_for(&batch), batch, order).await;
         match kept {
             Some(batch) => self.retry_without_additions(batch, outcome, order).await,
             None => outcome,
@@ -47,6 +49,12 @@ impl<'a> Pipeline<'a> {
         order == Order::PerKey && self.0.is_sharded()
     }
 
+    #[inline]
+    fn router_for(self, batch: &Batch) -> &'a Router {
+        let is_mixed = batch.len() > 1 && !batch.is_read_only();
+        if is_mixed { &self.0.pipeline_router } else { &self.0.router }
+    }
+
     fn retry_without_additions(
         self,
         batch: Batch,
@@ -63,7 +71,7 @@ impl<'a> Pipeline<'a> {
             if again.is_empty() {
                 return outcome;
             }
-            let answers = match self.0.execute_ordered(again, order).await {
+            let answers = match self.0.execute_pinned(self.router_for(&again), again, order).await {
                 Ok(answers) => answers,
                 Err(ExecuteError::Unknown) => {
                     vec![Reply::Error(ReplyError::Undecided); positions.len()]

@@ -14,7 +14,7 @@ use thiserror::Error;
 
 use crate::api::database::answer_batch;
 use crate::api::reply_size::room_after;
-use crate::api::{Database, Feature, LeasedReads, Staging};
+use crate::api::{Database, Feature, LeasedReads, PinnedReplies, Staging};
 use crate::error::{ExecuteError, ReadError};
 use crate::ids::HOME_GROUP;
 use crate::node::cold::{Fetching, is_cold};
@@ -251,7 +251,8 @@ impl<'a> Reads<'a> {
             return Ok((replies, true));
         }
         // Routing may be needed no longer, but the log cannot answer every read.
-        Ok((self.database.router.execute_anywhere(batch, Order::PerKey).await?, false))
+        let replies = self.database.router.execute_anywhere(batch, Order::PerKey).await?;
+        Ok((PinnedReplies::collect(self.database, replies).await, false))
     }
 }
 

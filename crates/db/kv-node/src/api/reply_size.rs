@@ -1,4 +1,6 @@
 //! Measures replies at a local replica, without building them or holding a view for long.
+//!
+//! Only a cluster below feature level 12 needs this, because it cannot pin a logged reply.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -18,11 +18,11 @@ use crate::features::level::Feature;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::check_size;
 use crate::shards::backoff::Backoff;
-use crate::streamed::{GroupStream, text};
+use crate::streamed::{PieceStream, text};
 
 /// The replies to some reads, all from one instant. Errors are texts for the client.
 pub struct ReplyStream {
-    groups: BTreeMap<GroupId, GroupStream>,
+    groups: BTreeMap<GroupId, PieceStream>,
     /// The group of each read that is not answered yet.
     order: VecDeque<GroupId>,
     /// The replies to the listings.
@@ -68,9 +68,13 @@ impl ReplyStream {
         })
     }
 
-    /// For tests: this node streams longer replies than this, from now on.
+    /// For tests: this node and its present replicas stream longer replies than this, from now on.
     pub fn scale_down(database: &Database, bytes: usize) {
-        database.home.node().shards.reply_bytes_max.get_or_init(|| bytes);
+        let node = database.home.node();
+        node.shards.reply_bytes_max.get_or_init(|| bytes);
+        for replica in node.replicas.all() {
+            replica.unclaimed.iter().for_each(|it| it.scale_down(bytes));
+        }
     }
 
     /// That size, or else the greatest number.
@@ -88,7 +92,7 @@ impl ReplyStream {
     pub async fn next_piece(&mut self) -> Result<Piece, String> {
         let stream = self.order.front().and_then(|group| self.groups.get_mut(group));
         let piece = stream.ok_or("all reads are answered")?.next().await?;
-        if matches!(piece, Piece::Last(_) | Piece::Failed(_)) {
+        if piece.is_last() {
             self.order.pop_front();
         }
         Ok(piece)
@@ -179,10 +183,10 @@ async fn open_group(
     (group, attempt): (GroupId, usize),
     reads: Batch,
     freshness: Freshness,
-) -> Result<GroupStream, String> {
+) -> Result<PieceStream, String> {
     let home = &database.home;
     if let Some(replica) = home.near(group).filter(|it| !it.is_left_behind()) {
-        return GroupStream::local(&replica, reads, freshness).await;
+        return PieceStream::local(&replica, reads, freshness).await;
     }
     if !database.supports(Feature::Level11) {
         return Err("it needs a replica on this node until every node is upgraded".to_owned());
@@ -197,5 +201,5 @@ async fn open_group(
     let live = home.transport.live_nodes();
     nodes.retain(|node| *node != home.node().identity.node && live.contains(node));
     let node = nodes.get(attempt % nodes.len().max(1)).ok_or("no replica is reachable")?;
-    GroupStream::remote(&home.transport, (*node, group), &reads).await
+    PieceStream::remote(&home.transport, (*node, group), &reads).await
 }

@@ -22,7 +22,8 @@ use crate::shards::router::Router;
 /// The interval at which [`ScriptLocks`] are renewed.
 const RENEWAL_PERIOD: Duration = Duration::from_secs(1);
 
-/// The reply of a transaction with a tail; `None` if it cannot be staged, and nothing ran.
+/// The reply of a transaction with a tail; `None` if it cannot be staged, and nothing ran. It may
+/// contain handles of [pinned replies](super::PinnedReplies).
 type Staged = Result<Option<Reply>, ExecuteError>;
 
 /// [`KeyLocks`] that are renewed in the background. If this is dropped, they time out. Internal.
@@ -147,7 +148,8 @@ impl<'a> Staging<'a> {
         self.coordinate(bytes, async move { Staging(&database).commit(None, &head, &*tail).await })
     }
 
-    /// As [`Database::execute`] for a caller that keeps the batch. A large one is not copied.
+    /// As [`Database::execute`] for a caller that keeps the batch. A large one is not copied. A
+    /// reply may be the handle of a [pinned one](super::PinnedReplies).
     ///
     /// # Errors
     ///
@@ -155,7 +157,9 @@ impl<'a> Staging<'a> {
     pub async fn execute_shared(self, batch: &Arc<Batch>) -> Outcome {
         match self.is_needed_by(batch) {
             true => self.execute(Arc::clone(batch)).await,
-            false => self.0.execute(Batch::clone(batch)).await,
+            false => {
+                self.0.execute_pinned(&self.0.router, Batch::clone(batch), Order::PerKey).await
+            }
         }
     }
 

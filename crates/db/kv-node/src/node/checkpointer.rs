@@ -200,6 +200,7 @@ impl CheckpointThread {
                     continue;
                 }
                 replica.engine.set_budget(shares.engine);
+                replica.unclaimed.iter().for_each(|it| it.expire(Instant::now()));
                 // One group at a time: each budget assumes that the other groups do not grow.
                 if !engine::is_warming_up() {
                     Arc::clone(&replica.engine).reload();

@@ -28,7 +28,7 @@ use crate::shards::controller_sync::replace;
 use crate::shards::follow::remote::answer_follow;
 use crate::shards::router::Router;
 use crate::shards::supply::remote::answer_fetch;
-use crate::streamed::answer_read;
+use crate::streamed::{answer_claim, answer_read};
 use crate::trace::Record;
 use crate::transport::enrolment::Enrolment;
 use crate::transport::frame::{FrameError, ItemReader, Kind};
@@ -218,6 +218,7 @@ impl Owner for PeerEndpoint {
             match first {
                 (Kind::Fetch, body) => answer_fetch(&home, body, (reader, writer)).await,
                 (Kind::Read, body) => answer_read(&home, body, (reader, writer)).await,
+                (Kind::Claim, body) => answer_claim(&home, body, (reader, writer)).await,
                 (Kind::Push, body) => bus::serve(&home, body, &mut reader, writer).await,
                 (Kind::Archive, body) => answer_archiver(&home, body, (reader, writer)).await,
                 (Kind::Verify, body) => answer_verify(&home, body, (reader, writer)).await,

@@ -4,7 +4,7 @@ use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use engine::{Engine, ReadView};
+use engine::{Engine, ReadView, UnclaimedReplies};
 use kv_core::{Batch, SystemRecords};
 use parking_lot::{Mutex, RwLock};
 use stdx::GroupId;
@@ -30,6 +30,8 @@ pub(crate) struct Replica {
     pub(crate) staleness: Staleness,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) data: Views,
+    /// `None` if the engine builds all replies in memory.
+    pub(crate) unclaimed: Option<Arc<UnclaimedReplies>>,
     pub(crate) time: Timekeeping,
     pub(super) summary: Mutex<Summary>,
     pub(crate) waiters: Arc<Waiters>,
@@ -74,6 +76,7 @@ impl Replica {
             published,
             staleness: Staleness::default(),
             time: Timekeeping::new(node.identity.node, applied, clock_error),
+            unclaimed: engine.pin_replies(node.identity.node.get()),
             engine,
             data,
             summary: Mutex::new(summary),

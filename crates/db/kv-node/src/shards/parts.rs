@@ -37,7 +37,11 @@ impl Coordinator for Router {
     }
 
     async fn ask(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, ExecuteError> {
-        let replies = self.groups().ask(group, commands).await?;
+        let replies = match self.logs_large_reads && commands.is_read_only() && self.pins_replies()
+        {
+            true => self.ask_reads(group, commands).await?,
+            false => self.groups().ask(group, commands).await?,
+        };
         if let Some(has_conflict) = &self.has_conflict
             && replies
                 .last()
@@ -80,6 +84,10 @@ impl Coordinator for Router {
     fn staging_limits(&self) -> Option<StagingLimits> {
         let limits = self.node().shards.staging_limits.get().unwrap_or(&StagingLimits::DEFAULT);
         self.node().features.supports(Feature::Level11).then_some(*limits)
+    }
+
+    fn pins_replies(&self) -> bool {
+        self.node().features.supports(Feature::Level12)
     }
 
     fn unique(&self) -> [u8; 16] {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use engine::{EngineError, slot_of_cursor};
 use group_core::Outcome;
+use kv_core::pinned::{no_op, parts_of};
 use kv_core::{Batch, Command, Reply, ReplyError};
 use listen::Boxed;
 use shard_core::{Order, Router as _, merge, route, route_after_sharing, safe_to_retry};
@@ -30,6 +31,9 @@ pub(crate) struct Router {
     pub(super) clock: Arc<Replica>,
     /// In a shared transaction's router: set when a group answers that keys are locked or reserved.
     pub(super) has_conflict: Option<Arc<AtomicBool>>,
+    /// Reads that are too large for a view run again in the log, which pins their replies. A read
+    /// in a pipeline that writes needs that, because it cannot run again after a later write.
+    pub(crate) logs_large_reads: bool,
 }
 
 impl Router {
@@ -38,7 +42,31 @@ impl Router {
             controller: Controller::new(handle),
             clock: Arc::clone(&handle.replica),
             has_conflict: None,
+            logs_large_reads: false,
         }
+    }
+
+    pub(crate) fn logging_large_reads(self) -> Self {
+        Self { logs_large_reads: true, ..self }
+    }
+
+    /// See [`Self::logs_large_reads`]. All of the reads run again, so that they keep their order.
+    pub(super) fn ask_reads(&self, group: GroupId, mut reads: Batch) -> Boxed<'_, Outcome> {
+        Box::pin(async move {
+            let replies = self.groups().ask(group, reads.clone()).await?;
+            let too_large = Reply::Error(ReplyError::AnswerTooLarge);
+            if !replies.iter().any(|it| parts_of(it).contains(&too_large)) {
+                return Ok(replies);
+            }
+            // The share of a cross-shard read has no key, and only a view answers it.
+            let Some(key) = reads.each().find_map(|it| it.0.first_key().map(<[u8]>::to_vec)) else {
+                return Ok(replies);
+            };
+            reads.push(&no_op(&key));
+            let mut replies = self.groups().ask(group, reads).await?;
+            replies.pop();
+            Ok(replies)
+        })
     }
 
     pub(crate) const fn groups(&self) -> &GroupClient {

@@ -144,7 +144,13 @@ async fn converse(
     }
     if matches!(
         kind,
-        Kind::Fetch | Kind::Follow | Kind::Push | Kind::Read | Kind::Verify | Kind::Archive
+        Kind::Fetch
+            | Kind::Follow
+            | Kind::Push
+            | Kind::Read
+            | Kind::Verify
+            | Kind::Archive
+            | Kind::Claim
     ) {
         let served = transport.owner().serve_stream((kind, body), reader.into_split());
         return served.await.map(|()| None);

@@ -24,6 +24,7 @@
 //! probe        hello                                             instead of a hello; see probe.rs
 //! relay        target u64 | hello                                instead of a hello; see relay.rs
 //! verify       group u64 | id u64 | hello                        instead of a hello; see verify/remote.rs
+//! claim        hello                                             instead of a hello; see streamed.rs
 //! archive      hello                                             instead of a hello; see archive/session.rs
 //! clocks       nothing, or 1 u8 | wall clock in ms u64 | cluster time known u8
 //!              | cluster time in ms u64 | is leader u8
@@ -101,6 +102,7 @@ pub(crate) enum Kind {
     Archive = 30,
     Read = 31,
     Fragment = 32,
+    Claim = 33,
 }
 
 impl Kind {
@@ -127,6 +129,7 @@ impl Kind {
             30 => Self::Archive,
             31 => Self::Read,
             32 => Self::Fragment,
+            33 => Self::Claim,
             _ => return None,
         })
     }

@@ -12,41 +12,31 @@ use kv_commands::{
     Command, Context, Flags, Growth, Placement, Read, ReplyWindow, Source, Spec, returns_value,
     write_reply,
 };
-use kv_core::collections::{Call, is_whole};
+use kv_core::collections::is_whole;
 use kv_core::limits::BATCH_COMMANDS_MAX;
-use kv_core::{Kind, Reply, ReplyError, Transaction};
-use kv_node::api::shards::Order;
+use kv_core::pinned::{Handle, parts_of};
+use kv_core::{Kind, Reply, ReplyError, Transaction, hash_slot};
 use kv_node::api::{Database, Feature, Freshness, Pipeline, ReadSet};
 use resp::{Decoder, Request};
 
+use super::compat::{self, MovedReads, ValueBudget};
 use super::notices::OwnWrites;
 use super::output::Streamed;
 use super::reads::Applied;
-use super::reruns::{Reruns, may_pass_writes};
 use super::{Connection, Next, Pending, observe};
 use crate::error::{CommandError, FromNode as _};
 use crate::flushes::{FlushRecorder, is_flush};
 use crate::session::Frontend;
 use crate::{databases, limits};
 
-/// The most bytes of a reply for one stored byte of a collection.
-const FRAMING_FACTOR: usize = 16;
-
 /// Bounds the replies of a batch, which stay in memory until all of it is answered.
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     /// Reads since the last write.
     reads: usize,
-    /// An upper estimate of the bytes of values in the replies.
-    value_bytes: usize,
-    /// The longest write that replaces a value.
-    replaced: usize,
-    /// The most that other writes may have added to one value.
-    added: usize,
+    values: ValueBudget,
     /// The batch has one command, which may need the executor: see [`Self::admits`].
     is_alone: bool,
-    /// The batch before it was such a command, and so may have written a large value.
-    follows_alone: bool,
     /// No write may follow: a read may have to run again to stream its reply, or there are too
     /// many reads for the log.
     is_sealed: bool,
@@ -102,31 +92,7 @@ impl Budget {
     /// Counts a write whose request has this many bytes.
     pub(super) fn add_write(&mut self, growth: Growth, bytes: usize) {
         self.reads = 0;
-        match growth {
-            Growth::Replaces => self.replaced = self.replaced.max(bytes),
-            Growth::Appends => self.added = self.added.saturating_add(bytes),
-            Growth::Unbounded => self.added = usize::MAX,
-        }
-    }
-
-    /// Counts the values that reads return, and returns false if they exceed the limit.
-    fn add_values(&mut self, view: &ReadView<'_>, reads: &[kv_core::Command<'_>]) -> bool {
-        let growth = self.replaced.saturating_add(self.added);
-        if let [kv_core::Command::Call(call)] = reads {
-            let bytes = reply_bytes_max(view, call, growth).unwrap_or(usize::MAX);
-            self.value_bytes = self.value_bytes.saturating_add(bytes);
-            return self.value_bytes <= limits::VALUE_BYTES_BEHIND_WRITES_MAX;
-        }
-        let reads = reads.iter().filter(|read| returns_value(read));
-        for key in reads.filter_map(kv_core::Command::first_key) {
-            // A storage error is reported by the read itself.
-            let length = view.get(key).ok().flatten().map_or(0, |it| match it.meta.kind {
-                Kind::LargeString => usize::MAX,
-                _ => it.value.len(),
-            });
-            self.value_bytes = self.value_bytes.saturating_add(growth.saturating_add(length));
-        }
-        self.value_bytes <= limits::VALUE_BYTES_BEHIND_WRITES_MAX
+        self.values.add_write(growth, bytes);
     }
 }
 
@@ -141,32 +107,33 @@ fn may_copy_pages(database: &Database, spec: &Spec, request: &Request<'_>) -> bo
         && database.complete_view().is_none_or(has_pages)
 }
 
-/// A bound on the reply of a collection command; `None` if the head of its key does not give one.
-fn reply_bytes_max(view: &ReadView<'_>, call: &Call<'_>, growth: usize) -> Option<usize> {
-    let ([key], false) = (call.keys(), call.op().is_random || call.reads_unnamed_keys()) else {
-        return None;
-    };
-    let length = match view.get(key).ok()? {
-        Some(found) => is_whole(found.meta.kind, &found.value).then_some(found.value.len())?,
-        None => 0,
-    };
-    // Any argument may select every element, and a reply frames them more widely than a record.
-    let once = growth.checked_add(length)?.checked_mul(FRAMING_FACTOR)?;
-    once.checked_mul(call.args().len())
-}
-
-/// Returns true if a routed read may return much of a large value.
-fn may_be_streamed(database: &Database, spec: &Spec, request: &Request<'_>) -> bool {
-    let reads = database.reads(Freshness::Any);
+/// Whether a read may visit many pages. In the log it would delay all writes of its group.
+fn may_take_long(
+    database: &Database,
+    view: Option<&ReadView<'_>>,
+    spec: &Spec,
+    request: &Request<'_>,
+) -> bool {
     let is_bounded = spec.flags.has(Flags::FAST) && spec.op.is_some();
     let is_large = |kind| spec.op.is_some() || kind == Kind::LargeString;
-    !is_bounded && spec.keys_of(request).any(|key| reads.paged_kind(key).is_some_and(is_large))
+    let paged_kind = |key| match view {
+        Some(view) => view.paged_kind(key),
+        None => database.reads(Freshness::Any).paged_kind(key),
+    };
+    !is_bounded && spec.keys_of(request).any(|key| paged_kind(key).is_some_and(is_large))
 }
 
-/// Whether the read that some requests begin with may take effect after their writes.
-fn may_move(frontend: &Frontend, requests: &[u8]) -> bool {
-    Pipeline(frontend.handle.database()).may_reorder_keys(frontend.order)
-        && may_pass_writes(&frontend.commands, requests)
+/// Whether the commands of one read may have a large reply, from more than one group.
+fn returns_values_of_several_slots(reads: &[kv_core::Command<'_>]) -> bool {
+    let (mut first, mut is_spread) = (None, false);
+    for read in reads.iter().filter(|it| returns_value(it)) {
+        read.for_each_key(&mut |key| {
+            let slot = hash_slot(key);
+            is_spread |= *first.get_or_insert(slot) != slot;
+        });
+        is_spread |= read.reads_unnamed_keys();
+    }
+    is_spread
 }
 
 /// Reads are computed at the data once every node knows their opcodes.
@@ -204,9 +171,8 @@ impl Connection {
         } else {
             is_small && database.logs_reads()
         };
-        // Behind a write it would run in the log, where a large reply stalls its group.
-        let may_be_streamed = view.is_none() && may_be_streamed(database, command.spec, &request);
-        if !joins || may_be_streamed && self.budget.reads < self.pending.len() {
+        let may_take_long = may_take_long(database, view.as_ref(), command.spec, &request);
+        if !joins || may_take_long && self.budget.reads < self.pending.len() {
             return Some(Next::Execute);
         }
         let (at, bytes) = (self.done, request.consumed());
@@ -216,19 +182,21 @@ impl Connection {
         } else {
             read.commands(command.spec, &request, placement(database, command.spec))
         };
-        // In strict order, a read of unknown size cannot run again after a later write. This
-        // node's replica may lag, so it does not prove that a collection or a new value is small.
-        let may_have_grown = self.budget.follows_alone
-            || command.spec.op.is_some() && !command.spec.flags.has(Flags::FAST);
-        let is_remote = |key| database.reads(Freshness::Any).is_remote(key);
-        let is_unknown = self.frontend.order == Order::Strict
-            && (view.is_none() && may_have_grown || command.spec.keys_of(&request).any(is_remote));
-        self.budget.is_sealed |=
-            self.budget.reads >= limits::READS_BEHIND_WRITES_MAX || may_be_streamed || is_unknown;
-        let local = view.zip(reads.as_ref().ok());
-        if local.is_some_and(|(view, reads)| !self.budget.add_values(&view, reads)) {
-            return Some(Next::Execute);
+        // A cross-shard read is pinned only when it runs again, which it cannot after a later write.
+        let mut must_be_last = database.is_sharded()
+            && reads.as_ref().is_ok_and(|it| returns_values_of_several_slots(it));
+        if compat::is_needed(database) {
+            let (values, has_view) = (&mut self.budget.values, view.is_some());
+            must_be_last = values.is_unknown(&self.frontend, has_view, command.spec, &request);
+            let local = view.zip(reads.as_ref().ok());
+            if local.is_some_and(|(view, reads)| !values.add_reads(&view, reads)) {
+                return Some(Next::Execute);
+            }
+        } else {
+            drop(view);
         }
+        self.budget.is_sealed |=
+            self.budget.reads >= limits::READS_BEHIND_WRITES_MAX || may_take_long || must_be_last;
         match reads {
             Ok(reads) => {
                 match &reads[..] {
@@ -256,7 +224,7 @@ impl Connection {
         let began = Instant::now();
         let batch = core::mem::take(&mut self.batch);
         let Budget { is_alone, window, .. } = core::mem::take(&mut self.budget);
-        (self.budget.follows_alone, self.reads_at_leader) = (is_alone, false);
+        (self.budget.values.follows_alone, self.reads_at_leader) = (is_alone, false);
         let own = OwnWrites::begin(&self.frontend, &self.client, self.mode, &batch);
         let has_flush = self.pending.iter().any(flushes);
         let recorder = has_flush.then(|| FlushRecorder::new(&self.frontend, &self.client));
@@ -302,9 +270,11 @@ impl Connection {
         let mut decoder = Decoder::new(limits::REQUEST);
         let now_ms = || self.frontend.handle.database().now_ms();
         let mut context = Context::new(&now_ms).with_accesses(&*self.frontend);
-        let (mut replies, mut reruns) = (replies.iter(), Reruns::default());
+        let has_handles = replies.iter().any(Handle::is_in);
+        let requests = if has_handles { observe::requests_of_segment(self) } else { Vec::new() };
+        let (mut replies, mut has_rerun) = (replies.iter(), false);
         let last_write = self.pending.iter().rposition(|it| matches!(it, Pending::Reply(..)));
-        let mut large = observe::LargeReplies::default();
+        let (mut large, mut moved) = (observe::LargeReplies::default(), MovedReads::default());
         for (position, pending) in self.pending.drain(..).enumerate() {
             let (mark, mut out) = (self.output.mark(), self.output.encoder(self.protocol));
             match pending {
@@ -314,32 +284,43 @@ impl Connection {
                     continue;
                 }
                 Pending::Reply(command, shape) => match replies.next() {
+                    Some(reply) if has_handles && Handle::is_in(reply) => {
+                        let bytes = requests.get(position).cloned().unwrap_or_default();
+                        self.output.stream(Streamed::pinned(
+                            command,
+                            bytes,
+                            parts_of(reply),
+                            false,
+                        ));
+                    }
                     Some(reply) => write_reply(reply, command.spec.name, shape, &mut out),
                     None => out.error(CommandError::NO_REPLY.text()),
                 },
                 Pending::Read(command, read, at) => {
-                    let source = Source::Replies(replies.next().map_or(&[], parts_of));
+                    let parts = replies.next().map_or(&[][..], parts_of);
                     let Ok(Some(request)) = decoder.decode(&self.input[at..]) else {
                         out.error(CommandError::NO_REPLY.text());
                         continue;
                     };
                     let (spec, precedes_write) = (command.spec, Some(position) < last_write);
-                    let result = match reruns.affect(spec, &request, precedes_write) {
-                        true => Err(CommandError::ANSWER_TOO_LARGE),
-                        false => read.answer(spec, &request, source, &mut context, &mut out),
+                    let copy = || Bytes::copy_from_slice(&self.input[at..][..request.consumed()]);
+                    // A read must not return an earlier state than one before it that runs again.
+                    let result = if has_rerun && (!precedes_write || moved.affect(spec, &request)) {
+                        Err(CommandError::ANSWER_TOO_LARGE)
+                    } else if has_handles && parts.iter().any(Handle::is_in) {
+                        self.output.stream(Streamed::pinned(command, copy(), parts, false));
+                        continue;
+                    } else {
+                        read.answer(spec, &request, Source::Replies(parts), &mut context, &mut out)
                     };
-                    match result {
-                        Ok(()) => {}
-                        Err(error)
-                            if error == CommandError::ANSWER_TOO_LARGE
-                                && (!precedes_write
-                                    || may_move(&self.frontend, &self.input[at..self.done])) =>
-                        {
-                            reruns.add(spec, &request);
-                            let bytes = &self.input[at..][..request.consumed()];
-                            self.output.stream(Streamed::Read(Bytes::copy_from_slice(bytes)));
-                        }
-                        Err(error) => out.error(error.text()),
+                    let later = &self.input[at..self.done];
+                    if result == Err(CommandError::ANSWER_TOO_LARGE)
+                        && (!precedes_write || moved.add(&self.frontend, spec, &request, later))
+                    {
+                        has_rerun = true;
+                        self.output.stream(Streamed::Read(copy()));
+                    } else if let Err(error) = result {
+                        out.error(error.text());
                     }
                 }
             }
@@ -413,13 +394,5 @@ fn may_have_flushed(pending: &[Pending], outcome: &Result<Vec<Reply>, CommandErr
     match outcome {
         Ok(replies) => commands.zip(replies).any(|(it, reply)| flushes(it) && !has_failed(reply)),
         Err(error) => *error == CommandError::UNKNOWN,
-    }
-}
-
-/// The replies for the keys of one read.
-fn parts_of(reply: &Reply) -> &[Reply] {
-    match reply {
-        Reply::Transaction(done) => &done.replies,
-        reply => core::slice::from_ref(reply),
     }
 }

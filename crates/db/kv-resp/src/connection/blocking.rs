@@ -12,9 +12,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kv_commands::{Command, Shape, write_reply};
 use kv_core::{Batch, Reply, ReplyError};
-use kv_node::api::Freshness;
 use kv_node::api::accounts::Caller;
 use kv_node::api::push::{Outages, Waiting};
+use kv_node::api::{Freshness, PinnedReplies};
 use push_core::{BlockingCommand, Outage, Overtime, PopSession};
 use resp::Decoder;
 use tokio::sync::oneshot;
@@ -389,7 +389,7 @@ impl Wait {
         let mut plain = Batch::new();
         plain.push(&take);
         let mut replies = match reply {
-            Reply::Error(ReplyError::AcrossGroups) => frontend.execute_alone(plain).await?,
+            Reply::Error(ReplyError::AcrossGroups) => execute(&frontend, plain).await?,
             // The executor builds the reply on this node, where it may be as long as a string.
             Reply::Error(ReplyError::AnswerTooLarge) => {
                 frontend.run_optimistically(Work::Commands(plain)).await?.replies
@@ -418,7 +418,7 @@ impl Wait {
     /// Sends an idempotent pop. If its outcome stays unknown, it is kept for the next attempt.
     async fn pop(&mut self, mut pop: Pop, was_in_doubt: bool) -> Result<Reply, CommandError> {
         let popping = self.client.popping.lock().await;
-        let replies = self.frontend.execute_alone(pop.batch.clone()).await;
+        let replies = execute(&self.frontend, pop.batch.clone()).await;
         drop(popping);
         let refusal = match replies.map(|mut it| it.pop()) {
             Ok(None | Some(Reply::Error(ReplyError::Undecided))) => None,
@@ -456,6 +456,13 @@ impl Wait {
             CommandError::new(format!("NOPERM {why}"))
         })
     }
+}
+
+/// Runs one command. A pinned reply is fetched whole before any of it is sent: if its node fails
+/// meanwhile, the pop can then be repeated, and another replica has the pin too.
+async fn execute(frontend: &Arc<Frontend>, batch: Batch) -> Result<Vec<Reply>, CommandError> {
+    let replies = frontend.execute_alone(batch).await?;
+    Ok(PinnedReplies::collect(frontend.handle.database(), replies).await)
 }
 
 /// Turns a retryable error reply into a failure.

@@ -8,29 +8,29 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use engine::ReadView;
 use kv_commands::{
     Command, Context, Control, Flags, Handler, Listing, Method, REPLY_BYTES_MAX, Read, Shape,
     Source, Walk, write_reply,
 };
-use kv_core::limits::{
-    BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, LOGGED_REPLY_BYTES_MAX, STAGED_KEYS_MAX, VALUE_BYTES_MAX,
-};
+use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, STAGED_KEYS_MAX};
+use kv_core::pinned::{Handle, no_op};
 use kv_core::staging::Tail;
 use kv_core::{Batch, Reply, ReplyError, SlotSet};
 use kv_node::api::accounts::scope_tokens;
-use kv_node::api::{Database, Feature, Freshness, ReadSet, ReplyStream, Staging};
-use resp::Request;
+use kv_node::api::shards::Order;
+use kv_node::api::{Database, Feature, Freshness, Pipeline, ReadSet, ReplyStream, Staging};
+use resp::{Request, encode_request};
 
 use super::batch::placement;
 use super::notices::OwnWrites;
 use super::once::KeptTerms;
 use super::output::Streamed;
-use super::overflow::Forecast;
 use super::reads::Applied;
 use super::transaction::{Ending, NOT_IN_TRANSACTION, Queue, for_each_in};
 use super::watched::Watched;
-use super::{Connection, check, overflow};
+use super::{Connection, check, compat};
 use crate::databases::{self, selected_by};
 use crate::error::{CommandError, FromNode as _};
 use crate::executor::{Contender, needs_executor};
@@ -43,16 +43,21 @@ const COMMAND_BYTES: usize = size_of::<Part>() + 3 * size_of::<Reply>();
 
 /// A transaction as commands of the state machine.
 #[derive(Default)]
-struct Plan {
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
+pub(super) struct Plan {
     /// One for each queued request.
     parts: Vec<Part>,
     /// All commands, or those before the `tail`.
-    commands: Batch,
-    tail: Option<QueueTail>,
+    pub(super) commands: Batch,
+    pub(super) tail: Option<QueueTail>,
     /// The number and the bytes of all commands.
-    count: usize,
+    pub(super) count: usize,
     bytes: usize,
-    writes: bool,
+    pub(super) writes: bool,
+    /// It only reads, but runs in the log, which pins its large replies.
+    is_logged: bool,
+    /// It has a read such as `SORT_RO .. BY`, whose keys cannot be pinned.
+    reads_unnamed_keys: bool,
     /// The name of a listing that needs feature level 11 to run in the log.
     listing: Option<&'static str>,
     /// It must not run under a view: `KEYS` would block writes, and a command such as `INFO` takes
@@ -65,15 +70,15 @@ struct Plan {
     /// It contains a script, so the executor must run all of it.
     has_script: bool,
     /// The number of requests that return stored values.
-    fetches: usize,
+    pub(super) fetches: usize,
     /// The numbers of the collection writes among those.
-    pops: BTreeSet<u16>,
+    pub(super) pops: BTreeSet<u16>,
 }
 
 /// The requests of a large transaction that are encoded again while they are staged.
 #[derive(Clone)]
-struct QueueTail {
-    frontend: Arc<Frontend>,
+pub(super) struct QueueTail {
+    pub(super) frontend: Arc<Frontend>,
     queue: Arc<Queue>,
     /// Their first segment, and the database of its first request.
     first: usize,
@@ -159,57 +164,17 @@ impl Plan {
         Ok(reply.or_else(|| is_refused.then_some(Reply::Error(ReplyError::AcrossGroups))))
     }
 
-    /// Whether its replies can be streamed if they turn out to be large.
-    fn has_only_reads(&self) -> bool {
-        self.parts.iter().all(|part| matches!(part, Part::Read(..) | Part::Listing(..)))
+    /// Whether it can run again on pins, outside the log, if its replies turn out to be large.
+    pub(super) fn can_be_streamed(&self) -> bool {
+        !self.reads_unnamed_keys
+            && self.parts.iter().all(|part| matches!(part, Part::Read(..) | Part::Listing(..)))
     }
 
-    /// Whether the executor should run it: see [`overflow`]. Fails if the log would lose replies,
-    /// and the executor cannot run it.
-    async fn overflows(
-        &self,
-        database: &Database,
-        terms: &KeptTerms,
-    ) -> Result<bool, CommandError> {
-        if self.fetches == 0 || self.has_only_reads() || !database.supports(Feature::Level11) {
-            return Ok(false);
-        }
-        let is_long = self.writes && self.count > overflow::UNMEASURED_MAX;
-        let mut forecast = Forecast::new(self.pops.clone(), is_long);
-        forecast.add(database, self.commands.bytes());
-        if let Some(tail) = self.tail.clone() {
-            let adding = database.run_bulk_read(async move {
-                for piece in tail.pieces() {
-                    forecast.add(tail.frontend.handle.database(), piece.bytes());
-                }
-                forecast
-            });
-            forecast = Box::pin(adding).await;
-        }
-        let may_divert = terms.is_empty() && !forecast.has_keyless;
-        let mut rest = forecast.whole.take().unwrap_or_default();
-        let mut bytes_max = LOGGED_REPLY_BYTES_MAX;
-        if !may_divert || self.tail.is_some() {
-            rest.append(&forecast.paged);
-        } else if overflow::is_likely(database, &forecast.paged).await {
-            return Ok(true);
-        } else {
-            bytes_max -= VALUE_BYTES_MAX;
-        }
-        let exceeds = self.writes && overflow::exceeds(database, &rest, bytes_max).await;
-        if exceeds && !may_divert { Err(overflow::REFUSED) } else { Ok(exceeds) }
-    }
-
-    /// Whether the replies of a read-only transaction were cut, and need the executor.
-    fn needs_rerun(&self, database: &Database, replies: &[Reply]) -> bool {
-        let can_stream = self.has_only_reads();
-        let is_cut = |reply: &Reply| match reply {
-            Reply::Error(ReplyError::AnswerTooLarge) => !can_stream,
-            // `SCAN` with `TYPE` needs further reads.
-            Reply::Listing(page) => page.more,
-            _ => false,
-        };
-        replies.iter().any(is_cut) && database.supports(Feature::Level11)
+    /// Whether a read-only transaction has a reply that was too large, and cannot be streamed.
+    fn is_cut(&self, reply: Option<&Reply>) -> bool {
+        let too_large = Reply::Error(ReplyError::AnswerTooLarge);
+        matches!(reply, Some(Reply::Transaction(done)) if done.replies.contains(&too_large))
+            && !self.can_be_streamed()
     }
 
     /// Whether the executor can run it, and does so better: in the log, a scan would delay all
@@ -255,6 +220,7 @@ impl Plan {
                 let placement = placement(frontend.handle.database(), command.spec);
                 let reads = read.commands(command.spec, request, placement)?;
                 reads.iter().for_each(|read| self.commands.push(read));
+                self.reads_unnamed_keys |= reads.iter().any(kv_core::Command::reads_unnamed_keys);
                 self.fetches += 1;
                 Part::Read(command, read, reads.len())
             }
@@ -297,10 +263,7 @@ impl Connection {
     ) -> Result<Ending, CommandError> {
         let frontend = Arc::clone(&self.frontend);
         let database = frontend.handle.database();
-        let (shared, selected) =
-            ((Arc::clone(&frontend), Arc::clone(queue)), self.client.database());
-        let mut plan =
-            compute(database, queue, move || Plan::of(&shared.0, selected, &shared.1)).await;
+        let mut plan = make_plan(&frontend, self.client.database(), queue).await;
         let contender =
             plan.contend(&frontend, watched, terms.is_empty() && !self.mode.is_tracking);
         if plan.has_script
@@ -333,10 +296,17 @@ impl Connection {
         if plan.database_changes > 0 {
             databases::bulk::check_transaction(database, &plan.commands).await?;
         }
-        let reply = run(self, queue, &mut plan, watched, terms).await?;
+        let mut reply = run(self, queue, &mut plan, watched, terms).await?;
+        let is_cut = !writes && is_upgraded && plan.is_cut(reply.as_ref());
+        if is_cut && !compat::is_needed(database) {
+            plan = make_plan(&frontend, self.client.database(), queue).await;
+            plan.is_logged = true;
+            reply = Box::pin(run(self, queue, &mut plan, watched, terms)).await?;
+        }
         match reply {
             Some(Reply::Transaction(done))
-                if !writes && plan.needs_rerun(database, &done.replies) =>
+                if is_cut && !plan.is_logged
+                    || !writes && is_upgraded && done.replies.iter().any(needs_further_reads) =>
             {
                 Box::pin(self.execute_optimistically(queue, watched)).await
             }
@@ -381,7 +351,7 @@ impl Connection {
     }
 
     /// `watched` is given if the transaction may run again, to stream its replies. Returns false
-    /// if one was too large, and only the executor can return it.
+    /// if one was too large, and it cannot be streamed.
     fn write_replies(
         &mut self,
         queue: &Queue,
@@ -394,13 +364,18 @@ impl Connection {
         let mut session = Session { frontend, client: &self.client, protocol: &mut self.protocol };
         let now_ms = || frontend.handle.database().now_ms();
         let mut context = Context::new(&now_ms).with_accesses(frontend);
-        let mut parts = plan.parts.iter();
+        let (mut parts, mut has_pins) = (plan.parts.iter(), false);
         let (mark, start, mut is_cut) = (output.mark(), output.bytes(), false);
         output.encoder(protocol).array(parts.len());
         queue.for_each(|request| {
             let (is_full, before) = (output.bytes() > start + REPLY_BYTES_MAX, output.mark());
+            let part = parts.next();
+            if let Some(pinned) = part.and_then(|it| results.take_pinned(it, request)) {
+                has_pins = true;
+                return output.stream(pinned);
+            }
             let out = &mut output.encoder(protocol);
-            let result = match parts.next() {
+            let result = match part {
                 Some(Part::Read(..) | Part::Listing(..))
                     if is_full && matches!(results, Results::View(_)) =>
                 {
@@ -409,16 +384,9 @@ impl Connection {
                 Some(Part::Write(command, shape)) => results.take(1).map(|replies| {
                     write_reply(&replies[0], command.spec.name, *shape, out);
                 }),
-                Some(Part::Read(command, read, count)) => match results {
-                    Results::View(view) => {
-                        let source = Source::Local(&mut Applied(view));
-                        read.answer(command.spec, request, source, &mut context, out)
-                    }
-                    Results::Replies(_) => results.take(*count).and_then(|replies| {
-                        let source = Source::Replies(replies);
-                        read.answer(command.spec, request, source, &mut context, out)
-                    }),
-                },
+                Some(Part::Read(command, read, count)) => results.read(*count, |source| {
+                    read.answer(command.spec, request, source, &mut context, out)
+                }),
                 Some(Part::Listing(command, listing)) => {
                     let permissions = frontend.handle.admission().permissions();
                     let is_visible = permissions.listable(user, command.spec.name);
@@ -450,7 +418,7 @@ impl Connection {
         let bytes_max = ReplyStream::scaled_bytes_max(frontend.handle.database());
         is_cut |= output.bytes().saturating_sub(start) > bytes_max;
         let is_cut = is_cut && frontend.handle.database().supports(Feature::Level11);
-        if let Some(watched) = watched.filter(|_| is_cut && plan.has_only_reads()) {
+        if let Some(watched) = watched.filter(|_| is_cut && !has_pins && plan.can_be_streamed()) {
             output.rewind(mark);
             output.stream(Streamed::Transaction(
                 queue.segments.concat().into(),
@@ -458,7 +426,7 @@ impl Connection {
             ));
         }
         frontend.stats.thread(self.thread).add_hits(context.hits);
-        !is_cut || plan.has_only_reads()
+        !is_cut || plan.can_be_streamed()
     }
 }
 
@@ -468,6 +436,36 @@ impl<'a> Results<'a, '_> {
         match self {
             Self::Replies(replies) => replies.split_off(..count).ok_or(CommandError::NO_REPLY),
             Self::View(_) => Err(CommandError::NO_REPLY),
+        }
+    }
+
+    /// Takes the replies of a part if any of them is pinned, and returns their stream.
+    #[inline]
+    fn take_pinned(&mut self, part: &Part, request: &Request<'_>) -> Option<Streamed> {
+        let (command, count) = match *part {
+            Part::Write(command, _) => (command, 1),
+            Part::Read(command, _, count) => (command, count),
+            _ => return None,
+        };
+        let Self::Replies(replies) = self else { return None };
+        replies.get(..count).filter(|it| it.iter().any(Handle::is_in))?;
+        // Only the reply of a read depends on its arguments, and those of a write may be large.
+        let mut encoded = BytesMut::new();
+        if matches!(part, Part::Read(..)) {
+            encode_request(&mut encoded, &request.iter().collect::<Vec<_>>());
+        }
+        Some(Streamed::pinned(command, encoded.freeze(), replies.split_off(..count)?, true))
+    }
+
+    /// Answers a read that has this many commands.
+    fn read(
+        &mut self,
+        count: usize,
+        answer: impl FnOnce(Source<'_>) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
+        match self {
+            Self::View(view) => answer(Source::Local(&mut Applied(view))),
+            Self::Replies(_) => answer(Source::Replies(self.take(count)?)),
         }
     }
 
@@ -489,6 +487,17 @@ impl<'a> Results<'a, '_> {
         }
         Ok(walk)
     }
+}
+
+async fn make_plan(frontend: &Arc<Frontend>, selected: u8, queue: &Arc<Queue>) -> Plan {
+    let shared = (Arc::clone(frontend), Arc::clone(queue));
+    let planning = move || Plan::of(&shared.0, selected, &shared.1);
+    compute(frontend.handle.database(), queue, planning).await
+}
+
+/// Whether a reply is that of a `SCAN` with `TYPE` that only the executor can complete.
+fn needs_further_reads(reply: &Reply) -> bool {
+    matches!(reply, Reply::Listing(page) if page.more)
 }
 
 /// Runs a plan's commands as one transaction of the state machine.
@@ -514,20 +523,26 @@ async fn run(
             return Ok(Some(reply));
         }
     }
-    let (keys, tail) = (watched.clone(), plan.tail.take());
+    let (keys, tail, is_logged) = (watched.clone(), plan.tail.take(), plan.is_logged);
     let mut commands = core::mem::take(&mut plan.commands);
     let encoding = compute(database, queue, move || {
         tail.iter().flat_map(Tail::pieces).for_each(|piece| commands.append(&piece));
+        if is_logged && let Some(key) = first_key(&commands) {
+            // Its reply comes last, and is ignored.
+            commands.push(&no_op(&key));
+        }
         encode(&keys, &commands)
     });
     let batch = with_tokens(encoding.await);
-    if !writes {
+    if !writes && !is_logged {
         let replies = database.reads(Freshness::Linearizable).query(batch).await;
         return Ok(replies.map_err(CommandError::of_query)?.0.pop());
     }
     let own = OwnWrites::begin(&connection.frontend, &connection.client, connection.mode, &batch);
     let replies = match terms.is_empty() {
-        true => database.execute(batch).await.map_err(CommandError::of_execute),
+        true => {
+            Pipeline(database).execute(batch, Order::PerKey).await.map_err(CommandError::of_execute)
+        }
         false => connection.frontend.execute_alone(batch).await,
     };
     own.end(&connection.frontend, &connection.client, replies.as_deref().unwrap_or_default());
@@ -551,6 +566,10 @@ fn encode(watched: &Watched, commands: &Batch) -> Batch {
     let mut batch = Batch::with_capacity(commands.bytes().len() + 16);
     batch.push_transaction(&watched.compares(), commands, &Batch::new());
     batch
+}
+
+fn first_key(commands: &Batch) -> Option<Vec<u8>> {
+    commands.each().find_map(|(command, _)| command.first_key().map(<[u8]>::to_vec))
 }
 
 fn walk(listing: &Listing, method: Method) -> Walk {

@@ -5,7 +5,7 @@
 
 use core::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use kv_commands::arguments::is;
 use kv_commands::{CommandTable, Flags, Lookup, Role, Spec};
 use kv_core::limits::VALUE_BYTES_MAX;
@@ -25,6 +25,8 @@ pub(super) struct Marks {
     shown: usize,
     /// The first of the requests that run together.
     segment: usize,
+    /// Not an offset: the bytes so far of the reply to an `EXEC` that is being streamed.
+    exec_bytes: usize,
 }
 
 impl Connection {
@@ -83,6 +85,29 @@ pub(super) fn replied_to_segment(connection: &Connection, bytes: usize) {
     if connection.frontend.timings.is_large_reply(bytes) {
         Consumed::since(connection, connection.marks.segment).record_replies(&[(0, bytes)]);
     }
+}
+
+/// Counts a part of the reply to `EXEC`, and reports them all once none is left to stream.
+pub(super) fn replied_to_exec(connection: &mut Connection, bytes: usize) {
+    connection.marks.exec_bytes += bytes;
+    if !connection.output.has_streams() {
+        let bytes = core::mem::take(&mut connection.marks.exec_bytes);
+        replied_to_segment(connection, bytes);
+    }
+}
+
+/// A copy of each request of the current segment that gets a reply.
+#[cold]
+pub(super) fn requests_of_segment(connection: &Connection) -> Vec<Bytes> {
+    let segment = Consumed::since(connection, connection.marks.segment).input;
+    let (mut rest, mut decoder) = (Bytes::copy_from_slice(segment), Decoder::new(limits::REQUEST));
+    let mut requests = Vec::new();
+    while let Ok(Some(request)) = decoder.decode(&rest) {
+        let (bytes, is_empty) = (request.consumed(), request.is_empty());
+        let encoded = rest.split_to(bytes);
+        requests.extend((!is_empty || decoder.refused().is_some()).then_some(encoded));
+    }
+    requests
 }
 
 /// The large replies of the current segment: the position of each request, and the bytes.
@@ -265,7 +290,7 @@ pub(super) fn replace_segment(connection: &mut Connection, mut short: BytesMut) 
     let end = short.len();
     short.extend_from_slice(&input[*done..]);
     *qualified = end + qualified.saturating_sub(*done);
-    (*done, *prefetched, *marks) = (end, 0, Marks { shown: end, segment: 0 });
+    (*done, *prefetched, *marks) = (end, 0, Marks { shown: end, ..Marks::default() });
     core::mem::replace(input, short)
 }
 

@@ -10,9 +10,12 @@
 //! After `CLIENT REPLY OFF` or `SKIP`, the buffer is dropped instead of sent. Notices bypass it.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use kv_core::Operand;
+use kv_commands::Command;
+use kv_core::pinned::Handle;
+use kv_core::{Operand, Reply};
 use resp::{Encoder, Protocol};
 
 use crate::limits::{OUTPUT_BYTES_KEPT, OUTPUT_BYTES_MAX};
@@ -27,10 +30,35 @@ pub(super) type States = Vec<(Vec<u8>, Operand<'static>)>;
 pub(super) enum Streamed {
     /// One encoded read.
     Read(Bytes),
-    /// One encoded write, which has had no effect yet.
+    /// Below feature level 12: one encoded write, which has had no effect yet.
     Write(Bytes),
     /// The encoded reads of a transaction.
     Transaction(Bytes, States),
+    /// A request that has run in the log.
+    Pinned(Arc<Pinned>),
+}
+
+/// A request whose commands have run, and have returned at least one [`Handle`].
+#[derive(Debug)]
+pub(super) struct Pinned {
+    pub(super) command: Command,
+    /// Empty for a write in a transaction.
+    pub(super) request: Bytes,
+    /// One for each of its commands.
+    pub(super) replies: Vec<Reply>,
+    pub(super) is_in_transaction: bool,
+}
+
+impl Streamed {
+    pub(super) fn pinned(
+        command: Command,
+        request: Bytes,
+        replies: &[Reply],
+        is_in_transaction: bool,
+    ) -> Self {
+        let replies = replies.to_vec();
+        Self::Pinned(Arc::new(Pinned { command, request, replies, is_in_transaction }))
+    }
 }
 
 #[derive(Debug)]
@@ -207,6 +235,15 @@ impl Output {
                 Slot::Streamed { .. } => self.slots.push_back(slot),
             }
         }
+    }
+
+    /// The handles of all streams, in order.
+    pub(super) fn handles(&self) -> Vec<Handle> {
+        let pinned = self.slots.iter().filter_map(|slot| match slot {
+            Slot::Streamed { requests: Streamed::Pinned(pinned), .. } => Some(pinned),
+            _ => None,
+        });
+        pinned.flat_map(|it| Handle::all_in(&it.replies)).collect()
     }
 
     /// The requests of the stream whose turn it is.

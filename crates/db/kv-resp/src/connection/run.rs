@@ -7,8 +7,8 @@ use std::sync::Arc;
 use kv_core::Batch;
 
 use super::{
-    Connection, Next, Pending, divert_if_large, has_large_request, notices, observe,
-    run_transaction, send_dump, traffic,
+    Connection, Next, Pending, has_large_request, notices, observe, run_transaction, send_dump,
+    traffic,
 };
 use crate::limits;
 
@@ -108,7 +108,7 @@ impl Connection {
 async fn run_step(connection: &mut Connection, step: Next) {
     match step {
         Next::Execute => connection.execute().await,
-        Next::Estimate(at, read) => Box::pin(divert_if_large(connection, at, read)).await,
+        Next::Estimate(at, read) => Box::pin(connection.divert_if_large(at, read)).await,
         Next::Barrier => connection.wait_to_read().await,
         Next::Listing(command, parse) => connection.list(command, parse).await,
         Next::Transaction => run_transaction(connection).await,

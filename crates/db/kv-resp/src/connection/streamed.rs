@@ -1,5 +1,7 @@
-//! Runs a read again whose reply did not fit a buffer, and sends that piece by piece. The
-//! executor runs a write instead, and a read that cannot be pinned.
+//! Sends large replies piece by piece, from pins.
+//!
+//! A command that has run in the log has its pin already. A read that did not fit a buffer runs
+//! again on a new one, or in the executor if it cannot be pinned.
 
 use core::time::Duration;
 use std::io;
@@ -7,13 +9,15 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use kv_commands::{Context, Handler, Method, Placement, Read, Spec, StreamedReply, Walk};
+use kv_core::pinned::Handle;
+use kv_core::streamed::Piece;
 use kv_core::{Batch, Command, Compare, Reply, SlotSet};
-use kv_node::api::{Database, Feature, Freshness, ReplyStream};
+use kv_node::api::{Database, Feature, Freshness, PinnedReplies, ReplyStream};
 use resp::{Decoder, Encoder, Request};
 use tokio::time::timeout;
 
 use super::database::scoped;
-use super::output::{States, Streamed};
+use super::output::{Pinned, States, Streamed};
 use super::{Connection, check, observe};
 use crate::error::CommandError;
 use crate::executor::Work;
@@ -22,9 +26,6 @@ use crate::{limits, random};
 
 /// The time in which a client must take one buffer of its reply, which holds a thread and a pin.
 const STALL_MAX: Duration = Duration::from_secs(120);
-
-/// The command under which the reply of a transaction is logged.
-const EXEC: Bytes = Bytes::from_static(b"*1\r\n$4\r\nEXEC\r\n");
 
 enum Failure {
     Read(CommandError),
@@ -89,20 +90,23 @@ struct Unsent {
 impl Connection {
     /// Sends the streamed replies. The connection must close if one breaks off.
     pub(super) async fn send_streams(&mut self) -> io::Result<()> {
+        let frontend = Arc::clone(&self.frontend);
+        let mut pins =
+            PinnedReplies::claim(frontend.handle.database(), self.output.handles()).await;
         while self.output.has_streams() {
-            self.flush().await?;
-            let requests = self.output.next_stream().expect("all earlier output is sent");
+            match pins.is_empty() {
+                true => self.flush().await?,
+                false => timeout(STALL_MAX, self.flush()).await??,
+            }
+            let streamed = self.output.next_stream().expect("all earlier output is sent");
             let mut unsent = Unsent::default();
-            let logged = match &requests {
-                Streamed::Read(request) | Streamed::Write(request) => request.clone(),
-                Streamed::Transaction(..) => EXEC,
-            };
-            let outcome = match requests {
-                Streamed::Read(request) => send(self, &request, None, &mut unsent).await,
-                Streamed::Write(request) => execute(self, request, None, &mut unsent).await,
+            let outcome = match &streamed {
+                Streamed::Read(request) => send(self, request, None, &mut unsent).await,
+                Streamed::Write(request) => execute(self, request.clone(), None, &mut unsent).await,
                 Streamed::Transaction(requests, watched) => {
-                    send(self, &requests, Some(&watched), &mut unsent).await
+                    send(self, requests, Some(watched), &mut unsent).await
                 }
+                Streamed::Pinned(pinned) => send_pinned(self, pinned, &mut pins, &mut unsent).await,
             };
             match outcome {
                 Ok(()) => {}
@@ -117,12 +121,82 @@ impl Connection {
                     Encoder::new(&mut unsent.bytes, self.protocol).error(error.text());
                 }
             }
-            let parties = (&*self.frontend, &*self.client, &self.auth);
-            observe::replied(parties, &logged, unsent.sent_bytes + unsent.bytes.len());
+            let bytes = unsent.sent_bytes + unsent.bytes.len();
             self.output.end_stream(unsent.bytes);
+            let parties = (&*self.frontend, &*self.client, &self.auth);
+            match &streamed {
+                Streamed::Read(request) | Streamed::Write(request) => {
+                    observe::replied(parties, request, bytes);
+                }
+                Streamed::Pinned(it) if !it.is_in_transaction => {
+                    observe::replied(parties, &it.request, bytes);
+                }
+                Streamed::Pinned(_) | Streamed::Transaction(..) => {
+                    observe::replied_to_exec(self, bytes);
+                }
+            }
         }
         Ok(())
     }
+}
+
+async fn send_pinned(
+    connection: &mut Connection,
+    pinned: &Pinned,
+    pins: &mut PinnedReplies,
+    unsent: &mut Unsent,
+) -> Result<(), Failure> {
+    let (spec, protocol) = (pinned.command.spec, connection.protocol);
+    let (mut encoded, mut decoder) = (&pinned.request[..], Decoder::new(limits::REQUEST));
+    let (mut reply, may_repeat) = match spec.handler {
+        Handler::Read(read) => {
+            let request = take_request(&mut decoder, &mut encoded);
+            let request = request.ok_or(Failure::Read(CommandError::NO_REPLY))?;
+            let out = &mut Encoder::new(&mut unsent.bytes, protocol);
+            (StreamedReply::begin((spec, read), request, out), !pinned.is_in_transaction)
+        }
+        _ => (StreamedReply::of_write(spec), false),
+    };
+    let lost = |why: String| {
+        if may_repeat {
+            return Failure::from(why);
+        }
+        tracing::warn!("cannot send the large reply of a command that has run: {why}");
+        Failure::Read(CommandError::UNKNOWN)
+    };
+    for part in &pinned.replies {
+        let Some(handle) = Handle::of(part) else {
+            send_piece(connection, &mut reply, Piece::Last(part.clone()), unsent).await?;
+            continue;
+        };
+        let mut is_last = false;
+        while !is_last {
+            let piece = pins.next_piece(handle).await.map_err(lost)?;
+            is_last = send_piece(connection, &mut reply, piece, unsent).await?;
+        }
+    }
+    let now_ms = || connection.frontend.handle.database().now_ms();
+    reply.end(&mut Context::new(&now_ms), &mut Encoder::new(&mut unsent.bytes, protocol));
+    Ok(())
+}
+
+/// Encodes a piece, and sends the buffer if it is full. Returns true after a command's last piece.
+async fn send_piece(
+    connection: &mut Connection,
+    reply: &mut StreamedReply<'_>,
+    piece: Piece,
+    unsent: &mut Unsent,
+) -> Result<bool, Failure> {
+    let is_last = reply.push(piece, &mut Encoder::new(&mut unsent.bytes, connection.protocol));
+    let is_last = is_last.map_err(Failure::Read)?;
+    if unsent.bytes.len() >= limits::OUTPUT_BYTES_MAX {
+        unsent.sent_bytes += unsent.bytes.len();
+        connection.output.continue_stream(unsent.bytes.split());
+        let flushed = timeout(STALL_MAX, connection.flush()).await;
+        flushed.map_err(|_| "the client does not read it".to_owned())?.map_err(Failure::Client)?;
+        connection.yield_thread().await;
+    }
+    Ok(is_last)
 }
 
 async fn send(
@@ -169,17 +243,7 @@ async fn send(
         );
         while left > 0 {
             let piece = stream.next_piece().await?;
-            let is_last = reply.push(piece, &mut Encoder::new(&mut unsent.bytes, protocol));
-            left -= usize::from(is_last.map_err(Failure::Read)?);
-            if unsent.bytes.len() >= limits::OUTPUT_BYTES_MAX {
-                unsent.sent_bytes += unsent.bytes.len();
-                connection.output.continue_stream(unsent.bytes.split());
-                let flushed = timeout(STALL_MAX, connection.flush()).await;
-                flushed
-                    .map_err(|_| "the client does not read it".to_owned())?
-                    .map_err(Failure::Client)?;
-                connection.yield_thread().await;
-            }
+            left -= usize::from(send_piece(connection, &mut reply, piece, unsent).await?);
         }
         let out = &mut Encoder::new(&mut unsent.bytes, protocol);
         reply.end(&mut Context::new(&|| database.now_ms()), out);

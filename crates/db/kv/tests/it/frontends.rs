@@ -32,7 +32,10 @@ impl Frontends {
     }
 
     pub(crate) async fn open_with(options: Options) -> Self {
-        let mut cluster = TestCluster::started(1).await;
+        Self::open_on(TestCluster::started(1).await, options).await
+    }
+
+    pub(crate) async fn open_on(mut cluster: TestCluster, options: Options) -> Self {
         let node = cluster.nodes.get_mut(&n(1)).unwrap();
         let handle = node.handle();
         let (incoming, grpc) = (node.grpc_incoming().unwrap(), node.listen_address().unwrap());

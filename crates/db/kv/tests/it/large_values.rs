@@ -1,7 +1,7 @@
 //! Large replies, strings and databases behave as in Redis, on one group and on three.
 
 use bytes::BytesMut;
-use kv::api::{Freshness, ReplyStream};
+use kv::api::{Feature, Freshness, ReplyStream};
 use kv::resp_server::Options;
 use kv::shards::Order;
 use kv_core::collections::{Call, Op, Token, tokens};
@@ -56,6 +56,19 @@ impl Pair {
 
 async fn compare(is_sharded: bool, run: fn(&mut Pair)) {
     compare_with(Options::default(), is_sharded, run).await;
+}
+
+async fn compare_at_level_11(run: fn(&mut Pair)) {
+    let Some(redis) = Redis::start() else { return };
+    let mut cluster = TestCluster::new(1);
+    cluster.tune = |config| config.feature_level_max = 11;
+    cluster.start(n(1)).await;
+    let handle = cluster.handle(n(1));
+    cluster.until("feature level 11", |_| handle.database().supports(Feature::Level11)).await;
+    let server = listen(handle, Options::default());
+    let clients = [server.local_addr(), redis.address()].map(Client::connect);
+    let keys = ["a", "b"].map(str::to_owned);
+    spawn_blocking(move || run(&mut Pair { clients, keys })).await.unwrap();
 }
 
 async fn compare_with(options: Options, is_sharded: bool, run: fn(&mut Pair)) {
@@ -150,6 +163,29 @@ fn logged_replies(pair: &mut Pair) {
     pair.check(&format!("MULTI|{fill}|DUMP A|DEL A"));
     let Value::Array(replies) = pair.clients[0].call(&["EXEC"]) else { panic!("no replies") };
     assert!(matches!(replies[..], [_, Value::Bulk(_), Value::Integer(1)]));
+}
+
+/// Transactions with large replies, which the executor runs below level 12.
+fn pinned_replies(pair: &mut Pair) {
+    pair.check(&format!("SETRANGE A 34603008 x|{}PING", "RPUSH B #11000|".repeat(2)));
+    pair.check("MULTI|PING|GET A|EXEC");
+    pair.check("WATCH A|MULTI|LRANGE B 0 -1|LPOP B 2|RPUSH B x|GETSET A y|LPOP B|GET A|EXEC");
+    // The replies of this entry are large only together.
+    pair.check(&format!("SET A #2000|{}DEL A B", "GET A|INCR B|".repeat(20)));
+    // The executor starts its threads on first use.
+    let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    let mut names = threads.flat_map(|it| std::fs::read_to_string(it.path().join("comm")));
+    assert!(!names.any(|name| name.starts_with("scripts-")));
+}
+
+/// Large replies from a group of which the node has no replica.
+fn remote_replies(pair: &mut Pair) {
+    for pipeline in ["GET A|MSET A 1 B 2", "MGET A B|DEL A", "GET A|!SET A x", "GET A|FLUSHALL"] {
+        pair.check("SETRANGE A 34603008 x");
+        pair.check(&format!("{pipeline}|GET A|DEL A B"));
+    }
+    // This element exceeds a message between nodes.
+    pair.check("RPUSH A #66000 x|LPOP A|LPOP A");
 }
 
 /// Transactions that would return more than the log can, and that the executor cannot run.
@@ -262,8 +298,23 @@ async fn a_large_remote_read_precedes_a_write_in_strict_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_whose_replies_would_be_lost_writes_nothing() {
-    compare(false, refusals).await;
+async fn below_level_12_a_transaction_whose_replies_would_be_lost_writes_nothing() {
+    compare_at_level_11(refusals).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn below_level_12_logged_replies_equal_those_of_redis() {
+    compare_at_level_11(logged_replies).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_replies_on_one_group_need_no_executor() {
+    compare(false, pinned_replies).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_remote_reads_precede_writes_in_per_key_order() {
+    compare(true, remote_replies).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -30,6 +30,7 @@ mod once;
 mod operations;
 mod order;
 mod people;
+mod pinned;
 mod pipeline;
 mod push;
 mod read_leases;

@@ -8,6 +8,7 @@ use bytes::BytesMut;
 use kv::client::{self, Listing, Options};
 use resp::{Value, encode_request};
 
+use crate::cluster::{TestCluster, n};
 use crate::frontends::{Client, Frontends, show};
 
 /// Sends all requests at once, then reads all replies.
@@ -155,11 +156,15 @@ async fn reads_between_writes_see_exactly_what_stands_before_them() {
     frontends.close().await;
 }
 
-/// Each read of a large value after a write holds a copy until the whole entry is answered.
+/// Without pins, each read of a large value after a write holds a copy until the whole entry is
+/// answered.
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_of_large_values_are_spread_over_entries() {
+async fn below_level_12_reads_of_large_values_are_spread_over_entries() {
     const PAIRS: usize = 20;
-    let frontends = Frontends::open().await;
+    let mut cluster = TestCluster::new(1);
+    cluster.tune = |config| config.feature_level_max = 11;
+    cluster.start(n(1)).await;
+    let frontends = Frontends::open_on(cluster, kv::resp_server::Options::default()).await;
     let client = client::Client::new(&Options::new([frontends.grpc.to_string()])).unwrap();
     let last = async || client.list(&Listing::default()).await.unwrap().revision;
     for (key, write) in

@@ -14,6 +14,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kv_core::limits::{ANSWER_KEPT_BYTES_MAX, BATCH_BYTES_MAX};
 use kv_core::overlay::CONFLICT;
+use kv_core::pinned::Handle;
 use kv_core::shards::{Decision, PARALLEL_PARTS_MAX, Part, PartStep, parallel_id};
 use kv_core::{Batch, Command, Reply, ReplyError, hash_slot};
 use stdx::GroupId;
@@ -362,7 +363,8 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
     async fn clean_up(&self, reply: Option<&Reply>) {
         let (id, slot) = (&self.id, self.decider);
         let mut deciders = self.deciders();
-        let kept = reply.filter(|it| it.payload_bytes() <= ANSWER_KEPT_BYTES_MAX);
+        let kept =
+            reply.filter(|it| it.payload_bytes() <= ANSWER_KEPT_BYTES_MAX && !Handle::is_in(it));
         let is_final = matches!(self.request.shape, Shape::Foreseen(_) | Shape::Optimistic(_));
         if let Some((name, reply)) = self.request.name.zip(kept).filter(|_| !is_final) {
             deciders.retain(|other| *other != slot);

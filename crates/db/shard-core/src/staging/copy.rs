@@ -28,6 +28,11 @@ pub async fn copy_if_large<C: Coordinator>(
     let transfer = Transfer::of(coordinator, limits, command)?;
     transfer.is_large().await?.then_some(())?;
     let footprint = Footprint::of_keys(&[transfer.source, transfer.target]);
+    let earlier = match terms.recall(coordinator).await {
+        Ok(earlier) => earlier,
+        Err(abort) => return Some(abort),
+    };
+    let terms = terms.with_earlier(earlier.as_ref());
     let (mut backoff, mut attempts) = (coordinator.patience(), 0);
     loop {
         let mut session = Session::new(coordinator, limits, terms, &footprint, attempts)?;
@@ -107,6 +112,7 @@ impl<'a, C: Coordinator> Transfer<'a, C> {
         let (from, to) = (session.group_of(source), session.group_of(target));
         session.open().await?;
         session.compare(&[Compare::anchor(source), Compare::anchor(target)]).await?;
+        session.end_if_repeated().await?;
         let copy = self.begin(session.read(from, self.fetches(&[Vec::new()])).await?);
         let look = vec![Command::Look { key: target, with_value: false }];
         let (Some(mut copy), Some(Reply::Seen(old))) = (copy, session.read(to, look).await?.pop())

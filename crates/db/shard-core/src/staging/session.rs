@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use kv_core::limits::{ANSWER_KEPT_BYTES_MAX, BATCH_COMMANDS_MAX, LOGGED_REPLY_BYTES_MAX};
+use kv_core::pinned::Handle;
 use kv_core::shards::{Decision, PartStep, StagedStep, staged_id};
 use kv_core::staging::StagingLimits;
 use kv_core::{
@@ -40,12 +41,14 @@ pub(super) struct Terms<'a> {
     fence: Option<Fence<'a>>,
     /// The slot of the first key, which has the decision and the saved reply.
     decider: u16,
+    /// What [`Self::recall`] found when the request arrived.
+    earlier: Option<&'a Reply>,
 }
 
 impl<'a> Terms<'a> {
     /// Those of a request without tokens.
     pub(super) fn plain(first_key: &[u8]) -> Self {
-        Self { name: None, fence: None, decider: hash_slot(first_key) }
+        Self { name: None, fence: None, decider: hash_slot(first_key), earlier: None }
     }
 
     /// Unwraps a command. If it has a tail, that may write.
@@ -60,7 +63,37 @@ impl<'a> Terms<'a> {
             Command::Fenced(fenced) => (Some(fenced.fence), &fenced.command),
             command => (None, command),
         };
-        (Self { name, fence, decider: command.first_key().map_or(0, hash_slot) }, command)
+        let decider = command.first_key().map_or(0, hash_slot);
+        (Self { name, fence, decider, earlier: None }, command)
+    }
+
+    /// The saved reply, if an idempotent request has run before.
+    ///
+    /// The commit looks for it too, but that is too late for a retry: the reply can expire while
+    /// the retry waits for its locks and uploads its chunks.
+    pub(super) async fn recall<C: Coordinator>(
+        self,
+        coordinator: &C,
+    ) -> Result<Option<Reply>, Abort<C>> {
+        let Some(name) = self.name else { return Ok(None) };
+        // The claim of an attempt that aborts only reads the saved reply.
+        let (id, slot, decision) = (coordinator.unique(), self.decider, Decision::Forget);
+        let answer = &NOT_KEPT.encoded();
+        let claim = PartStep::Claim { slot, decision, name, answer };
+        let found = ask_slot(coordinator, slot, &batch_of(&id, claim)).await;
+        coordinator.tell_later(slot, batch_of(&id, PartStep::Forget { slot }));
+        match found.ok_or(Ok(Reply::Error(ReplyError::NotReached)))? {
+            Reply::Value(Some(mut saved)) => {
+                Reply::decode(&mut saved).map(Some).map_err(|_| Err(C::UNKNOWN))
+            }
+            refusal @ Reply::Error(_) => Err(Ok(refusal)),
+            _ => Ok(None),
+        }
+    }
+
+    /// These terms, with the result of [`Self::recall`].
+    pub(super) const fn with_earlier(self, earlier: Option<&'a Reply>) -> Self {
+        Self { earlier, ..self }
     }
 }
 
@@ -165,6 +198,13 @@ impl<'a, C: Coordinator> Session<'a, C> {
         Ok(true)
     }
 
+    /// Ends the attempt with the saved reply if the request has run before. The first key must be
+    /// locked, so that an earlier attempt has finished.
+    pub(super) async fn end_if_repeated(&self) -> Result<(), Abort<C>> {
+        let saved = self.terms.recall(self.coordinator).await?;
+        saved.or_else(|| self.terms.earlier.cloned()).map_or(Ok(()), |reply| Err(Ok(reply)))
+    }
+
     /// Reads keys that this attempt has locked.
     pub(super) async fn read(
         &self,
@@ -267,7 +307,7 @@ impl<'a, C: Coordinator> Session<'a, C> {
     }
 
     async fn decide(&self, reply: &Reply) -> Result<(), Abort<C>> {
-        let Terms { name, fence, decider: slot } = self.terms;
+        let Terms { name, fence, decider: slot, .. } = self.terms;
         // A stale fencing token must not hide that the same request ran earlier.
         let refusal = match fence {
             Some(fence) => check_fence(self.coordinator, fence).await.err(),
@@ -312,8 +352,9 @@ impl<'a, C: Coordinator> Session<'a, C> {
             };
             for reply in done.replies {
                 let more = reply.payload_bytes();
-                let fits =
-                    more == 0 || bytes.fetch_add(more, Ordering::Relaxed) < LOGGED_REPLY_BYTES_MAX;
+                let fits = more == 0
+                    || self.coordinator.pins_replies()
+                    || bytes.fetch_add(more, Ordering::Relaxed) < LOGGED_REPLY_BYTES_MAX;
                 replies.push(if fits { reply } else { Reply::Error(ReplyError::AnswerTooLarge) });
             }
         }
@@ -412,7 +453,7 @@ fn fitting(compares: &[Compare<'_>], limits: StagingLimits) -> usize {
 /// A reply as it is saved for retries.
 fn saved_form(reply: &Reply) -> Bytes {
     let is_long = matches!(reply, Reply::Transaction(it) if it.replies.len() > BATCH_COMMANDS_MAX);
-    match is_long || reply.payload_bytes() > ANSWER_KEPT_BYTES_MAX {
+    match is_long || Handle::is_in(reply) || reply.payload_bytes() > ANSWER_KEPT_BYTES_MAX {
         true => NOT_KEPT.encoded(),
         false => reply.encoded(),
     }

@@ -113,14 +113,14 @@ impl Coordinator for Two {
     }
 }
 
-fn now<T>(future: impl Future<Output = T>) -> T {
+pub(crate) fn now<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(outcome) => outcome,
         Poll::Pending => unreachable!("nothing waits here"),
     }
 }
 
-fn batch(command: &Command<'_>) -> Batch {
+pub(crate) fn batch(command: &Command<'_>) -> Batch {
     let mut batch = Batch::new();
     batch.push(command);
     batch

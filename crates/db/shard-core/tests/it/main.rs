@@ -19,4 +19,5 @@ mod router;
 mod shared;
 mod sizing;
 mod split;
+mod staged;
 mod strict;

@@ -16,6 +16,7 @@ use crate::limits::PARTS_BYTES_MAX;
 use crate::machine::StateMachine;
 use crate::machine::once::Answers;
 use crate::once::{AnswerKey, RequestName, answer_key};
+use crate::pinned::SAVED_ROOM;
 use crate::reply::{Reply, ReplyError, TransactionReply};
 use crate::shards::{Decision, PartStep, is_staged, reply_slot};
 use crate::table::Table;
@@ -173,6 +174,7 @@ impl<T: Table> Participant<'_, T> {
         });
         self.table.prefetch(&keys);
         // Every replica saves the reply.
+        self.machine.allowance.reply.saved_room = Some(SAVED_ROOM);
         let mut reply = match &lock {
             Some(lock) => lock.run(self.machine, self.table, &run)?,
             None => self.machine.execution(self.table).transaction(&run)?,

@@ -16,6 +16,7 @@ use crate::listing::{ListPage, ListQuery};
 use crate::machine::StateMachine;
 use crate::once::name_in;
 use crate::reply::{Reply, ReplyError};
+use crate::reply_pins::ReplyPins;
 use crate::rules::Rules;
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
@@ -318,6 +319,11 @@ impl<T: Table> Table for Scoped<'_, T> {
     #[inline]
     fn has_pages(&self) -> bool {
         self.table.has_pages()
+    }
+
+    #[inline]
+    fn reply_pins(&self) -> Option<&dyn ReplyPins> {
+        self.table.reply_pins()
     }
 
     fn id_salt(&self) -> u64 {

@@ -15,6 +15,7 @@ use crate::codec::transaction::{put_transaction, take_transaction};
 use crate::limits::STAGED_KEYS_MAX;
 use crate::machine::StateMachine;
 use crate::once::{AnswerKey, answer_key};
+use crate::pinned::SAVED_ROOM;
 use crate::reply::{Reply, ReplyError};
 use crate::shards::{Decision, StagedStep, is_staged};
 use crate::slot_set::SlotSet;
@@ -189,6 +190,7 @@ impl<T: Table> StagedPart<'_, T> {
         let chunk = Transaction { then, ..Transaction::default() };
         let lock = self.machine.shards_mut().slot_locks.get(self.id).cloned();
         self.machine.time = time;
+        self.machine.allowance.reply.saved_room = Some(SAVED_ROOM);
         let reply = match &lock {
             Some(lock) => lock.run(self.machine, self.table, &chunk),
             None => self.machine.execution(self.table).transaction(&chunk),

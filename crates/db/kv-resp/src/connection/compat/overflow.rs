@@ -64,7 +64,10 @@ impl Forecast {
 }
 
 /// The read of the string that a write returns, if that may have pages.
-pub(super) fn candidates(database: &Database, write: &[u8]) -> Option<Batch> {
+pub(in crate::connection) fn candidates(database: &Database, write: &[u8]) -> Option<Batch> {
+    if !super::is_needed(database) {
+        return None;
+    }
     let mut forecast = Forecast::default();
     forecast.add(database, write);
     (!forecast.paged.is_empty() && database.supports(Feature::Level11)).then_some(forecast.paged)
