@@ -19,6 +19,7 @@ mod listing;
 mod long_reads;
 mod model;
 mod moving;
+mod pins;
 mod readers;
 mod redis;
 mod remap;
