@@ -55,11 +55,13 @@ const WITHOUT_MOVES: u8 = 32;
 pub const PAYLOAD_HEADER_BYTES: usize = 9;
 
 /// Encoded commands and their count.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Debug, Default, Eq)]
 pub struct Batch {
     // Invariant: exactly `count` well-formed commands.
     bytes: BytesMut,
     count: usize,
+    /// The first this many bytes are commands that a replica can decode, and that list no keys.
+    checked_bytes: usize,
 }
 
 impl Batch {
@@ -73,7 +75,7 @@ impl Batch {
     #[must_use]
     pub fn with_capacity(bytes: usize) -> Self {
         let bytes = BytesMut::with_capacity(bytes);
-        Self { bytes, count: 0 }
+        Self { bytes, ..Self::default() }
     }
 
     /// Decodes and checks a batch from another node.
@@ -97,7 +99,7 @@ impl Batch {
         if !rest.is_empty() {
             return Err(DecodeError::Trailing { count: rest.len() });
         }
-        Ok(Self { bytes: BytesMut::from(input), count })
+        Ok(Self { bytes: BytesMut::from(input), count, checked_bytes: 0 })
     }
 
     /// Appends the form that [`Self::decode`] reads.
@@ -170,7 +172,7 @@ impl Batch {
     ///
     /// When a key, value, name or list exceeds its limit.
     pub fn validate(&self) -> Result<(), DecodeError> {
-        let mut rest = &self.bytes[..];
+        let mut rest = &self.bytes[self.checked_bytes..];
         loop {
             match rest {
                 [] => return Ok(()),
@@ -187,6 +189,30 @@ impl Batch {
     pub fn push_encoded(&mut self, command: &[u8]) {
         self.bytes.put_slice(command);
         self.count += 1;
+    }
+
+    /// Adds the one command that `encode` writes.
+    pub(crate) fn push_with(&mut self, encode: impl FnOnce(&mut BytesMut)) {
+        encode(&mut self.bytes);
+        self.count += 1;
+    }
+
+    /// As [`Self::push_encoded`], for a command that lists no keys and whose encoder has checked
+    /// every limit, so that [`Self::validate`] need not decode it.
+    pub(crate) fn push_checked(&mut self, command: &[u8]) {
+        debug_assert!(Command::decode(&mut &*command).is_ok(), "it would stop every replica");
+        if self.is_checked() {
+            self.checked_bytes += command.len();
+        }
+        self.push_encoded(command);
+    }
+
+    /// Whether it is known, without decoding, that all commands are valid and list no keys.
+    /// Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_checked(&self) -> bool {
+        self.checked_bytes == self.bytes.len()
     }
 
     /// Whether all commands are reads.
@@ -237,7 +263,7 @@ impl Batch {
     /// Removes all commands and keeps the memory.
     pub fn clear(&mut self) {
         self.bytes.clear();
-        self.count = 0;
+        (self.count, self.checked_bytes) = (0, 0);
     }
 
     /// Whether none of the commands needs disk space for data. See [`Command::adds_nothing`].
@@ -262,6 +288,12 @@ impl Batch {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.count == 0
+    }
+}
+
+impl PartialEq for Batch {
+    fn eq(&self, other: &Self) -> bool {
+        self.count == other.count && self.bytes == other.bytes
     }
 }
 
@@ -422,7 +454,7 @@ pub fn large_put_in(mut buffer: BytesMut, value: Range<usize>, put: Put<'_>) -> 
         buffer = head;
     }
     buffer.put_slice(&options);
-    Batch { bytes: buffer, count: 1 }
+    Batch { bytes: buffer, count: 1, checked_bytes: 0 }
 }
 
 /// `prefix` and then the bytes of [`encode_replies`], as segments that share the values. Internal.

@@ -14,6 +14,7 @@
 
 mod absent;
 mod commit;
+mod encode;
 mod index;
 mod layers;
 mod patches;
@@ -29,6 +30,8 @@ use stdx::Prng;
 
 use self::absent::AbsentKeys;
 pub use self::commit::Commit;
+#[doc(hidden)]
+pub use self::encode::{EncodedCommit, EncodedCommits};
 #[doc(hidden)]
 pub use self::layers::DatabaseChanges;
 use self::layers::{Change, Layer};
@@ -64,6 +67,9 @@ const FRAMING_BYTES: usize = 48;
 /// learns early that a queue has changed, instead of at its commit.
 const CHECK_INTERVAL: usize = 16_384;
 const CHECKED_KEYS: usize = 16;
+
+/// A larger overlay gives up its memory when it is reset.
+const REUSED_ENTRIES_MAX: usize = 4_096;
 
 /// The committed state. It may be stale, which at worst causes a conflict.
 pub trait Source {
@@ -210,6 +216,20 @@ impl Overlay {
             savepoint: Savepoint::default(),
             layer: None,
             depth: 0,
+        }
+    }
+
+    /// Makes it equal to a [new](Self::new) overlay, but keeps the memory of its tables. Internal.
+    #[doc(hidden)]
+    pub fn reset(&mut self, date_ms: u64, seed: u64) {
+        let mut old = core::mem::replace(self, Self::new(date_ms, seed));
+        if old.entries.capacity() <= REUSED_ENTRIES_MAX {
+            old.entries.clear();
+            old.positions.clear();
+            old.clocks.clear();
+            old.savepoint.entries.clear();
+            (self.entries, self.positions, self.clocks) = (old.entries, old.positions, old.clocks);
+            (self.savepoint.entries, self.machine) = (old.savepoint.entries, old.machine);
         }
     }
 

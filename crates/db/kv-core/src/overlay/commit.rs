@@ -1,14 +1,14 @@
 //! Turns an overlay into transactions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::{Entry, FRAMING_BYTES, OptimisticCommand, Overlay, Stored};
+use super::{Entry, OptimisticCommand, Overlay, Stored};
 use crate::batch::Batch;
 use crate::command::Command;
 use crate::reply::Reply;
-use crate::transaction::{Compare, Operand, Transaction};
+use crate::transaction::{Compare, Operand};
 
 /// The transaction of some units that share keys.
 #[derive(Debug)]
@@ -50,6 +50,11 @@ impl Entry {
         let read = Operand::Version(self.read_version);
         Compare::unchanged(&self.key, self.missing_since.map_or(read, Operand::Missing))
     }
+
+    /// Its key if it is a page, and otherwise nothing.
+    pub(super) fn page(&self) -> &[u8] {
+        self.anchor.map_or(&[], |_| &self.key)
+    }
 }
 
 impl Overlay {
@@ -57,76 +62,34 @@ impl Overlay {
     /// that it finds in `reserved`, and removes them from that set.
     #[must_use]
     pub fn commits(&self, reserved: &mut BTreeSet<Bytes>) -> Vec<Commit> {
-        let (roots, absent) = (self.roots(), Vec::from_iter(self.absent.iter()));
-        let mut parts = BTreeMap::<usize, (Vec<usize>, Vec<Bytes>, Transaction<'_>)>::new();
-        for (unit, root) in roots.iter().enumerate() {
-            parts.entry(*root).or_default().0.push(unit);
-        }
-        for entry in &self.entries {
-            let owner = entry.anchor.map_or(entry, |at| &self.entries[at]);
-            let Some(unit) = owner.unit else {
-                continue;
-            };
-            let (_, keys, transaction) = parts.entry(roots[unit]).or_default();
-            let key = &owner.key[..];
-            if entry.anchor.is_none() {
-                keys.push(entry.key.clone());
-                transaction.compares.push(entry.compare());
-                if reserved.remove(key) {
-                    let release = Command::Optimistic(OptimisticCommand::Release { key });
-                    transaction.then.push(release);
-                }
-            }
-            if entry.is_dirty {
-                transaction.then.push(self.store(key, entry));
-            }
-        }
-        for (unit, key) in &absent {
-            parts.entry(roots[*unit]).or_default().2.compares.push(Compare::version(key, 0));
-        }
-        for (at, class, name) in &self.events {
-            let (Entry { key, unit, .. }, class) = (&self.entries[*at], *class);
-            if let Some((.., transaction)) = unit.and_then(|it| parts.get_mut(&roots[it])) {
-                let notify = OptimisticCommand::Notify { key, class, name };
-                transaction.then.push(Command::Optimistic(notify));
-            }
-        }
-        // Only the last unit can have flushed or swapped.
-        if let Some((.., transaction)) = roots.last().and_then(|root| parts.get_mut(root)) {
-            transaction.then.extend(self.layered_writes());
-        }
-        let commits = parts.into_values().map(|(units, keys, transaction)| {
-            let mut batch = Batch::with_capacity(2 * FRAMING_BYTES * transaction.then.len());
-            if !transaction.compares.is_empty() || !transaction.then.is_empty() {
-                batch.push(&Command::Transaction(Box::new(transaction)));
-            }
-            Commit { units, keys, batch }
-        });
-        commits.collect()
+        self.encode_commits(reserved).iter().map(|it| it.to_commit()).collect()
+    }
+
+    /// The record that a dirty entry stores; `None` if it is removed.
+    pub(super) fn stored<'a>(&self, entry: &'a Entry) -> Option<Stored<'a>> {
+        entry.record.as_ref().map(|(meta, value)| Stored {
+            kind: meta.kind,
+            expires_ms: meta.expires_ms,
+            counted_from_ms: if entry.is_relative { entry.clock.now_ms() } else { 0 },
+            clock: (self.sends_clocks && meta.expires_ms != 0).then_some(entry.clock),
+            value,
+        })
     }
 
     pub(super) fn store<'a>(&self, key: &'a [u8], entry: &'a Entry) -> Command<'a> {
-        let clock = entry.clock;
-        let record = entry.record.as_ref().map(|(meta, value)| Stored {
-            kind: meta.kind,
-            expires_ms: meta.expires_ms,
-            counted_from_ms: if entry.is_relative { clock.now_ms() } else { 0 },
-            clock: (self.sends_clocks && meta.expires_ms != 0).then_some(clock),
-            value,
-        });
+        let record = self.stored(entry);
         if let (Some(patched), Some(whole)) = (&entry.patched, record) {
             let parts = patched.parts.iter().map(|it| (it.start as u64, &whole.value[it.clone()]));
             let (length, parts) = (whole.value.len() as u64, parts.collect());
             let record = Some(Box::new(Stored { value: &[], ..whole }));
             return Command::Optimistic(OptimisticCommand::Patch { key, record, length, parts });
         }
-        let page = entry.anchor.map_or(&[][..], |_| &entry.key);
-        let record = record.map(Box::new);
+        let (page, record) = (entry.page(), record.map(Box::new));
         Command::Optimistic(OptimisticCommand::Store { key, page, record })
     }
 
     /// For each unit, the first one that it is linked to, directly or not (union-find).
-    fn roots(&self) -> Vec<usize> {
+    pub(super) fn roots(&self) -> Vec<usize> {
         let mut parents: Vec<usize> = (0..self.units).collect();
         let find = |parents: &[usize], mut unit: usize| {
             while parents[unit] != unit {

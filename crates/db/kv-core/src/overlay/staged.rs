@@ -64,7 +64,7 @@ impl Overlay {
     /// Its own stores and events, without those of its layers.
     pub(super) fn writes(&self) -> impl Iterator<Item = Command<'_>> {
         let stores = self.entries.iter().filter(|it| it.is_dirty).filter_map(|entry| {
-            let owner = entry.anchor.map_or(entry, |at| &self.entries[at]);
+            let owner = self.owner(entry);
             owner.unit.map(|_| self.store(&owner.key, entry))
         });
         stores.chain(self.events.iter().filter_map(|(at, class, name)| {

@@ -255,6 +255,33 @@ fn postpone<T: Table>(
     Ok(Reply::Ok)
 }
 
+/// Encodes an [`OptimisticCommand::Store`] without building it.
+pub(crate) fn encode_store(
+    buf: &mut BytesMut,
+    key: &[u8],
+    page: &[u8],
+    record: Option<&Stored<'_>>,
+) {
+    buf.put_u8(81);
+    put_string(buf, key);
+    put_string(buf, page);
+    put_record(buf, record);
+}
+
+fn put_record(buf: &mut BytesMut, record: Option<&Stored<'_>>) {
+    let tag = |it: &Stored<'_>| it.kind as u8 | it.clock.map_or(0, |_| HAS_CLOCK);
+    buf.put_u8(record.map_or(0, tag));
+    if let Some(record) = record {
+        put_number(buf, record.expires_ms);
+        put_number(buf, record.counted_from_ms);
+        if let Some(clock) = record.clock {
+            put_number(buf, clock.now_ms());
+            buf.put_i64_le(clock.calendar_ahead_ms());
+        }
+        put_string(buf, record.value);
+    }
+}
+
 /// The type, or 0 for no record; then the two times, any clock, and the value.
 struct RecordField;
 
@@ -262,17 +289,7 @@ impl<'a> Field<'a> for RecordField {
     type Value = Option<Box<Stored<'a>>>;
 
     fn put(&self, buf: &mut BytesMut, record: &Self::Value) {
-        let tag = |it: &Stored<'_>| it.kind as u8 | it.clock.map_or(0, |_| HAS_CLOCK);
-        buf.put_u8(record.as_deref().map_or(0, tag));
-        if let Some(record) = record {
-            put_number(buf, record.expires_ms);
-            put_number(buf, record.counted_from_ms);
-            if let Some(clock) = record.clock {
-                put_number(buf, clock.now_ms());
-                buf.put_i64_le(clock.calendar_ahead_ms());
-            }
-            put_string(buf, record.value);
-        }
+        put_record(buf, record.as_deref());
     }
 
     fn take(&self, input: &mut &'a [u8]) -> Result<Self::Value, DecodeError> {

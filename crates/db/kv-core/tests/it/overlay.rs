@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use kv_core::batch::begin_payload_with_calendar;
 use kv_core::collections::{Call, Op};
-use kv_core::overlay::{Interrupt, Overlay, Source};
+use kv_core::overlay::{Interrupt, OptimisticCommand, Overlay, Source, Stored};
 use kv_core::{
-    Batch, Command, Deadline, ExpireCondition, Kind, MapTable, Put, Reply, StateMachine,
+    Batch, Command, Compare, Deadline, EventFilter, ExpireCondition, Kind, MapTable, Put, Reply,
+    StateMachine, Transaction,
 };
 use stdx::Prng;
 
@@ -113,6 +114,50 @@ fn random_units_behave_as_in_the_log_and_leak_no_page() {
 }
 
 #[test]
+fn commits_have_the_bytes_of_their_commands_also_on_a_reused_overlay() {
+    let store = |key, value| {
+        let record =
+            Stored { kind: Kind::String, expires_ms: 0, counted_from_ms: 0, clock: None, value };
+        OptimisticCommand::Store { key, page: b"", record: Some(Box::new(record)) }
+    };
+    let notify = |key| OptimisticCommand::Notify { key, class: b'$', name: "incrby" };
+    let mut expected = Batch::new();
+    let release = OptimisticCommand::Release { key: b"b" };
+    for (keys, then) in [
+        ("ab", vec![store(b"a", b"1"), release, store(b"b", b"1"), notify(b"a"), notify(b"b")]),
+        ("x", vec![store(b"x", b"1"), notify(b"x")]),
+    ] {
+        expected.push(&Command::Transaction(Box::new(Transaction {
+            compares: keys.as_bytes().chunks(1).map(|key| Compare::version(key, 0)).collect(),
+            then: then.into_iter().map(Command::Optimistic).collect(),
+            otherwise: Vec::new(),
+        })));
+    }
+    let (mut group, mut overlay) = (Group::default(), Overlay::new(0, 0));
+    for seed in 0..2 {
+        overlay.reset(DATE_MS, seed);
+        overlay.select_events(EventFilter::parse(b"K$").unwrap());
+        for commands in [
+            &[increment(b"a")][..],
+            &[increment(b"x")],
+            &[Command::Get { key: b"a" }, increment(b"b")],
+        ] {
+            overlay.begin_unit();
+            commands.iter().for_each(|it| drop(overlay.execute(&mut group, it).unwrap()));
+        }
+        let mut reserved = BTreeSet::from([Bytes::from("b"), Bytes::from("unused")]);
+        let (commits, mut batch) = (overlay.encode_commits(&mut reserved), Batch::new());
+        commits.iter().for_each(|it| it.append_to(&mut batch));
+        assert_eq!(batch, expected);
+        assert_eq!(Vec::from_iter(commits.iter().map(|it| it.units)), [&[0, 2][..], &[1]]);
+        assert_eq!(Vec::from_iter(reserved), ["unused"]);
+        assert!(batch.is_checked());
+        batch.put(&vec![0; kv_core::limits::KEY_BYTES_MAX + 1], b"");
+        assert!(!batch.is_checked() && batch.validate().is_err());
+    }
+}
+
+#[test]
 fn a_conflict_fails_exactly_the_units_that_share_keys() {
     let (mut group, mut overlay) = (Group::default(), Overlay::new(DATE_MS, 1));
     for keys in ["a", "x", "b", "ba"] {
@@ -133,7 +178,7 @@ fn a_transaction_creates_no_more_than_a_log_entry_may() {
     let (mut group, mut overlay) = (Group::default(), Overlay::new(DATE_MS, 1));
     let (key, offset, value) = (&b"k"[..], 1 << 20, &b"x"[..]);
     let steps = [Command::SetRange { key, offset, value }, Command::Delete { keys: vec![key] }];
-    let transaction = kv_core::Transaction {
+    let transaction = Transaction {
         then: steps.into_iter().cycle().take(2 * 1_025).collect(),
         ..Default::default()
     };
@@ -373,7 +418,7 @@ fn a_large_overlay_rolls_back_unsaved_writes_and_its_pieces_are_its_commit() {
         assert_eq!(overlay.execute(&mut group, &increment(b"new")), Ok(Reply::Integer(1)));
     }
     let pieces: Vec<_> = kv_core::staging::Tail::pieces(&overlay).collect();
-    let mut joined = Box::<kv_core::Transaction<'_>>::default();
+    let mut joined = Box::<Transaction<'_>>::default();
     for (command, _) in pieces.iter().flat_map(Batch::each) {
         match command {
             Command::Transaction(it) => joined.compares.extend(it.compares),
@@ -383,6 +428,7 @@ fn a_large_overlay_rolls_back_unsaved_writes_and_its_pieces_are_its_commit() {
     assert_eq!((joined.compares.len(), joined.then.len()), (66_002, 2));
     let commit = overlay.commits(&mut BTreeSet::new()).remove(0);
     assert!(commit.batch.each().next().unwrap().0 == Command::Transaction(joined));
+    assert!(!commit.batch.is_checked());
 }
 
 #[test]

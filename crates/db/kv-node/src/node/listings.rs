@@ -14,7 +14,7 @@ use crate::node::handle::ReplicaHandle;
 impl ReplicaHandle {
     /// Prepares the listings of a batch, if it has any. Keep the result until they are done.
     pub(crate) async fn prepare(&self, batch: &Batch) -> Result<Option<Preparation>, EngineError> {
-        if !batch.each_except_calls().any(|it| has_listing(&it)) {
+        if batch.is_checked() || !batch.each_except_calls().any(|it| has_listing(&it)) {
             return Ok(None);
         }
         let batch = batch.clone();
