@@ -28,6 +28,7 @@ pub(crate) const CORES: &[&str] = &[
     "raft-sim",
     "rdb",
     "resp",
+    "script-core",
     "shard-core",
     "shard-sim",
     "sim",

@@ -2,13 +2,13 @@
 //!
 //! Each works in *rounds*. A round runs some jobs one after the other on one
 //! [`kv_core::overlay::Overlay`], commits their effects, and only then answers, so a hot key costs
-//! one commit per round. Rounds on different keys overlap: see [`schedule`]. A job that loses a
-//! conflict to another writer runs again with its keys reserved at their leaders.
+//! one commit per round. Rounds on different keys overlap. A job that loses a conflict to another
+//! writer runs again with its keys reserved at their leaders. [`script_core`] makes these decisions.
 //!
 //! Nothing of a job is in the log before it has ended, so no script can stall a replica.
 
 mod cache;
-mod commit;
+mod cluster;
 mod contention;
 mod declared;
 mod functions;
@@ -16,12 +16,11 @@ mod host;
 mod job;
 mod large_string;
 mod listing;
-mod no_loop;
+mod observer;
 mod outages;
 mod pool;
 mod registry;
 mod round;
-mod schedule;
 mod scripts;
 mod stall;
 mod timer;
@@ -34,22 +33,21 @@ use std::time::Duration;
 use kv_core::{Batch, Reply, ReplyError};
 use kv_node::api::{Database, Feature, ReplySender, Staging};
 use parking_lot::Mutex;
+use script_core::{JobState, ROUNDS_MIN, hash_key};
 
 pub(crate) use self::contention::Contender;
-use self::contention::{Contention, hash};
+use self::contention::Contention;
 use self::job::Job;
 pub(crate) use self::job::{Caller, Executor, Outcome, Work};
 use self::outages::Outages;
 use self::pool::Pool;
-use self::schedule::{Needs, UNDECLARED};
 use crate::error::{CommandError, FromNode as _};
 use crate::session::Frontend;
 
 /// The default CPU time of a script, in milliseconds.
 const TIME_LIMIT_MS: u64 = 300_000;
 
-/// The bounds on the default number of concurrent rounds. With two, one runs while the other commits.
-const ROUNDS_MIN: usize = 2;
+/// The highest default number of concurrent rounds.
 const ROUNDS_MAX: usize = 16;
 
 /// Returns true if the router refused a command that the executor can run.
@@ -131,23 +129,8 @@ impl Frontend {
 
     async fn submit(self: &Arc<Self>, work: Work) -> Result<Outcome, CommandError> {
         let ((done, outcome), mut keys) = (ReplySender::channel(), Vec::new());
-        declared::for_each_key(self, &work, &mut |key| keys.push(hash(key)));
-        if keys.is_empty() {
-            keys.push(UNDECLARED);
-        }
-        let job = Job {
-            frontend: Arc::clone(self),
-            work,
-            done,
-            contended: Vec::new(),
-            needs: Needs { keys, ..Needs::default() },
-            expiry_conflicts: 0,
-            long_conflicts: 0,
-            lists: false,
-            retried_since: None,
-            took: Duration::ZERO,
-            scripts_max: usize::MAX,
-        };
+        declared::for_each_key(self, &work, &mut |key| keys.push(hash_key(key)));
+        let job = Job { frontend: Arc::clone(self), work, done, state: JobState::new(keys) };
         if let Some(wake) = self.executor.pool.push(job) {
             // The other connections that are ready on this thread can join the round.
             tokio::task::yield_now().await;

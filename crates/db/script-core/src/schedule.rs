@@ -3,12 +3,24 @@
 //! A round *claims* the keys of its jobs until it has committed. Claims only avoid conflicts: the
 //! commit still compares versions, also those of undeclared keys.
 
+use core::hash::BuildHasher as _;
+use core::time::Duration;
 use std::collections::VecDeque;
 
-use foldhash::{HashMap, HashSet};
+use foldhash::fast::FixedState;
+use hashbrown::{HashMap, HashSet};
+use stdx::Instant;
+
+use crate::retry::Retries;
+
+/// The least default number of concurrent rounds. With two, one runs while the other commits.
+pub const ROUNDS_MIN: usize = 2;
+
+/// After a conflict on an undeclared key, ordinary rounds run one at a time for this long.
+const SERIAL_TIME: Duration = Duration::from_secs(1);
 
 /// The key of the jobs that declare none.
-pub(super) const UNDECLARED: u64 = 0;
+pub(crate) const UNDECLARED: u64 = 0;
 
 /// The most jobs of one round.
 const JOBS_MAX: usize = 1_024;
@@ -22,51 +34,68 @@ const CLAIMS_KEPT: usize = 4_096;
 
 /// What the schedule knows of a job.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Needs {
+pub struct Needs {
     /// The hashes of its keys, with repetitions.
-    pub(super) keys: Vec<u64>,
+    pub keys: Vec<u64>,
     /// It gets a round of its own.
-    pub(super) is_slow: bool,
+    pub is_slow: bool,
     /// The attempts that have lost a conflict.
-    pub(super) conflicts: u32,
+    pub conflicts: u32,
 }
 
+/// What a thread is doing.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum State {
+pub enum State {
+    /// It waits to be woken.
     Idle,
     /// It is about to call [`Schedule::take`].
     Awake,
+    /// It runs an ordinary round.
     Running,
     /// It runs one slow job, or is stalled.
     Slow,
 }
 
-pub(super) struct Schedule<J> {
+/// The waiting jobs of a node, and its threads.
+#[derive(Debug)]
+pub struct Schedule<J> {
     /// Each connection has one job at most.
-    pub(super) waiting: VecDeque<J>,
-    /// The thread of each claimed key.
+    pub waiting: VecDeque<J>,
+    /// The thread of each claimed key. Nothing depends on its order.
     claims: HashMap<u64, usize>,
-    pub(super) threads: Vec<State>,
+    /// The state of each thread.
+    pub threads: Vec<State>,
     /// The limit on ordinary rounds, and the separate one on slow rounds.
-    pub(super) rounds_max: usize,
+    pub rounds_max: usize,
     /// Only one ordinary round may run.
-    pub(super) is_serial: bool,
+    is_serial: bool,
+    /// See [`SERIAL_TIME`].
+    serial_until: Instant,
 }
 
 impl<J: AsRef<Needs>> Schedule<J> {
-    pub(super) fn new(rounds_max: usize) -> Self {
+    /// A schedule without jobs or threads.
+    #[must_use]
+    pub fn new(rounds_max: usize) -> Self {
         let (waiting, claims, threads) = Default::default();
-        Self { waiting, claims, threads, rounds_max, is_serial: false }
+        Self {
+            waiting,
+            claims,
+            threads,
+            rounds_max,
+            is_serial: false,
+            serial_until: Instant::EPOCH,
+        }
     }
 
     /// Queues a job, and returns the thread to wake for it.
-    pub(super) fn push(&mut self, job: J) -> Option<usize> {
+    pub fn push(&mut self, job: J) -> Option<usize> {
         self.waiting.push_back(job);
         self.wake_from(self.waiting.len() - 1)
     }
 
     /// The thread to wake, or to start, if a job from this position on may be able to run.
-    pub(super) fn wake_from(&mut self, first: usize) -> Option<usize> {
+    pub fn wake_from(&mut self, first: usize) -> Option<usize> {
         let may_run = |needs: &Needs| {
             self.room(needs.is_slow) > 0
                 && !needs.keys.iter().any(|it| self.claims.contains_key(it))
@@ -84,7 +113,8 @@ impl<J: AsRef<Needs>> Schedule<J> {
     }
 
     /// The jobs of a thread's next round. If there are none, the thread is idle.
-    pub(super) fn take(&mut self, thread: usize) -> VecDeque<J> {
+    pub fn take(&mut self, thread: usize, now: Instant) -> VecDeque<J> {
+        self.is_serial = now < self.serial_until;
         let (room, slow_room) = (self.room(false), self.room(true));
         let declared: usize = self.waiting.iter().map(|it| it.as_ref().keys.len()).sum();
         let mut share = declared.div_ceil(room.max(1)).max(SHARE_MIN);
@@ -120,8 +150,36 @@ impl<J: AsRef<Needs>> Schedule<J> {
         taken
     }
 
+    /// Reduces a thread's round to some jobs, and gives the `rest` back. Returns false, and does
+    /// nothing, if that would make one slow round too many.
+    pub fn keep_only(&mut self, thread: usize, kept: &[&Needs], rest: &mut VecDeque<J>) -> bool {
+        if kept.iter().any(|it| it.is_slow) && self.room(true) == 0 {
+            return false;
+        }
+        self.release(thread, rest);
+        kept.iter().for_each(|needs| self.claim(thread, needs));
+        true
+    }
+
+    /// Releases the keys of a thread's round, and queues its retries.
+    pub fn end_round(&mut self, thread: usize, mut retries: Retries<J>, now: Instant) {
+        self.release(thread, &mut retries.front);
+        self.waiting.extend(retries.back);
+        if retries.has_undeclared_keys {
+            self.serial_until = now.after(SERIAL_TIME);
+        }
+    }
+
+    /// Reduces a round that waits for a long command to some of its keys, and makes it a slow one
+    /// if there is room.
+    pub fn stall(&mut self, thread: usize, mut keys: Vec<u64>) {
+        keys.retain(|key| self.claims.get(key) == Some(&thread));
+        self.release(thread, &mut VecDeque::new());
+        self.claim(thread, &Needs { keys, is_slow: self.room(true) > 0, conflicts: 0 });
+    }
+
     /// Adds a job to a thread's round.
-    pub(super) fn claim(&mut self, thread: usize, needs: &Needs) {
+    fn claim(&mut self, thread: usize, needs: &Needs) {
         self.threads[thread] = if needs.is_slow { State::Slow } else { State::Running };
         // That two scripts declare nothing is too little reason for a long wait.
         let is_lenient = needs.is_slow && needs.conflicts == 0;
@@ -130,16 +188,8 @@ impl<J: AsRef<Needs>> Schedule<J> {
         }
     }
 
-    /// Reduces a round that waits for a long command to some of its keys, and makes it a slow one
-    /// if there is room.
-    pub(super) fn stall(&mut self, thread: usize, mut keys: Vec<u64>) {
-        keys.retain(|key| self.claims.get(key) == Some(&thread));
-        self.release(thread, &mut VecDeque::new());
-        self.claim(thread, &Needs { keys, is_slow: self.room(true) > 0, conflicts: 0 });
-    }
-
     /// Ends a thread's round, and puts some of its jobs back at the front.
-    pub(super) fn release(&mut self, thread: usize, jobs: &mut VecDeque<J>) {
+    fn release(&mut self, thread: usize, jobs: &mut VecDeque<J>) {
         self.threads[thread] = State::Awake;
         self.claims.retain(|_, owner| *owner != thread);
         self.claims.shrink_to(CLAIMS_KEPT);
@@ -147,11 +197,17 @@ impl<J: AsRef<Needs>> Schedule<J> {
     }
 
     /// The number of rounds of one kind that may start.
-    pub(super) fn room(&self, is_slow: bool) -> usize {
+    fn room(&self, is_slow: bool) -> usize {
         let state = if is_slow { State::Slow } else { State::Running };
         let limit = if self.is_serial && !is_slow { 1 } else { self.rounds_max };
         limit.saturating_sub(self.threads.iter().filter(|it| **it == state).count())
     }
+}
+
+/// Stands for a key in scheduling. A collision only orders two unrelated jobs.
+#[must_use]
+pub fn hash_key(key: &[u8]) -> u64 {
+    FixedState::default().hash_one(key)
 }
 
 #[cfg(test)]
@@ -159,6 +215,8 @@ mod tests {
     use stdx::Prng;
 
     use super::*;
+
+    const NOW: Instant = Instant::EPOCH;
 
     fn job(keys: &[u64], is_slow: bool) -> Box<Needs> {
         Box::new(Needs { keys: keys.to_vec(), is_slow, conflicts: 0 })
@@ -169,10 +227,10 @@ mod tests {
         for is_slow in [false, true] {
             let mut schedule = Schedule::new(2);
             assert_eq!(schedule.push(job(&[1], is_slow)), Some(0));
-            assert_eq!(schedule.take(0).len(), 1);
+            assert_eq!(schedule.take(0, NOW).len(), 1);
             assert_eq!(schedule.push(job(&[1, 2], false)), None);
             assert_eq!(schedule.push(job(&[2], false)), Some(1));
-            assert_eq!(schedule.take(1).len(), usize::from(is_slow));
+            assert_eq!(schedule.take(1, NOW).len(), usize::from(is_slow));
         }
     }
 
@@ -182,7 +240,7 @@ mod tests {
             let mut schedule = Schedule::new(4);
             let woken = (0..800).filter_map(|key| schedule.push(job(&[key % distinct], false)));
             assert_eq!(woken.count(), 1);
-            assert_eq!(schedule.take(0).len(), expected);
+            assert_eq!(schedule.take(0, NOW).len(), expected);
         }
     }
 
@@ -196,6 +254,7 @@ mod tests {
             let mut pushed = 0;
             while ended < 60 {
                 schedule.is_serial ^= random.chance(1, 20);
+                schedule.serial_until = NOW.after(SERIAL_TIME * u32::from(schedule.is_serial));
                 let thread = random.index(rounds.len());
                 match schedule.threads.get(thread).copied() {
                     _ if pushed < 60 && random.chance(1, 3) => {
@@ -204,7 +263,7 @@ mod tests {
                         pushed += 1;
                     }
                     Some(State::Awake) => {
-                        let taken = schedule.take(thread);
+                        let taken = schedule.take(thread, NOW);
                         for key in taken.iter().flat_map(|it| &it.keys) {
                             let has_key = |it: &Needs| it.keys.contains(key);
                             assert!(

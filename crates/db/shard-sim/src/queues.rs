@@ -1,12 +1,13 @@
 //! Job queues: scripts and blocking pops pass unique jobs between collections of every type.
 //!
 //! Every acknowledged job must be delivered exactly once, and replicas that have applied the same
-//! entries must hold the same bytes. The clients drive the cores that a node drives: the optimistic
-//! [`Overlay`](kv_core::overlay::Overlay), [`push_core`] and the router. A script is a sequence of
+//! entries must hold the same bytes. The clients drive the cores that a node drives:
+//! [`script_core`] with its overlays, [`push_core`] and the router. A script is a sequence of
 //! commands here, because Lua never reaches the log.
 
 mod bugs;
 mod checks;
+mod cluster;
 pub(crate) mod containers;
 mod executor;
 mod ledger;
@@ -30,6 +31,7 @@ use crate::{ShardScenario, Shared, Summary, lock, rest, turn};
 
 const WORKERS: usize = 4;
 const SCRIPT_NODES: usize = 2;
+const SCRIPT_CLIENTS: usize = 3;
 
 /// The longest delay of a request that its sender has given up on.
 const STALL_MAX: Duration = Duration::from_millis(600);
@@ -47,6 +49,15 @@ pub struct QueueSummary {
     pub commits: u64,
     /// Scripts that lost a conflict.
     pub conflicts: u64,
+    /// Transactions that committed several scripts. Internal.
+    #[doc(hidden)]
+    pub shared_commits: u64,
+    /// Batches of several transactions. Internal.
+    #[doc(hidden)]
+    pub batches: u64,
+    /// Rounds that reserved keys. Internal.
+    #[doc(hidden)]
+    pub reserving_rounds: u64,
     /// Blocking moves between groups, which run like scripts.
     pub moves_across: u64,
     /// Comparisons of a follower with its leader.
@@ -73,7 +84,7 @@ pub(crate) fn run_in(
     queues.set_up();
     story.add_client(|_| queues.clone().monitor());
     story.add_client(|_| queues.client(queues.clone().produce()));
-    for _ in 0..SCRIPT_NODES {
+    for _ in 0..SCRIPT_CLIENTS {
         story.add_client(|_| queues.client(queues.clone().run_scripts()));
     }
     for _ in 0..WORKERS {
@@ -146,9 +157,8 @@ impl Queues {
 
     /// Runs a command as a node does: through the router, or in the executor if it cannot be split.
     async fn execute_alone(&self, batch: &Batch) -> Option<Reply> {
-        let router = Router::anywhere(&self.world);
-        match router.run(batch).await? {
-            Reply::Error(ReplyError::AcrossGroups) => self.execute_across(&router, batch).await,
+        match Router::anywhere(&self.world).run(batch).await? {
+            Reply::Error(ReplyError::AcrossGroups) => self.execute_across(batch).await,
             reply => Some(reply),
         }
     }

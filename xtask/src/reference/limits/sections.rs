@@ -75,7 +75,7 @@ pub(super) const SECTIONS: &[(&str, &[Source])] = &[
             "Keys used, records written and keyspace events of a batch of scripts, together."),
         Named("kv-resp/executor/host.rs", "PUBLISHED_BYTES_MAX",
             "Messages that a batch of scripts publishes."),
-        Named("kv-resp/executor/round.rs", "RETRY_TIME_MAX; LOCKED_ATTEMPTS_MIN",
+        Named("script-core/retry.rs", "RETRY_TIME_MAX; LOCKED_ATTEMPTS_MIN",
             "How long a script is retried after conflicts, and the attempts with locks that a long \
              one gets regardless."),
         Named("kv-script/budget.rs", "DEPTH_MAX", "Nesting of replies, JSON and MessagePack."),
@@ -229,7 +229,7 @@ pub(super) const SECTIONS: &[(&str, &[Source])] = &[
             "The reads of one pipeline that share a read view, which blocks writes."),
         Named("kv-resp/limits.rs", "READS_BEHIND_WRITES_MAX",
             "The consecutive reads of a pipeline that are proposed with the writes before them."),
-        Named("kv-resp/executor/round.rs", "ROUND_BYTES_AIM",
+        Named("script-core/round.rs", "ROUND_BYTES_AIM",
             "The writes after which a batch of scripts takes no further script."),
     ]),
 ];

@@ -4,14 +4,13 @@
 //! key for several commits each, so the executor runs them in rounds instead.
 
 use std::collections::hash_map::Entry;
-use std::hash::BuildHasher as _;
 
 use foldhash::HashMap;
-use foldhash::fast::FixedState;
 use kv_core::Batch;
 use kv_node::api::shards::is_shareable;
 use kv_node::api::{Database, Feature};
 use parking_lot::Mutex;
+use script_core::hash_key;
 
 /// A larger transaction fills a round by itself.
 const TRANSACTION_BYTES_MAX: usize = 64 << 10;
@@ -51,7 +50,7 @@ impl Contention {
         if is_shared || keys.iter().all(|key| database.group_of(key) == group) {
             return None;
         }
-        let keys: Vec<_> = keys.into_iter().map(hash).collect();
+        let keys: Vec<_> = keys.into_iter().map(hash_key).collect();
         let mut counts = self.0.lock();
         let is_contended = keys.iter().any(|key| counts.contains_key(key));
         keys.iter().for_each(|key| *counts.entry(*key).or_default() += 1);
@@ -70,9 +69,4 @@ impl Drop for Contender<'_> {
             }
         }
     }
-}
-
-/// Stands for a key in scheduling. A collision only orders two unrelated jobs.
-pub(super) fn hash(key: &[u8]) -> u64 {
-    FixedState::default().hash_one(key)
 }

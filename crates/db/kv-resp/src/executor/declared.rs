@@ -3,14 +3,12 @@
 use kv_commands::Lookup;
 use kv_core::database::qualify;
 use resp::{Decoder, Request};
+use script_core::KEYS_MAX;
 
 use super::job::Work;
 use crate::databases::selected_by;
 use crate::limits;
 use crate::session::Frontend;
-
-/// The most keys of one job that are claimed, or fetched in advance.
-pub(super) const KEYS_MAX: usize = 4_096;
 
 /// Visits the first declared keys of some work.
 pub(super) fn for_each_key(frontend: &Frontend, work: &Work, visit: &mut dyn FnMut(&[u8])) {
@@ -24,8 +22,8 @@ pub(super) fn for_each_key(frontend: &Frontend, work: &Work, visit: &mut dyn FnM
         Work::Pipeline(caller, requests) => (caller, core::slice::from_ref(requests)),
         Work::Transaction(caller, segments, _) => (caller, &segments[..]),
     };
-    let mut database = caller.database;
-    for_each_request(frontend, segments, |command, request| {
+    let (mut database, mut decoder) = (caller.database, Decoder::new(limits::REQUEST));
+    for_each_request(frontend, segments, &mut decoder, |command, request| {
         database =
             selected_by(frontend.handle.database(), command.spec, request).unwrap_or(database);
         for key in command.spec.keys_of(request).take(left) {
@@ -36,14 +34,16 @@ pub(super) fn for_each_key(frontend: &Frontend, work: &Work, visit: &mut dyn FnM
     });
 }
 
-/// Visits encoded requests until `visit` returns false.
+/// Visits encoded requests until `visit` returns false. Each segment has whole requests, so the
+/// decoder can be used again.
 pub(super) fn for_each_request(
     frontend: &Frontend,
     segments: &[impl AsRef<[u8]>],
+    decoder: &mut Decoder,
     mut visit: impl FnMut(kv_commands::Command, &Request<'_>) -> bool,
 ) {
     for segment in segments {
-        let (mut decoder, mut requests) = (Decoder::new(limits::REQUEST), segment.as_ref());
+        let mut requests = segment.as_ref();
         while let Ok(Some(request)) = decoder.decode(requests)
             && let Lookup::Known(command) = frontend.commands.lookup(&request)
         {

@@ -48,24 +48,7 @@ const UNCOUNTED_BYTES_MAX: usize = 64 << 20;
 
 const IN_A_ROUND: &str = "requests run only during a round";
 
-/// Why work was stopped. Its writes are discarded.
-#[derive(Clone, Debug)]
-pub(super) enum Stop {
-    /// It must run again.
-    Conflict,
-    /// It must run again, in a round of its own.
-    Preempted,
-    /// It must run again once the group of this key has a leader, or else all groups.
-    Postponed(Option<Bytes>),
-    /// It is answered with this error.
-    Failed(CommandError),
-}
-
-impl From<CommandError> for Stop {
-    fn from(error: CommandError) -> Self {
-        Self::Failed(error)
-    }
-}
+pub(super) type Stop = script_core::Stop<CommandError>;
 
 /// The inner error is an ordinary error reply, after which the work goes on.
 pub(super) type Ran = Result<Result<(), CommandError>, Stop>;

@@ -2,23 +2,22 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use kv_core::{Batch, Command, Reply};
+use kv_node::api::ReplySender;
 use kv_node::api::accounts::Known;
 use kv_node::api::diagnosis::Flush;
 use kv_node::api::push::Message;
-use kv_node::api::{ReplySender, Staging};
 use parking_lot::Mutex;
 use resp::{Encoder, Protocol};
+use script_core::{JobState, Needs};
 
 use super::cache::Cache;
 use super::contention::Contention;
 use super::outages::Outages;
 use super::pool::Pool;
-use super::schedule::Needs;
 use crate::clients::Client;
 use crate::error::CommandError;
 use crate::session::Frontend;
@@ -81,43 +80,45 @@ pub(super) struct Job {
     pub(super) frontend: Arc<Frontend>,
     pub(super) work: Work,
     pub(super) done: ReplySender<Result<Outcome, CommandError>>,
-    /// The keys of the attempts that lost a conflict.
-    pub(super) contended: Vec<Bytes>,
-    pub(super) needs: Needs,
-    /// Those of its conflicts in which one of its keys had expired, or a part of one.
-    pub(super) expiry_conflicts: u32,
-    /// Its conflicts since an attempt took too long for a reservation. With any, it locks its keys.
-    pub(super) long_conflicts: u32,
-    /// It has run a listing, which would wait for those locks.
-    pub(super) lists: bool,
-    /// The time of its first conflict.
-    pub(super) retried_since: Option<Instant>,
-    /// The duration of its last attempt.
-    pub(super) took: Duration,
-    /// The most scripts of a pipeline that the next attempt runs.
-    pub(super) scripts_max: usize,
+    pub(super) state: JobState,
 }
 
-impl AsRef<Needs> for Job {
-    fn as_ref(&self) -> &Needs {
-        &self.needs
-    }
-}
+pub(super) type Attempt = script_core::Attempt<Job, CommandError>;
 
-impl Job {
-    /// Whether it should lock its keys after a conflict, instead of reserving them.
-    pub(super) fn needs_locks(&self) -> bool {
-        let limits = Staging(self.frontend.handle.database()).limits();
-        let is_long = limits.is_some_and(|it| self.took >= it.optimistic_time_max);
-        (is_long || self.long_conflicts > 0) && !self.lists && self.with_tokens().is_none()
+impl script_core::Job for Job {
+    type Outcome = Outcome;
+
+    fn state(&self) -> &JobState {
+        &self.state
     }
 
-    /// Its command, if that has an idempotency key or a fencing token.
-    pub(super) fn with_tokens(&self) -> Option<Command<'_>> {
+    fn state_mut(&mut self) -> &mut JobState {
+        &mut self.state
+    }
+
+    fn with_tokens(&self) -> Option<Command<'_>> {
         let Work::Commands(batch) = &self.work else {
             return None;
         };
         let (command, _) = batch.each().next()?;
         matches!(command, Command::Once(_) | Command::Fenced(_)).then_some(command)
+    }
+
+    fn scripts(&self, outcome: &Outcome) -> usize {
+        if matches!(self.work, Work::Pipeline(..)) { outcome.encoded.len() } else { 1 }
+    }
+
+    fn reply(outcome: &Outcome) -> Option<&Reply> {
+        outcome.replies.first()
+    }
+
+    fn outcome(reply: Reply) -> Outcome {
+        Outcome { replies: vec![reply], ..Outcome::default() }
+    }
+}
+
+impl AsRef<Needs> for Job {
+    fn as_ref(&self) -> &Needs {
+        &self.state.needs
     }
 }

@@ -1,29 +1,33 @@
-//! `CLIENT TRACKING NOLOOP` for commits that have the writes of one client only.
+//! Follows a round's transactions: for early answers, and for `CLIENT TRACKING NOLOOP` in commits
+//! that have the writes of one client only.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kv_core::overlay::{Commit, Overlay};
+use kv_core::overlay::Overlay;
 use kv_node::api::Database;
+use script_core::Observer;
 
-use super::job::{Job, Work};
+use super::job::{Attempt, Work};
 
-/// The clients of a round that use `NOLOOP`, by unit.
-pub(super) struct NoLoop<'a> {
+pub(super) struct CommitObserver<'a> {
     database: &'a Database,
     overlay: &'a Overlay,
+    /// The clients that use `NOLOOP`, by unit.
     clients: BTreeMap<usize, u64>,
+    /// The units that have committed, until they are answered early.
+    pub(super) committed: RefCell<Vec<usize>>,
 }
 
 /// A commit whose invalidations are withheld from its client.
-pub(super) struct OwnCommit<'a> {
-    database: &'a Database,
+pub(super) struct OwnCommit {
     client: u64,
     keys: Vec<Bytes>,
 }
 
-impl<'a> NoLoop<'a> {
-    pub(super) fn new<T>(database: &'a Database, overlay: &'a Overlay, ran: &[(Job, T)]) -> Self {
+impl<'a> CommitObserver<'a> {
+    pub(super) fn new(database: &'a Database, overlay: &'a Overlay, ran: &[Attempt]) -> Self {
         let mut clients = BTreeMap::new();
         for (unit, (job, _)) in ran.iter().enumerate() {
             if database.broker().has_caches()
@@ -33,31 +37,33 @@ impl<'a> NoLoop<'a> {
                 clients.insert(unit, caller.client.id);
             }
         }
-        Self { database, overlay, clients }
+        Self { database, overlay, clients, committed: RefCell::default() }
     }
+}
 
-    /// Withholds invalidations. Call it before the commit is submitted.
-    pub(super) fn begin(
-        &self,
-        commit: &Commit,
-        used_keys: impl FnOnce() -> Vec<Bytes>,
-    ) -> Option<OwnCommit<'a>> {
-        let [unit] = commit.units[..] else { return None };
-        let (client, mut keys) = (*self.clients.get(&unit)?, used_keys());
+impl Observer for CommitObserver<'_> {
+    type Pending = OwnCommit;
+
+    /// Withholds invalidations.
+    fn begin(&self, units: &[usize], keys: impl FnOnce() -> Vec<Bytes>) -> Option<OwnCommit> {
+        let [unit] = units else { return None };
+        let (client, mut keys) = (*self.clients.get(unit)?, keys());
         // A key that does not change would cancel the invalidation of another client's write.
         keys.retain(|key| {
             let written = self.overlay.written_key(key);
             written.is_some_and(|(kind, existed)| kind.map_or(existed, |it| !it.is_hidden()))
         });
         self.database.broker().begin_commit(client, &keys);
-        Some(OwnCommit { database: self.database, client, keys })
+        Some(OwnCommit { client, keys })
     }
-}
 
-impl OwnCommit<'_> {
-    /// Sends the withheld invalidations that the commit has not caused. Call it before the client
-    /// is answered, and so can announce its next write.
-    pub(super) fn end(self, has_succeeded: bool) {
-        self.database.broker().end_commit(self.client, &self.keys, has_succeeded);
+    /// Sends the withheld invalidations that the commit has not caused. The client has not been
+    /// answered yet, and so cannot have announced its next write.
+    fn end(&self, own: OwnCommit, has_succeeded: bool) {
+        self.database.broker().end_commit(own.client, &own.keys, has_succeeded);
+    }
+
+    fn committed(&self, units: &[usize]) {
+        self.committed.borrow_mut().extend(units);
     }
 }

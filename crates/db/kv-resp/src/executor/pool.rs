@@ -5,19 +5,16 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use kv_script::KillSwitch;
 use parking_lot::{Condvar, Mutex};
+use script_core::{Needs, Retries, Schedule, State};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;
 
 use super::job::Job;
-use super::schedule::{Needs, Schedule, State};
 use crate::error::CommandError;
-
-/// After a conflict on an undeclared key, ordinary rounds run one at a time for this long.
-const SERIAL_TIME: Duration = Duration::from_secs(1);
 
 pub(super) struct Pool {
     shared: Mutex<Shared>,
@@ -26,12 +23,12 @@ pub(super) struct Pool {
     /// The numbers of the [`Ticket`]s that exist.
     tickets: Mutex<BTreeSet<u64>>,
     ticket_dropped: Condvar,
+    epoch: Instant,
 }
 
 struct Shared {
     schedule: Schedule<Job>,
     started: BTreeMap<usize, Arc<Signals>>,
-    serial_until: Instant,
     is_closed: bool,
 }
 
@@ -60,10 +57,10 @@ impl Pool {
         let shared = Mutex::new(Shared {
             schedule: Schedule::new(rounds_max),
             started: BTreeMap::new(),
-            serial_until: Instant::now(),
             is_closed: false,
         });
-        Self { shared, serve, tickets: Mutex::default(), ticket_dropped: Condvar::new() }
+        let (tickets, ticket_dropped) = Default::default();
+        Self { shared, serve, tickets, ticket_dropped, epoch: Instant::now() }
     }
 
     pub(super) fn set_rounds_max(&self, count: usize) {
@@ -115,7 +112,7 @@ impl Pool {
         let worker = Rc::new(Worker { pool: self, thread, signals, runtime });
         // A panic has been reported, and the outcome of its round's jobs is unknown.
         while catch_unwind(AssertUnwindSafe(|| (worker.pool.serve)(&worker))).is_err() {
-            worker.end_round(VecDeque::new(), Vec::new());
+            worker.end_round(Retries::unrun(VecDeque::new()));
         }
     }
 
@@ -142,8 +139,7 @@ impl Worker {
             if shared.is_closed {
                 return None;
             }
-            shared.schedule.is_serial = Instant::now() < shared.serial_until;
-            let jobs = shared.schedule.take(self.thread);
+            let jobs = shared.schedule.take(self.thread, self.now());
             drop(shared);
             if !jobs.is_empty() {
                 self.wake_another();
@@ -153,18 +149,13 @@ impl Worker {
         }
     }
 
-    /// Reduces the round to some jobs, and gives the `rest` back. Returns false, and does nothing, if
-    /// that would make one slow round too many.
+    /// See [`Schedule::keep_only`].
     pub(super) fn keep_only(&self, kept: &[&Needs], rest: &mut VecDeque<Job>) -> bool {
-        let mut shared = self.pool.shared.lock();
-        if kept.iter().any(|it| it.is_slow) && shared.schedule.room(true) == 0 {
-            return false;
+        let is_reduced = self.pool.shared.lock().schedule.keep_only(self.thread, kept, rest);
+        if is_reduced {
+            self.wake_another();
         }
-        shared.schedule.release(self.thread, rest);
-        kept.iter().for_each(|needs| shared.schedule.claim(self.thread, needs));
-        drop(shared);
-        self.wake_another();
-        true
+        is_reduced
     }
 
     /// See [`Schedule::stall`].
@@ -173,16 +164,15 @@ impl Worker {
         self.wake_another();
     }
 
-    /// Releases the round's keys, and queues jobs again before and after the waiting ones.
-    pub(super) fn end_round(&self, mut front: VecDeque<Job>, back: Vec<Job>) {
-        let mut shared = self.pool.shared.lock();
-        shared.schedule.release(self.thread, &mut front);
-        shared.schedule.waiting.extend(back);
+    /// See [`Schedule::end_round`].
+    pub(super) fn end_round(&self, retries: Retries<Job>) {
+        let now = self.now();
+        self.pool.shared.lock().schedule.end_round(self.thread, retries, now);
     }
 
-    /// See [`SERIAL_TIME`].
-    pub(super) fn serialize(&self) {
-        self.pool.shared.lock().serial_until = Instant::now() + SERIAL_TIME;
+    /// The time, as the executor's core takes it.
+    pub(super) fn now(&self) -> stdx::Instant {
+        stdx::Instant::EPOCH.after(self.pool.epoch.elapsed())
     }
 
     /// A round takes its ticket before it commits, and so before any round that sees its writes.

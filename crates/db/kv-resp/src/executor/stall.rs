@@ -42,7 +42,7 @@ pub(super) fn needs_busy_group(job: &Job) -> bool {
 /// Messages are published in the order of the rounds, so a job with any must wait.
 pub(super) fn answer_early(job: &mut Job, outcome: &mut Outcome) {
     if outcome.messages.is_empty() {
-        job.needs.keys.clear();
+        job.state.needs.keys.clear();
         let done = core::mem::replace(&mut job.done, ReplySender::channel().0);
         done.send(Ok(core::mem::take(outcome)));
     }

@@ -8,13 +8,10 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
+use script_core::{Needs, TIME_SLICE};
 
 use super::job::Job;
 use super::pool::Worker;
-use super::schedule::Needs;
-
-/// A script that uses more CPU time is *slow*. A round takes no further job or script after this time.
-pub(super) const TIME_SLICE: Duration = Duration::from_millis(20);
 
 /// The interval at which a running script asks for more time.
 pub(super) const TICK: Duration = Duration::from_millis(2);

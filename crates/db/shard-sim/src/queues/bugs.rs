@@ -21,6 +21,10 @@ pub enum QueueBug {
     ClockOmitted,
     /// A follower draws the members of an `SPOP` itself.
     FollowerReseeds,
+    /// A commit whose outcome is unknown counts as a conflict, so its scripts run again.
+    UnknownRetried,
+    /// Of the scripts that share a failed transaction, all but the first are acknowledged.
+    SharerAcknowledged,
 }
 
 /// A log entry whose random commands have another seed.

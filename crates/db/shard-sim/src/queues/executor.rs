@@ -1,26 +1,128 @@
-//! Runs work on an [`Overlay`] and commits it, as a node's script thread does.
+//! A node's executor. [`script_core`] makes its decisions, with the settings of a real node.
 //!
-//! That thread blocks while it fetches a record. A task cannot, so it fetches the missing record,
-//! and runs the work again from its start with the same seed. There are no reservations: they are
-//! outside the log, and decide only who wins a conflict.
+//! A thread blocks while it fetches a record. A task cannot, so it rolls the job back, fetches the
+//! missing record, and runs the job again with the same seed. A job's CPU time is drawn, and does
+//! not include those fetches: a node reads its own replicas.
 
-use std::collections::{BTreeMap, BTreeSet};
+use core::time::Duration;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
 
-use kv_core::overlay::{CONFLICT, Interrupt, Overlay, Source};
-use kv_core::{Batch, Command, Reply, hash_slot};
-use shard_core::{Coordinator as _, LockHolder};
-use stdx::Prng;
+use kv_core::batch::Rules;
+use kv_core::overlay::{Interrupt, Overlay, Source};
+use kv_core::{Batch, Command, Reply, ReplyError, hash_slot};
+use script_core::{
+    Answer, Attempt, JobState, Needs, Round, Schedule, Stop, TIME_SLICE, Tokens, hash_key,
+};
+use shard_core::{Coordinator as _, KeyLocks, LockHolder, is_moving};
+use stdx::{Instant, Prng};
 
+use super::cluster::{Failure, RoutedCluster};
 use super::containers::{batch_of, command, elements, require_success};
-use super::{QueueBug, Queues};
+use super::scripts::Script;
+use super::{QueueBug, Queues, SCRIPT_NODES};
 use crate::coordinator::Router;
-use crate::lock;
+use crate::{lock, turn};
 
-/// The reads that one run has made so far, and the next one that it needs.
+/// The CPU time of most jobs. One in twenty is slow.
+const SHORT_MAX: Duration = Duration::from_millis(5);
+
+pub(super) enum Work {
+    Script(Script),
+    /// An idempotent command whose keys are in several groups.
+    Command(Batch),
+}
+
+pub(super) enum Outcome {
+    /// The elements that a script has read.
+    Seen(Vec<String>),
+    Reply(Reply),
+}
+
+/// Where a job's client finds its answer.
+pub(super) type Mailbox = Arc<Mutex<Option<Answer<Outcome, Failure>>>>;
+
+pub(super) struct Job {
+    pub(super) work: Arc<Work>,
+    cpu_time: Duration,
+    state: JobState,
+    mailbox: Mailbox,
+}
+
+/// The reads that one job has made so far, and the next one that it needs.
 #[derive(Default)]
 struct Reads {
     replies: BTreeMap<Vec<u8>, Reply>,
     missing: Option<Batch>,
+}
+
+/// The interface of a running script.
+pub(super) struct Host<'a> {
+    queues: &'a Queues,
+    overlay: &'a mut Overlay,
+    reads: &'a mut Reads,
+    prng: Prng,
+}
+
+impl Work {
+    pub(super) fn declared_keys(&self) -> Vec<&[u8]> {
+        let mut keys = Vec::new();
+        match self {
+            Self::Script(script) => {
+                keys.extend(script.declared_keys().into_iter().map(str::as_bytes));
+            }
+            Self::Command(batch) => {
+                batch.each().for_each(|(it, _)| it.for_each_key(&mut |key| keys.push(key)));
+            }
+        }
+        keys
+    }
+
+    fn run(&self, host: &mut Host<'_>) -> Result<Outcome, Interrupt> {
+        match self {
+            Self::Script(script) => script.run(host).map(Outcome::Seen),
+            Self::Command(batch) => {
+                let (mut command, _) = batch.each().next().expect("it has a command");
+                host.overlay.execute(host.reads, command.unwrapped()).map(Outcome::Reply)
+            }
+        }
+    }
+}
+
+impl script_core::Job for Job {
+    type Outcome = Outcome;
+
+    fn state(&self) -> &JobState {
+        &self.state
+    }
+
+    fn state_mut(&mut self) -> &mut JobState {
+        &mut self.state
+    }
+
+    fn with_tokens(&self) -> Option<Command<'_>> {
+        let Work::Command(batch) = &*self.work else { return None };
+        batch.each().next().map(|(command, _)| command)
+    }
+
+    fn scripts(&self, _: &Outcome) -> usize {
+        1
+    }
+
+    fn reply(outcome: &Outcome) -> Option<&Reply> {
+        let Outcome::Reply(reply) = outcome else { return None };
+        Some(reply)
+    }
+
+    fn outcome(reply: Reply) -> Outcome {
+        Outcome::Reply(reply)
+    }
+}
+
+impl AsRef<Needs> for Job {
+    fn as_ref(&self) -> &Needs {
+        &self.state.needs
+    }
 }
 
 impl Source for Reads {
@@ -34,14 +136,6 @@ impl Source for Reads {
     }
 }
 
-/// The interface of a running script.
-pub(super) struct Host<'a> {
-    queues: &'a Queues,
-    pub(super) overlay: Overlay,
-    reads: &'a mut Reads,
-    prng: Prng,
-}
-
 impl Host<'_> {
     /// Runs a command, and returns the elements in its reply.
     pub(super) fn call(&mut self, line: &str) -> Result<Vec<String>, Interrupt> {
@@ -53,49 +147,156 @@ impl Host<'_> {
 }
 
 impl Queues {
-    /// Runs work to its end. `None` if a read has failed, or has met a changed collection.
-    pub(super) async fn run_on_overlay<T>(
-        &self,
-        router: &Router,
-        holder: Option<&LockHolder>,
-        work: impl Fn(&mut Host<'_>) -> Result<T, Interrupt>,
-    ) -> Option<(Overlay, T)> {
-        let date_ms = lock(&self.world).date_ms();
-        let (seed, mut reads) = (self.draw(Prng::next_u64), Reads::default());
-        loop {
-            let mut host = Host {
-                queues: self,
-                overlay: Overlay::new(date_ms, seed),
-                reads: &mut reads,
-                prng: Prng::from_seed(seed),
-            };
-            host.overlay.send_clocks(self.bug != Some(QueueBug::ClockOmitted));
-            if let Ok(result) = work(&mut host) {
-                return Some((host.overlay, result));
-            }
-            let read = reads.missing.take()?;
-            let reply = match holder {
-                Some(holder) => read_locked(router, holder, &read).await?,
-                None => router.run(&read).await?,
-            };
-            reads.replies.insert(read.bytes().to_vec(), reply);
-        }
+    /// Queues work at a node.
+    pub(super) fn submit(&self, node: usize, work: Arc<Work>) -> Mailbox {
+        let state = JobState::new(work.declared_keys().into_iter().map(hash_key).collect());
+        let cpu_time = self.draw(|it| match it.chance(1, 20) {
+            true => 2 * TIME_SLICE,
+            false => it.duration(Duration::ZERO..SHORT_MAX),
+        });
+        let mailbox = Mailbox::default();
+        let job = Job { work, cpu_time, state, mailbox: Arc::clone(&mailbox) };
+        self.wake(node, self.schedule(node, |it| it.push(job)));
+        mailbox
     }
 
     /// Makes one attempt at an idempotent command whose keys are in several groups.
-    pub(super) async fn execute_across(&self, router: &Router, batch: &Batch) -> Option<Reply> {
-        let (original, _) = batch.each().next()?;
-        let work = |host: &mut Host<'_>| {
-            host.overlay.begin_unit();
-            host.overlay.execute(host.reads, original.clone().unwrapped())
+    pub(super) async fn execute_across(&self, batch: &Batch) -> Option<Reply> {
+        let node = self.draw(|it| it.index(SCRIPT_NODES));
+        let mailbox = self.submit(node, Arc::new(Work::Command(batch.clone())));
+        let Answer::Committed(Outcome::Reply(reply)) = receive(&mailbox).await else {
+            return None;
         };
-        let (overlay, reply) = self.run_on_overlay(router, None, work).await?;
-        let mut commit = overlay.commits(&mut BTreeSet::new()).pop()?;
-        commit.wrap(original, &reply);
-        let reply = router.run(&commit.batch).await;
-        let reply = reply.filter(|it| *it != CONFLICT)?;
-        self.ledger().summary.moves_across += 1;
-        Some(reply)
+        let has_failed = is_moving(&reply) || reply == Reply::Error(ReplyError::NotReached);
+        self.ledger().summary.moves_across += u64::from(!has_failed);
+        (!has_failed).then_some(reply)
+    }
+
+    fn schedule<T>(&self, node: usize, act: impl FnOnce(&mut Schedule<Job>) -> T) -> T {
+        act(&mut self.ledger().schedules[node])
+    }
+
+    /// Starts a thread, which runs until it has no jobs. A job for which none is woken keeps its
+    /// client waiting, so that the run does not end.
+    fn wake(&self, node: usize, thread: Option<usize>) {
+        if let Some(thread) = thread {
+            let task = self.client(self.clone().serve(node, thread));
+            lock(&self.world).background.push(Box::pin(task));
+        }
+    }
+
+    async fn serve(self, node: usize, thread: usize) {
+        let (mut round, mut overlay) = (Round::default(), Overlay::new(0, 0));
+        loop {
+            let now = self.now();
+            let mut jobs = self.schedule(node, |it| it.take(thread, now));
+            if jobs.is_empty() {
+                return;
+            }
+            self.wake(node, self.schedule(node, |it| it.wake_from(0)));
+            let router = Router::anywhere(&self.world);
+            let cluster = RoutedCluster { queues: &self, router: &router };
+            let locks = round.prepare(&cluster, &jobs).await;
+            self.ledger().summary.reserving_rounds += u64::from(round.has_reservations());
+            self.reset(&mut overlay, node);
+            let holder = locks.as_ref().map(KeyLocks::holder);
+            let reader = (&router, holder.as_ref());
+            let mut ran = self.run_jobs(&mut round, &mut jobs, &mut overlay, reader).await;
+            if !jobs.is_empty() {
+                let kept: Vec<_> = ran.iter().map(|it| &it.0.state.needs).collect();
+                assert!(self.schedule(node, |it| it.keep_only(thread, &kept, &mut jobs)));
+                self.wake(node, self.schedule(node, |it| it.wake_from(0)));
+            }
+            let tokens = Tokens::of(&ran);
+            let mut corrections = round.commit(&cluster, &cluster, &overlay, tokens, locks).await;
+            if self.bug == Some(QueueBug::SharerAcknowledged) {
+                corrections.iter_mut().for_each(|it| it.units.truncate(1));
+            }
+            round.settle(&cluster, &overlay, &mut ran, corrections, self.now());
+            let conflicts = ran.iter().filter(|it| matches!(it.1, Err(Stop::Conflict))).count();
+            self.ledger().summary.conflicts += conflicts as u64;
+            let now = self.now();
+            let retries = script_core::finish(&cluster, ran, now, |job, answer| {
+                *job.mailbox.lock().expect("no task panics") = Some(answer);
+            });
+            self.schedule(node, |it| it.end_round(thread, retries, now));
+        }
+    }
+
+    /// Empties an overlay, and gives it the features that its node has learnt of.
+    fn reset(&self, overlay: &mut Overlay, node: usize) {
+        let mut world = lock(&self.world);
+        let rules = world.rollout.rules(node as u64, world.now.since(Instant::EPOCH));
+        overlay.reset(world.date_ms(), world.prng.next_u64());
+        overlay.send_clocks(self.bug != Some(QueueBug::ClockOmitted));
+        if rules >= Rules::RecentRemovals {
+            overlay.allow_staging();
+        }
+        if rules >= Rules::Level12 {
+            overlay.allow_level_12();
+        }
+    }
+
+    async fn run_jobs(
+        &self,
+        round: &mut Round,
+        jobs: &mut VecDeque<Job>,
+        overlay: &mut Overlay,
+        reader: (&Router, Option<&LockHolder>),
+    ) -> Vec<Attempt<Job, Failure>> {
+        let (mut ran, mut now) = (Vec::new(), self.now());
+        while let Some(mut job) = round.next_job(jobs, overlay, 0, now) {
+            overlay.begin_unit();
+            let (mut result, took) = (self.run(&job.work, overlay, reader).await, job.cpu_time);
+            if took > TIME_SLICE && !job.state.needs.is_slow {
+                result = Err(Stop::Preempted);
+            }
+            if let Err(stop) = &result {
+                job.state.roll_back(overlay, stop);
+            }
+            now = now.after(took);
+            ran.push(script_core::attempt(job, result, took));
+        }
+        ran
+    }
+
+    async fn run(
+        &self,
+        work: &Work,
+        overlay: &mut Overlay,
+        (router, holder): (&Router, Option<&LockHolder>),
+    ) -> Result<Outcome, Stop<Failure>> {
+        let (seed, mut reads) = (self.draw(Prng::next_u64), Reads::default());
+        loop {
+            let prng = Prng::from_seed(seed);
+            let host = &mut Host { queues: self, overlay: &mut *overlay, reads: &mut reads, prng };
+            match work.run(host) {
+                Ok(outcome) => return Ok(outcome),
+                Err(Interrupt::Conflict) => return Err(Stop::Conflict),
+                Err(_) => overlay.roll_back(),
+            }
+            let read = reads.missing.take().ok_or(Failure::Unwritten)?;
+            let reply = match holder {
+                Some(holder) => read_locked(router, holder, &read).await,
+                None => router.run(&read).await,
+            };
+            reads.replies.insert(read.bytes().to_vec(), reply.ok_or(Failure::Unwritten)?);
+        }
+    }
+
+    fn now(&self) -> Instant {
+        lock(&self.world).now
+    }
+}
+
+/// Waits for a job's answer.
+pub(super) async fn receive(mailbox: &Mailbox) -> Answer<Outcome, Failure> {
+    loop {
+        turn().await;
+        let answer = mailbox.lock().expect("no task panics").take();
+        if let Some(answer) = answer {
+            return answer;
+        }
     }
 }
 

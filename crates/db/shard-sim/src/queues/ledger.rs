@@ -1,13 +1,15 @@
-//! The outcomes reported to clients, and the wait queues.
+//! The outcomes reported to clients, and the wait queues and executors of the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::Batch;
 use push_core::{Ticket, WaitQueues};
+use script_core::{ROUNDS_MIN, Schedule};
 use stdx::NodeId;
 
-use super::QueueSummary;
 use super::containers::{element, short};
+use super::executor::Job;
+use super::{QueueSummary, SCRIPT_NODES};
 
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum State {
@@ -32,6 +34,8 @@ pub(super) struct Ledger {
     pub(super) woken: BTreeSet<Ticket>,
     /// The version at which each queue was last seen; `None` if no group serves such a key.
     pub(super) versions: BTreeMap<&'static str, Option<u64>>,
+    /// The executor of each node.
+    pub(super) schedules: [Schedule<Job>; SCRIPT_NODES],
     pub(super) summary: QueueSummary,
 }
 
@@ -45,6 +49,7 @@ impl Ledger {
             waiters: WaitQueues::new(NodeId::new(1)),
             woken: BTreeSet::new(),
             versions: BTreeMap::new(),
+            schedules: core::array::from_fn(|_| Schedule::new(ROUNDS_MIN)),
             summary: QueueSummary::default(),
         }
     }

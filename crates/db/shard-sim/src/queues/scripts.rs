@@ -2,17 +2,17 @@
 
 use core::time::Duration;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use kv_core::overlay::{CONFLICT, Interrupt, Overlay};
-use kv_core::{Batch, Reply};
+use kv_core::overlay::Interrupt;
 use push_core::PopSession;
-use shard_core::{Coordinator as _, KeyLocks, run_with_tail};
+use script_core::Answer;
 
+use super::cluster::Failure;
 use super::containers::{BACKLOGS, LEASES, QUEUES, add, elements, read, short, take};
-use super::executor::Host;
-use super::{QueueBug, Queues, bugs};
-use crate::coordinator::Router;
-use crate::{lock, rest, turn};
+use super::executor::{Host, Outcome, Work, receive};
+use super::{Queues, SCRIPT_NODES};
+use crate::{lock, rest};
 
 /// The most jobs that one command adds or takes.
 const JOBS_MAX: usize = 6;
@@ -20,7 +20,7 @@ const JOBS_MAX: usize = 6;
 const LEASE_MS_MAX: u64 = 3_000;
 const PRODUCER_PAUSE: Duration = Duration::from_millis(60);
 
-enum Script {
+pub(super) enum Script {
     Enqueue(&'static str, Vec<String>),
     /// Moves up to this many jobs from the first key to the second.
     Transfer(&'static str, &'static str, usize),
@@ -37,9 +37,20 @@ enum Script {
 }
 
 impl Script {
+    /// A transfer and a relocation also use a key that they do not declare.
+    pub(super) fn declared_keys(&self) -> Vec<&'static str> {
+        match *self {
+            Self::Enqueue(key, _)
+            | Self::Transfer(key, ..)
+            | Self::Relocate(key)
+            | Self::Exceed(key) => vec![key],
+            Self::AuditJobs(first, second) => vec![first, second],
+            Self::Lease(..) | Self::AuditLeases(..) => vec![LEASES],
+        }
+    }
+
     /// Returns the elements that it has read.
-    fn run(&self, host: &mut Host<'_>) -> Result<Vec<String>, Interrupt> {
-        host.overlay.begin_unit();
+    pub(super) fn run(&self, host: &mut Host<'_>) -> Result<Vec<String>, Interrupt> {
         match self {
             Self::Enqueue(key, jobs) => host.call(&add(key, jobs)),
             Self::Transfer(source, target, count) => match remove(host, source, *count)? {
@@ -58,11 +69,7 @@ impl Script {
                 host.call(&format!("hlen {{{LEASES}}}:absent"))?;
                 host.call(&lease(name, *deadline_ms))
             }
-            Self::Exceed(key) => {
-                let jobs = remove(host, key, 3 * JOBS_MAX)?;
-                host.overlay.roll_back();
-                Ok(jobs)
-            }
+            Self::Exceed(key) => remove(host, key, 3 * JOBS_MAX).and(Err(Interrupt::TooLarge)),
             Self::AuditJobs(first, second) => {
                 Ok([host.call(&read(first))?, host.call(&read(second))?].concat())
             }
@@ -77,20 +84,6 @@ fn remove(host: &mut Host<'_>, key: &str, count: usize) -> Result<Vec<String>, I
         host.call(&format!("hdel {key} {}", jobs.join(" ")))?;
     }
     Ok(jobs)
-}
-
-/// Commits a whole round. Returns false if nothing ran, and `None` if that is unknown.
-async fn commit_staged(
-    router: &Router,
-    locks: Option<KeyLocks<'_, Router>>,
-    overlay: &Overlay,
-) -> Option<bool> {
-    let head = overlay.commit_head().map(|it| it.batch).unwrap_or_default();
-    let outcome = match locks {
-        Some(locks) => locks.commit(&head, overlay).await,
-        None => run_with_tail(router, &head, overlay).await,
-    };
-    Some(matches!(outcome.transpose().ok()?, Some(Reply::Transaction(_))))
 }
 
 fn lease(name: &str, deadline_ms: u64) -> String {
@@ -124,62 +117,29 @@ impl Queues {
         }
     }
 
-    /// Runs rounds of one to three scripts, until faults stop.
+    /// Sends one to four scripts to a node at once, until faults stop.
     pub(super) async fn run_scripts(self) {
         while !self.is_calm() {
-            turn().await;
-            let count = 1 + self.draw(|it| it.index(3));
-            let scripts: Vec<_> = (0..count).map(|_| self.draw_script()).collect();
-            let router = Router::anywhere(&self.world);
-            let round = |host: &mut Host<'_>| -> Result<Vec<_>, _> {
-                scripts.iter().map(|it| it.run(host)).collect()
-            };
-            let stages = router.staging_limits().is_some() && self.draw(|it| it.chance(2, 3));
-            let locks = match stages && self.draw(|it| it.chance(1, 2)) {
-                true => {
-                    KeyLocks::take(&router, &[(); 3].map(|()| self.draw_key().as_bytes())).await
-                }
-                false => None,
-            };
-            let holder = locks.as_ref().map(KeyLocks::holder);
-            let Some((overlay, seen)) = self.run_on_overlay(&router, holder.as_ref(), round).await
-            else {
-                if let Some(locks) = locks {
-                    locks.release().await;
-                }
-                continue;
-            };
-            if stages {
-                if let Some(is_committed) = commit_staged(&router, locks, &overlay).await {
-                    for (script, seen) in scripts.iter().zip(&seen) {
-                        self.check(self.conclude(script, seen, is_committed));
+            let (node, count) = self.draw(|it| (it.index(SCRIPT_NODES), 1 + it.index(4)));
+            let mut sent = Vec::new();
+            for _ in 0..count {
+                let work = Arc::new(Work::Script(self.draw_script()));
+                sent.push((self.submit(node, Arc::clone(&work)), work));
+            }
+            for (mailbox, work) in sent {
+                let Work::Script(script) = &*work else { continue };
+                let verdict = match receive(&mailbox).await {
+                    Answer::Committed(Outcome::Seen(seen)) => self.conclude(script, &seen, true),
+                    Answer::Failed(Failure::Unwritten) => self.conclude(script, &[], false),
+                    Answer::Failed(Failure::Unknown) => Ok(()),
+                    Answer::Failed(Failure::Unexpected(error)) => {
+                        Err(format!("a commit failed: {error}"))
                     }
-                }
-                continue;
-            }
-            for commit in overlay.commits(&mut BTreeSet::new()) {
-                let Some(is_committed) = self.commit(&router, commit.batch).await else {
-                    continue;
+                    Answer::Committed(Outcome::Reply(_)) | Answer::Postponed(_) => {
+                        Err("a script got the answer of another job".to_owned())
+                    }
                 };
-                for unit in commit.units {
-                    let verdict = self.conclude(&scripts[unit], &seen[unit], is_committed);
-                    self.check(verdict);
-                }
-            }
-        }
-    }
-
-    /// Returns false after a conflict, and `None` if the outcome is unknown.
-    async fn commit(&self, router: &Router, mut batch: Batch) -> Option<bool> {
-        if self.bug == Some(QueueBug::CommitUnchecked) {
-            batch = bugs::unchecked(&batch);
-        }
-        match router.run(&batch).await? {
-            Reply::Transaction(done) => Some(done.succeeded),
-            reply if reply == CONFLICT => Some(false),
-            reply => {
-                self.check(Err(format!("a commit failed: {reply:?}")));
-                None
+                self.check(verdict);
             }
         }
     }
@@ -187,7 +147,6 @@ impl Queues {
     fn conclude(&self, script: &Script, seen: &[String], is_committed: bool) -> Result<(), String> {
         let (now_ms, mut ledger) = (lock(&self.world).date_ms(), self.ledger());
         ledger.summary.commits += u64::from(is_committed);
-        ledger.summary.conflicts += u64::from(!is_committed);
         match script {
             Script::Enqueue(_, jobs) if !is_committed => return ledger.refuse(jobs),
             _ if !is_committed => {}

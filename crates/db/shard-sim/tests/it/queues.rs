@@ -15,6 +15,9 @@ fn no_job_is_lost_or_delivered_twice_and_replicas_agree() {
         sum(|it| it.deaths),
         sum(|it| it.commits),
         sum(|it| it.conflicts),
+        sum(|it| it.shared_commits),
+        sum(|it| it.batches),
+        sum(|it| it.reserving_rounds),
         sum(|it| it.moves_across),
         sum(|it| it.comparisons),
         sum(|it| it.pages_max as u64),
@@ -33,6 +36,8 @@ fn each_planted_bug_is_found_by_its_check() {
         (QueueBug::CommitUnchecked, "twice"),
         (QueueBug::ClockOmitted, "of leases has become"),
         (QueueBug::FollowerReseeds, "replicas of"),
+        (QueueBug::UnknownRetried, "twice"),
+        (QueueBug::SharerAcknowledged, "is gone before"),
     ] {
         let mut violations = (0..SEEDS).filter_map(|seed| run_queues(seed, Some(bug)).err());
         assert!(violations.any(|it| it.contains(expected)), "{bug:?}");
