@@ -2,11 +2,12 @@
 
 use bytes::{Bytes, BytesMut};
 use kv_core::collections::{Call, Op};
+use kv_core::overlay::{OptimisticCommand, Stored};
 use kv_core::{
     AppendReturning, ApplyError, Batch, Claimant, Command, Compare, Condition, DatabaseCommand,
-    Deadline, ExpireCondition, Expiry, Fence, Fenced, ListQuery, LockCommand, MapTable, Match,
-    Once, Put, Reply, ReplyError, RequestName, Restore, RestoreStep, Returning, ShardRead,
-    StateMachine, StringCommand, Transaction, begin_payload, decode_replies, encode_replies,
+    Deadline, ExpireCondition, Expiry, Fence, Fenced, Kind, ListQuery, LockCommand, MapTable,
+    Match, Once, Put, Reply, ReplyError, RequestName, Restore, RestoreStep, Returning, ShardRead,
+    StateMachine, StringCommand, Transaction, begin_payload, decode_replies, delta, encode_replies,
 };
 
 /// A forwarded batch that decodes must re-encode to the same bytes, also command by command.
@@ -186,7 +187,30 @@ pub(crate) fn command_samples() -> Vec<Vec<u8>> {
     let mut batch = BytesMut::new();
     all.encode(&mut batch);
     samples.push(batch.to_vec());
+    samples.push(edit_sample());
     samples
+}
+
+/// A log entry that stores a key and a page, and then edits both.
+fn edit_sample() -> Vec<u8> {
+    let (old, new) = ([1; 64], [&[1; 40][..], b"new", &[1; 24]].concat());
+    let (mut changes, mut pages, mut entry) = (BytesMut::new(), BytesMut::new(), BytesMut::new());
+    assert!(delta::encode(&old, &new, &mut changes), "the change is small");
+    delta::put_page(&mut pages, b"", b"page", &changes);
+    let record = |kind, value| {
+        Some(Box::new(Stored { kind, expires_ms: 0, counted_from_ms: 0, clock: None, value }))
+    };
+    let key = KEY;
+    let edit = OptimisticCommand::Edit { key, record: record(Kind::Hash, &changes), pages: &pages };
+    let then = vec![Command::Optimistic(edit)];
+    begin_payload(&mut entry, 5_000);
+    for (page, kind) in [(&b""[..], Kind::Hash), (b"page", Kind::Page)] {
+        let record = record(kind, &old);
+        Command::Optimistic(OptimisticCommand::Store { key, page, record }).encode(&mut entry);
+    }
+    Command::Transaction(Box::new(Transaction { then, ..Transaction::default() }))
+        .encode(&mut entry);
+    entry.to_vec()
 }
 
 /// The replies to all sample commands, and one of every kind.

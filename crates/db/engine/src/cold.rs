@@ -195,6 +195,13 @@ impl<'e> Plan<'e> {
             Command::Optimistic(
                 OptimisticCommand::Fetch { page, .. } | OptimisticCommand::Store { page, .. },
             ) if !page.is_empty() => self.add_key(page),
+            Command::Optimistic(OptimisticCommand::Edit { key, pages, .. }) => {
+                self.add_key(key);
+                let mut pages = kv_core::delta::PageDeltas::new(pages);
+                while let Some((page, _)) = pages.next_page() {
+                    self.add_key(page);
+                }
+            }
             other => other.for_each_key(&mut |key| self.add_key(key)),
         }
     }

@@ -51,6 +51,8 @@ pub mod command;
 #[doc(hidden)]
 pub mod cost;
 pub mod database;
+#[doc(hidden)]
+pub mod delta;
 mod edits;
 pub mod effects;
 mod events;

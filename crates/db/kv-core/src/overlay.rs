@@ -151,6 +151,8 @@ struct Entry {
     /// The first unit that used it.
     unit: Option<usize>,
     is_dirty: bool,
+    /// The source's value if the commit may log a [delta](crate::delta) from it; otherwise empty.
+    base: Bytes,
     /// Set if it is dirty, and only parts of its string have changed.
     patched: Option<Box<patches::Patched>>,
     /// Its deadline was given as a duration.
@@ -251,8 +253,8 @@ impl Overlay {
         self.rules = Rules::RecentRemovals;
     }
 
-    /// After [`Self::allow_staging`], lets an element exceed a record, and allows flushes and swaps.
-    /// Needs feature level 12. Internal.
+    /// After [`Self::allow_staging`], lets an element exceed a record, allows flushes and swaps, and
+    /// commits collections as deltas. Needs feature level 12. Internal.
     #[doc(hidden)]
     pub const fn allow_level_12(&mut self) {
         self.rules = Rules::Level12;
@@ -536,6 +538,7 @@ impl Overlay {
             record,
             unit: None,
             is_dirty: false,
+            base: Bytes::new(),
             patched: None,
             is_relative: false,
         })

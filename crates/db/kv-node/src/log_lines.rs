@@ -270,6 +270,9 @@ fn with_options(command: &Command<'_>) -> Option<String> {
         Command::Optimistic(OptimisticCommand::Store { key: name, page: [], record }) => {
             effect(name, record.as_deref())
         }
+        Command::Optimistic(OptimisticCommand::Edit {
+            key: name, record: Some(record), ..
+        }) => effect(name, Some(record)),
         Command::DeleteIf { key: name, condition: when } => {
             format!("DELEX {}{}", key(name), condition(*when))
         }
@@ -462,6 +465,10 @@ mod tests {
         let stored = Stored { kind, expires_ms: 9_005, counted_from_ms: 5, clock, value: b"1" };
         let record = Some(Box::new(stored));
         let effect = OptimisticCommand::Store { key: b"k", page: b"", record };
+        let edit = |record: Option<_>| {
+            let record = record.map(Box::new);
+            Command::Optimistic(OptimisticCommand::Edit { key: b"k", record, pages: b"" })
+        };
         for (command, expected) in [
             (named(b"\x01\xab"), "SET name1 X (request 01ab/7)"),
             (named(b"job-1"), "SET name1 X (request job-1/7)"),
@@ -476,6 +483,8 @@ mod tests {
                 "DELEX k IFEQ v",
             ),
             (Command::Optimistic(effect), "SET k 1 EX 9"),
+            (edit(Some(Stored { kind: Kind::Hash, ..stored })), "STORE k (a changed hash) EX 9"),
+            (edit(None), "EDIT k"),
             (Command::Increment { key: b"k", by: 1 }, "INCR k"),
             (
                 Command::Put(Put::new(b"k", "Zo\u{eb}\u{202e}".as_bytes())),

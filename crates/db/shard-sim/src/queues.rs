@@ -58,6 +58,9 @@ pub struct QueueSummary {
     /// Rounds that reserved keys. Internal.
     #[doc(hidden)]
     pub reserving_rounds: u64,
+    /// Commits that were given a delta of another page. Internal.
+    #[doc(hidden)]
+    pub foreign_deltas: u64,
     /// Blocking moves between groups, which run like scripts.
     pub moves_across: u64,
     /// Comparisons of a follower with its leader.

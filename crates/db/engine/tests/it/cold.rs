@@ -1,11 +1,13 @@
 //! Fetches of evicted records ahead of their commands.
 
+use std::collections::BTreeSet;
 use std::thread;
 
 use engine::{Engine, FjallEngine, MemoryEngine, Options};
 use kv_core::batch::take_payload_header;
 use kv_core::collections::{Call, Op};
-use kv_core::{Batch, Command};
+use kv_core::overlay::{Overlay, Source};
+use kv_core::{Batch, Command, Reply};
 use stdx::{ByteSize, LogIndex, Term};
 
 use crate::full::apply;
@@ -55,6 +57,35 @@ fn a_fetch_reads_as_many_records_as_its_command_and_none_that_are_in_memory() {
     assert_eq!(fetch(&engine, put.bytes()), 1);
     apply(&engine, &put);
     assert!(engine.cold_records().unwrap().plan(put.bytes()).is_empty());
+}
+
+#[test]
+fn a_fetch_reads_the_pages_that_a_script_edits() {
+    struct Reads<'e>(&'e FjallEngine);
+    impl Source for Reads<'_> {
+        fn read(&mut self, command: &Command<'_>) -> Option<Reply> {
+            self.0.view().answer(command).unwrap()
+        }
+    }
+    let dir = temporary();
+    let engine = FjallEngine::open(dir.path(), without_memory()).unwrap();
+    let pairs: Vec<_> = (0..5_000).map(|it| format!("{it} {it}")).collect();
+    apply(&engine, &call(&format!("zadd ranking {}", pairs.join(" "))));
+    let (mut overlay, write) = (Overlay::new(0, 0), call("zincrby ranking 2000 77"));
+    overlay.allow_staging();
+    overlay.allow_level_12();
+    overlay.begin_unit();
+    overlay.execute(&mut Reads(&engine), &write.each().next().unwrap().0).unwrap();
+    let commit = overlay.commits(&mut BTreeSet::new()).remove(0).batch;
+    assert!(format!("{:?}", commit.each().next()).contains("Edit"));
+    engine.checkpoint().unwrap();
+    // The head, the member's leaf, and the leaves of its old and its new score.
+    assert!(fetch(&engine, commit.bytes()) >= 4);
+    apply(&engine, &commit);
+    apply(&engine, &call("zadd other 2077 77"));
+    let [edited, expected] = ["zscore ranking 77", "zscore other 77"]
+        .map(|line| engine.view().answer_batch(&call(line)).unwrap().finish().unwrap());
+    assert_eq!(edited, expected);
 }
 
 #[test]

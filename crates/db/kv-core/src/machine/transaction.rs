@@ -8,12 +8,13 @@ use crate::listing::MATCHED_KEY_BYTES;
 use crate::planted::planted;
 use crate::reply::{Reply, ReplyError, TransactionReply};
 use crate::table::Table;
-use crate::transaction::{Compare, Transaction};
+use crate::transaction::Transaction;
 use crate::types::databases::settle;
+use crate::types::optimistic::edits_fit;
 
 impl<T: Table> Execution<'_, T> {
     pub(super) fn transaction(mut self, transaction: &Transaction<'_>) -> Result<Reply, T::Error> {
-        let succeeded = self.all_hold(&transaction.compares)?;
+        let succeeded = self.all_hold(transaction)?;
         let commands = transaction.branch(succeeded);
         let mut replies = Vec::with_capacity(if self.wanted { commands.len() } else { 0 });
         let usual_max = self.allowance.reply_bytes_max(ANSWER_BYTES_MAX);
@@ -64,12 +65,14 @@ impl<T: Table> Execution<'_, T> {
         Ok(Reply::Transaction(Box::new(TransactionReply { succeeded, replies })))
     }
 
-    pub(super) fn all_hold(&mut self, compares: &[Compare<'_>]) -> Result<bool, T::Error> {
-        for compare in compares {
+    /// Whether `then` is the branch to run. A delta that does not fit would corrupt its record, and
+    /// to skip it would tear the collection, so it counts as a failed comparison.
+    pub(super) fn all_hold(&mut self, transaction: &Transaction<'_>) -> Result<bool, T::Error> {
+        for compare in &transaction.compares {
             if !compare.holds_in(self)? {
                 return Ok(false);
             }
         }
-        Ok(true)
+        edits_fit(self, &transaction.then)
     }
 }

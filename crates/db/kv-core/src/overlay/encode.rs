@@ -3,17 +3,23 @@
 use core::ops::Range;
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
-use super::{Commit, Entry, OptimisticCommand, Overlay};
+use super::{Commit, Entry, OptimisticCommand, Overlay, Stored};
 use crate::batch::Batch;
 use crate::command::Command;
+use crate::delta;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, KEY_BYTES_MAX};
+use crate::staging::StagingLimits;
 use crate::transaction::Compare;
-use crate::types::optimistic::encode_store;
+use crate::types::optimistic::{encode_edit, encode_store};
+use crate::value::{Kind, Meta};
 
 /// The initial capacity of the buffer for one transaction's commands.
 const COMMANDS_BYTES: usize = 256;
+
+/// A shorter record is stored whole.
+const EDITED_BYTES_MIN: usize = 64;
 
 /// The transactions of all units of an overlay. They may run in any order.
 #[derive(Debug, Default)]
@@ -56,6 +62,8 @@ enum Step {
     /// Compares a key of the overlay's `absent`.
     Absent(usize),
     Write(usize, Write),
+    /// Writes the second entry as a delta, in one command with the others of its owner, the first.
+    Edit(usize, usize),
     /// Emits one of the overlay's `events`.
     Notify(usize),
     /// The flushes and swaps, and the writes after them.
@@ -75,6 +83,8 @@ struct Encoder<'o, 'a> {
     commits: EncodedCommits<'o>,
     compares: Vec<Compare<'a>>,
     commands: Batch,
+    /// The buffers of [`Self::edit`].
+    deltas: [BytesMut; 3],
     /// Whether the commands so far keep the limits of the decoder, and list no keys.
     is_checked: bool,
 }
@@ -97,6 +107,7 @@ impl Overlay {
             commits,
             compares: Vec::new(),
             commands: Batch::with_capacity(COMMANDS_BYTES),
+            deltas: Default::default(),
             is_checked: true,
         };
         for steps in self.steps(&absent, reserved).chunk_by(|a, b| a.0 == b.0) {
@@ -111,7 +122,8 @@ impl Overlay {
         absent: &[(usize, Vec<u8>)],
         reserved: &mut BTreeSet<Bytes>,
     ) -> Vec<(usize, Step)> {
-        let roots = self.roots();
+        // A staged transaction needs commands that each fit an entry.
+        let (roots, may_edit) = (self.roots(), !self.exceeds(&StagingLimits::DEFAULT));
         let mut steps = Vec::with_capacity(self.units + self.size.steps);
         steps.extend(roots.iter().enumerate().map(|(unit, root)| (*root, Step::Unit(unit))));
         for (at, entry) in self.entries.iter().enumerate() {
@@ -124,7 +136,10 @@ impl Overlay {
                     steps.push((root, Step::Write(at, Write::Release)));
                 }
             }
-            if entry.is_dirty {
+            if may_edit && !entry.base.is_empty() && entry.record.as_ref().is_some_and(is_editable)
+            {
+                steps.push((root, Step::Edit(entry.anchor.unwrap_or(at), at)));
+            } else if entry.is_dirty {
                 steps.push((root, Step::Write(at, Write::Store)));
             }
         }
@@ -149,7 +164,11 @@ impl<'o: 'a, 'a> Encoder<'o, 'a> {
         let commits = &self.commits;
         let (bytes, units, keys) =
             (commits.transactions.bytes().len(), commits.units.len(), commits.keys.len());
-        steps.iter().for_each(|(_, step)| self.step(*step));
+        for run in steps
+            .chunk_by(|a, b| matches!((a.1, b.1), (Step::Edit(a, _), Step::Edit(b, _)) if a == b))
+        {
+            self.command(run);
+        }
         let Self { commits, compares, commands, .. } = self;
         if !compares.is_empty() || !commands.is_empty() {
             commits.transactions.push_transaction(compares, commands, &Batch::new());
@@ -165,9 +184,10 @@ impl<'o: 'a, 'a> Encoder<'o, 'a> {
         commands.clear();
     }
 
-    fn step(&mut self, step: Step) {
+    /// Encodes one step, or the edits of one owner.
+    fn command(&mut self, steps: &[(usize, Step)]) {
         let (overlay, entries) = (self.overlay, &self.overlay.entries);
-        match step {
+        match steps[0].1 {
             Step::Unit(unit) => self.commits.units.push(unit),
             Step::Compare(at) => {
                 self.commits.keys.push(&entries[at].key);
@@ -179,6 +199,7 @@ impl<'o: 'a, 'a> Encoder<'o, 'a> {
                 self.push(&Command::Optimistic(OptimisticCommand::Release { key }));
             }
             Step::Write(at, Write::Store) => self.store(&entries[at]),
+            Step::Edit(owner, _) => self.edit(&entries[owner].key, steps),
             Step::Notify(nth) => {
                 let (at, class, name) = &overlay.events[nth];
                 let (key, class) = (&entries[*at].key, *class);
@@ -197,6 +218,33 @@ impl<'o: 'a, 'a> Encoder<'o, 'a> {
         let record = self.overlay.stored(entry);
         self.is_checked &= entry.key.len() <= KEY_BYTES_MAX;
         self.commands.push_with(|buf| encode_store(buf, key, entry.page(), record.as_ref()));
+    }
+
+    /// A record that has changed too much for a delta is stored whole.
+    fn edit(&mut self, key: &[u8], steps: &[(usize, Step)]) {
+        let (overlay, mut own, mut previous) = (self.overlay, None, &[][..]);
+        let [mut own_delta, mut page_delta, mut pages] = core::mem::take(&mut self.deltas);
+        for (_, step) in steps {
+            let Step::Edit(_, at) = step else { continue };
+            let entry = &overlay.entries[*at];
+            let delta = if entry.anchor.is_some() { &mut page_delta } else { &mut own_delta };
+            delta.clear();
+            let stored = overlay.stored(entry);
+            if !stored.is_some_and(|it| delta::encode(&entry.base, it.value, delta)) {
+                self.store(entry);
+            } else if entry.anchor.is_some() {
+                delta::put_page(&mut pages, previous, &entry.key, delta);
+                previous = &entry.key;
+            } else {
+                own = stored;
+            }
+        }
+        if own.is_some() || !pages.is_empty() {
+            let record = own.map(|it| Stored { value: &own_delta, ..it });
+            self.commands.push_with(|buf| encode_edit(buf, key, record.as_ref(), &pages));
+        }
+        pages.clear();
+        self.deltas = [own_delta, page_delta, pages];
     }
 
     /// Adds any other command, which the decoder itself checks.
@@ -255,4 +303,11 @@ impl EncodedCommit<'_> {
         self.append_to(&mut batch);
         Commit { units: self.units.to_vec(), keys: self.owned_keys(), batch }
     }
+}
+
+/// Whether a delta may lead from or to a record. A page with a deadline is an alarm or garbage, and
+/// changes without its key.
+pub(super) fn is_editable((meta, value): &(Meta, Bytes)) -> bool {
+    let is_live_page = meta.kind == Kind::Page && meta.expires_ms == 0;
+    (is_live_page || meta.kind.is_collection()) && value.len() >= EDITED_BYTES_MIN
 }

@@ -1,6 +1,6 @@
 //! Admission of an overlay's commits on a full disk.
 //!
-//! A commit stores whole records, so its leader cannot tell a pop from a push. As in Redis under
+//! A commit stores records, not commands, so its leader cannot tell a pop from a push. As in Redis under
 //! `maxmemory`, the first write of a request decides: a script that begins by taking a job may
 //! also record that it did. Unlike in Redis, a write that changes nothing does not count.
 
@@ -70,7 +70,9 @@ impl Transaction<'_> {
         let is_waived = self.compares.iter().any(|it| it.with == WAIVER);
         self.commands().all(|command| match command {
             Command::Optimistic(
-                OptimisticCommand::Store { .. } | OptimisticCommand::Patch { .. },
+                OptimisticCommand::Store { .. }
+                | OptimisticCommand::Patch { .. }
+                | OptimisticCommand::Edit { .. },
             ) if is_waived => true,
             other => other.adds_nothing(),
         })

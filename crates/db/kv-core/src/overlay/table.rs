@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
 
+use super::encode::is_editable;
+use super::index::ENTRIES_KEPT;
 use super::{
     Entry, FRAMING_BYTES, Interrupt, OptimisticCommand, Overlay, Source, patches, value_bytes,
 };
+use crate::batch::Rules;
 use crate::collections::is_reserved;
 use crate::command::Command;
 use crate::effects::Effect;
@@ -189,8 +192,14 @@ impl<'o> OverlayTable<'o> {
         }
         overlay.size.bytes += bytes;
         self.note_write(at, record.as_ref().map_or(0, |it| it.0.expires_ms));
+        // A large overlay does not keep the old values of its later entries.
+        let may_edit = self.overlay.rules >= Rules::Level12 && at < ENTRIES_KEPT;
         let entry = self.overlay.change(at);
-        (entry.record, entry.is_dirty) = (record, true);
+        let old = core::mem::replace(&mut entry.record, record);
+        if may_edit && !entry.is_dirty {
+            entry.base = old.filter(is_editable).map(|it| it.1).unwrap_or_default();
+        }
+        entry.is_dirty = true;
     }
 
     /// Notes that a record is about to be written with this deadline.

@@ -10,6 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 pub use self::command::{OptimisticCommand, Stored};
 use crate::collections::alarm_key;
 use crate::command::Command;
+use crate::delta::{self, PageDeltas};
 use crate::execution::{Execution, NewDeadline};
 use crate::opcode::{Description, FENCED, Keys, ONCE, Records, opcodes};
 use crate::reply::{Reply, Seen};
@@ -64,6 +65,11 @@ opcodes! {
                 parts: List("parts", (Number("an offset"), RECORD))),
             Description::writes("PATCH", "patch").key(key),
             patch(execution, key, record.as_deref(), *length, parts);
+
+        88 => [Command::Optimistic(OptimisticCommand::Edit { key, record, pages })]
+            (key: KEY, record: RecordField, pages: RECORD),
+            Description::writes("EDIT", "edit").key(key),
+            edit(execution, key, record.as_deref(), pages);
 
         85 => [Command::Optimistic(OptimisticCommand::Foreseen { reply })] (reply: REPLY),
             Description::frees("FORESEEN", "foreseen"),
@@ -226,6 +232,62 @@ fn patch<T: Table>(
     Ok(Reply::Ok)
 }
 
+/// Whether all deltas among some commands fit their records.
+pub(crate) fn edits_fit<T: Table>(
+    execution: &mut Execution<'_, T>,
+    commands: &[Command<'_>],
+) -> Result<bool, T::Error> {
+    for command in commands {
+        if let Command::Optimistic(OptimisticCommand::Edit { key, record, pages }) = command
+            && !for_each_edited(execution, key, record.as_deref(), pages, |_, _, _| Ok(()))?
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn edit<T: Table>(
+    execution: &mut Execution<'_, T>,
+    key: &[u8],
+    record: Option<&Stored<'_>>,
+    pages: &[u8],
+) -> Result<Reply, T::Error> {
+    let fits = for_each_edited(execution, key, record, pages, |execution, page, edited| {
+        store(execution, key, page, Some(edited)).map(drop)
+    })?;
+    // The transaction has checked the deltas, so only a malformed command does not fit.
+    Ok(if fits { Reply::Ok } else { Reply::Nil })
+}
+
+/// Visits the page and the record of each `Store` that an edit stands for. Returns false at the
+/// first delta that does not fit.
+fn for_each_edited<'t, T: Table>(
+    execution: &mut Execution<'t, T>,
+    key: &[u8],
+    record: Option<&Stored<'_>>,
+    pages: &[u8],
+    mut visit: impl FnMut(&mut Execution<'t, T>, &[u8], &Stored<'_>) -> Result<(), T::Error>,
+) -> Result<bool, T::Error> {
+    let (mut value, mut pages) = (Vec::new(), PageDeltas::new(pages));
+    if let Some(record) = record {
+        if !execution.get(key)?.is_some_and(|it| delta::apply(&it.1, record.value, &mut value)) {
+            return Ok(false);
+        }
+        visit(execution, &[], &Stored { value: &value, ..*record })?;
+    }
+    while let Some((page, delta)) = pages.next_page() {
+        let old = execution.page(page)?.filter(|it| it.0.kind == Kind::Page);
+        if !old.is_some_and(|it| delta::apply(&it.1, delta, &mut value)) {
+            return Ok(false);
+        }
+        let (kind, value) = (Kind::Page, &value[..]);
+        let edited = Stored { kind, expires_ms: 0, counted_from_ms: 0, clock: None, value };
+        visit(execution, page, &edited)?;
+    }
+    Ok(pages.is_finished())
+}
+
 fn postpone<T: Table>(
     execution: &mut Execution<'_, T>,
     keys: &[&[u8]],
@@ -266,6 +328,19 @@ pub(crate) fn encode_store(
     put_string(buf, key);
     put_string(buf, page);
     put_record(buf, record);
+}
+
+/// The same for an [`OptimisticCommand::Edit`].
+pub(crate) fn encode_edit(
+    buf: &mut BytesMut,
+    key: &[u8],
+    record: Option<&Stored<'_>>,
+    pages: &[u8],
+) {
+    buf.put_u8(88);
+    put_string(buf, key);
+    put_record(buf, record);
+    put_string(buf, pages);
 }
 
 fn put_record(buf: &mut BytesMut, record: Option<&Stored<'_>>) {

@@ -49,6 +49,8 @@ const OPCODES: &[(Effect, &str, &[u8], &str)] = &[
     (Effect::Writes, "k", b"\x3c\x01k\x01v", "Fill { key: [107], value: [118]"),
     (Effect::Frees, "ab", b"\x56\x02\x01a\x01b\x05", "Postpone { keys: [[97], [98]], for_ms: 5"),
     (Effect::Frees, "k", b"\x5e\x01k", "Discard"),
+    (Effect::Writes, "k", b"\x58\x01k\x00\x02pq", "Edit { key: [107], record: None, pages: [112, 113]"),
+    (Effect::Writes, "k", b"\x58\x01k\x03\x05\x00\x01d\x00", "expires_ms: 5, counted_from_ms: 0, clock: None, value: [100] }), pages: []"),
     (Effect::Reads, "k", b"\x57\x01k\x05", "Watch { key: [107], since: 5"),
 ];
 

@@ -1,6 +1,7 @@
 //! Commands on an overlay give the replies and the state that the log gives.
 
 use std::collections::BTreeSet;
+use std::iter::once;
 
 use bytes::{Bytes, BytesMut};
 use kv_core::batch::begin_payload_with_calendar;
@@ -75,6 +76,76 @@ fn increment(key: &[u8]) -> Command<'_> {
     Command::Increment { key, by: 1 }
 }
 
+fn newest(seed: u64) -> Overlay {
+    let mut overlay = Overlay::new(DATE_MS, seed);
+    overlay.allow_staging();
+    overlay.allow_level_12();
+    overlay
+}
+
+/// A group with the sorted set `ranking`, whose members are named as `valkey-benchmark` does.
+fn with_ranking(members: u64, random: &mut Prng) -> Group {
+    let mut group = Group::default();
+    let pair = |nth| [random.below(members).to_string(), format!("member:{nth:012}")];
+    let words: Vec<_> = once("ranking".to_owned()).chain((0..members).flat_map(pair)).collect();
+    group.run(&call("zadd", &Vec::from_iter(words.iter().map(String::as_bytes))));
+    group
+}
+
+/// The commit of a script that adds to the score of a member.
+fn add_score(group: &mut Group, mut overlay: Overlay, nth: u64, by: u64) -> Batch {
+    let (by, member) = (by.to_string(), format!("member:{nth:012}"));
+    overlay.begin_unit();
+    let command = call("zincrby", &[b"ranking", by.as_bytes(), member.as_bytes()]);
+    overlay.execute(group, &command).unwrap();
+    overlay.commits(&mut BTreeSet::new()).remove(0).batch
+}
+
+#[test]
+fn a_script_logs_the_changes_to_a_large_sorted_set_instead_of_its_pages() {
+    let (members, scripts, mut random) = (100_000, 40, Prng::from_seed(3));
+    let mut group = with_ranking(members, &mut random);
+    let mut whole = group.clone();
+    for by_max in [2, members] {
+        let (mut edited_bytes, mut whole_bytes) = (0, 0);
+        for seed in 0..scripts {
+            let (nth, by) = (random.below(members), random.range(1..by_max));
+            let mut without_deltas = Overlay::new(DATE_MS, seed);
+            without_deltas.allow_staging();
+            for (group, overlay, bytes) in [
+                (&mut group, newest(seed), &mut edited_bytes),
+                (&mut whole, without_deltas, &mut whole_bytes),
+            ] {
+                let commit = add_score(group, overlay, nth, by);
+                *bytes += commit.bytes().len() as u64;
+                group.apply(DATE_MS, &commit);
+            }
+        }
+        let means = (edited_bytes / scripts, whole_bytes / scripts);
+        assert!(means.0 <= 400 && means.1 > 2_000, "{means:?}");
+        assert!(group.table == whole.table);
+    }
+}
+
+#[test]
+fn a_commit_writes_nothing_if_one_of_its_records_differs() {
+    let mut group = with_ranking(200, &mut Prng::from_seed(4));
+    let (commit, mut after) = (add_score(&mut group, newest(1), 7, 100), group.clone());
+    after.apply(DATE_MS, &commit);
+    let edited = group.table.0.iter().filter(|(key, old)| after.table.0[*key] != **old);
+    let edited: Vec<_> = edited.map(|(key, _)| key).collect();
+    assert!(edited.len() >= 3, "the key's record and its pages");
+    for key in edited {
+        let mut differing = group.clone();
+        let value = &mut differing.table.0.get_mut(key).unwrap().1;
+        *value = [&value[..], b"x"].concat().into();
+        let before = differing.table.clone();
+        let replies = differing.apply(DATE_MS, &commit);
+        assert!(matches!(&replies[..], [Reply::Transaction(it)] if !it.succeeded));
+        assert!(differing.table == before);
+    }
+}
+
 #[test]
 fn random_units_behave_as_in_the_log_and_leak_no_page() {
     let keys: [&[u8]; 4] = [b"a", b"{a}1", b"b", b"c"];
@@ -82,7 +153,7 @@ fn random_units_behave_as_in_the_log_and_leak_no_page() {
     let (mut direct, mut optimistic) = (Group::default(), Group::default());
     let mut pages_max = 0;
     for round in 0..150 {
-        let mut overlay = Overlay::new(DATE_MS, round);
+        let mut overlay = if round % 2 == 0 { Overlay::new(DATE_MS, round) } else { newest(round) };
         for _ in 0..3 {
             overlay.begin_unit();
             let mut attempt = direct.clone();

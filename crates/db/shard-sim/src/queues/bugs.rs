@@ -3,7 +3,11 @@
 use bytes::BytesMut;
 use kv_core::batch::take_payload_header;
 use kv_core::collections::Call;
+use kv_core::delta::{self, PageDeltas};
+use kv_core::overlay::OptimisticCommand;
 use kv_core::{Batch, Command};
+
+use crate::world::World;
 
 /// A planted bug that [`run_queues`](crate::run_queues) must find.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -25,6 +29,8 @@ pub enum QueueBug {
     UnknownRetried,
     /// Of the scripts that share a failed transaction, all but the first are acknowledged.
     SharerAcknowledged,
+    /// A delta that was made for another page is applied, because its checksum is not verified.
+    DeltaUnchecked,
 }
 
 /// A log entry whose random commands have another seed.
@@ -55,4 +61,36 @@ pub(super) fn unchecked(commit: &Batch) -> Batch {
         batch.push(&command);
     }
     batch
+}
+
+/// A commit in which one page has the delta of another, as if the script had read a damaged replica.
+/// `None` if it edits no two pages of a key. With a world, the delta is forced on the page there.
+pub(super) fn with_foreign_delta(commit: &Batch, unchecked: Option<&World>) -> Option<Batch> {
+    let (mut command, _) = commit.each().next().filter(|_| commit.len() == 1)?;
+    let Command::Transaction(transaction) = command.unwrapped() else { return None };
+    let pages = transaction.then.iter_mut().find_map(|command| match command {
+        Command::Optimistic(OptimisticCommand::Edit { pages, .. }) => Some(pages),
+        _ => None,
+    })?;
+    let (mut list, mut deltas) = (PageDeltas::new(pages), Vec::new());
+    while let Some((page, delta)) = list.next_page() {
+        deltas.push((page.to_vec(), delta.to_vec()));
+    }
+    let [(page, delta), (_, foreign), ..] = &mut deltas[..] else { return None };
+    // It keeps the checksum of the right result.
+    *delta = [&delta[..4], &foreign[4..]].concat();
+    if let Some(world) = unchecked {
+        let stored = world.groups.values().find_map(|it| it.led().table.0.get(&page[..]))?;
+        let (mut damaged, mut forced) = (Vec::new(), BytesMut::new());
+        let _fits = delta::apply(&stored.1, delta, &mut damaged);
+        *delta = delta::encode(&stored.1, &damaged, &mut forced).then(|| forced.to_vec())?;
+    }
+    let mut encoded = BytesMut::new();
+    for (page, delta) in &deltas {
+        delta::put_page(&mut encoded, &[], page, delta);
+    }
+    *pages = &encoded;
+    let mut batch = Batch::new();
+    batch.push(&command);
+    Some(batch)
 }

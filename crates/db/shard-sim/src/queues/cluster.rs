@@ -103,6 +103,14 @@ impl<'a> Cluster for RoutedCluster<'a> {
         if self.queues.bug == Some(QueueBug::CommitUnchecked) {
             batch = bugs::unchecked(&batch);
         }
+        if self.queues.draw(|it| it.chance(1, 4)) {
+            let world = lock(&self.queues.world);
+            let unchecked = (self.queues.bug == Some(QueueBug::DeltaUnchecked)).then_some(&*world);
+            if let Some(damaged) = bugs::with_foreign_delta(&batch, unchecked) {
+                batch = damaged;
+                self.queues.ledger().summary.foreign_deltas += 1;
+            }
+        }
         self.queues.ledger().summary.batches += u64::from(batch.len() > 1);
         let replies = match batch.len() {
             1 => self.router.run(&batch).await.map(|reply| vec![reply]),

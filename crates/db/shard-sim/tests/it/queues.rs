@@ -2,7 +2,7 @@
 
 use shard_sim::{QueueBug, run_queues};
 
-/// Seeds in which a planted bug must be found. The rarest shows in about one of sixteen.
+/// Seeds in which a planted bug must be found. The rarest shows in about one of eight.
 const SEEDS: u64 = 120;
 
 #[test]
@@ -17,6 +17,7 @@ fn no_job_is_lost_or_delivered_twice_and_replicas_agree() {
         sum(|it| it.conflicts),
         sum(|it| it.shared_commits),
         sum(|it| it.batches),
+        sum(|it| it.foreign_deltas),
         sum(|it| it.reserving_rounds),
         sum(|it| it.moves_across),
         sum(|it| it.comparisons),
@@ -38,6 +39,7 @@ fn each_planted_bug_is_found_by_its_check() {
         (QueueBug::FollowerReseeds, "replicas of"),
         (QueueBug::UnknownRetried, "twice"),
         (QueueBug::SharerAcknowledged, "is gone before"),
+        (QueueBug::DeltaUnchecked, "collection is corrupt"),
     ] {
         let mut violations = (0..SEEDS).filter_map(|seed| run_queues(seed, Some(bug)).err());
         assert!(violations.any(|it| it.contains(expected)), "{bug:?}");

@@ -123,7 +123,7 @@ impl<T: Table> Participant<'_, T> {
         if lock.is_some_and(|lock| shards.has_key_lock(&lock.slots, b"")) {
             return Ok(Reply::Error(ReplyError::Held));
         }
-        let holds = self.machine.execution(self.table).all_hold(&part.compares)?;
+        let holds = self.machine.execution(self.table).all_hold(part)?;
         Ok(Reply::Integer(i64::from(holds)))
     }
 

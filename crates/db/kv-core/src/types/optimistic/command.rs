@@ -49,6 +49,17 @@ pub enum OptimisticCommand<'a> {
         length: u64,
         parts: Vec<(u64, &'a [u8])>,
     },
+    /// As `Store`, for a key's existing record and pages, each given as a [delta](crate::delta).
+    /// A transaction fails as if by a comparison unless all its deltas fit. Needs feature level 12.
+    /// Internal.
+    #[doc(hidden)]
+    Edit {
+        key: &'a [u8],
+        /// Its value is a delta. `None` leaves the key's own record as it is.
+        record: Option<Box<Stored<'a>>>,
+        /// See [`crate::delta::PageDeltas`].
+        pages: &'a [u8],
+    },
     /// As the only command of a transaction's `otherwise`, makes the router run it by two-phase
     /// commit, and reply with `reply` if it commits. A conflict is `VersionMismatch`, and is not
     /// saved under an idempotency key. It never reaches a log.
