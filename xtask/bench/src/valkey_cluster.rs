@@ -43,6 +43,12 @@ pub(crate) fn start_replicated(
     Ok((servers, primaries.to_vec()))
 }
 
+/// Starts one server with Valkey's default configuration, which keeps no log of its writes.
+pub(crate) fn start_default(programs: &Programs) -> Result<(Server, u16)> {
+    let port = free_ports()?;
+    Ok((start_with(programs, port, &[])?, port))
+}
+
 /// Fails unless every primary streams to all of its replicas.
 pub(crate) fn check_replicas(primaries: &[u16], copies: u16) -> Result<()> {
     for port in primaries {
@@ -97,6 +103,20 @@ pub(crate) fn migrate(
 }
 
 fn start(programs: &Programs, port: u16, is_cluster: bool) -> Result<Server> {
+    let bus_port = (port + BUS_OFFSET).to_string();
+    let settings = [
+        ["--cluster-enabled", if is_cluster { "yes" } else { "no" }],
+        ["--save", ""],
+        ["--repl-diskless-sync-delay", "0"],
+        ["--cluster-port", &bus_port],
+        ["--appendonly", "yes"],
+        ["--appendfsync", "always"],
+        ["--auto-aof-rewrite-percentage", "0"],
+    ];
+    start_with(programs, port, settings.as_flattened())
+}
+
+fn start_with(programs: &Programs, port: u16, settings: &[&str]) -> Result<Server> {
     let directory = programs.directory.join(format!("valkey-cluster-{port}"));
     // Otherwise it is a member of the last round's cluster.
     clean(&directory)?;
@@ -105,11 +125,7 @@ fn start(programs: &Programs, port: u16, is_cluster: bool) -> Result<Server> {
     command
         .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--dir"])
         .arg(&directory)
-        .args(["--cluster-enabled", if is_cluster { "yes" } else { "no" }, "--save", ""])
-        .args(["--repl-diskless-sync-delay", "0"])
-        .args(["--cluster-port", &(port + BUS_OFFSET).to_string()])
-        .args(["--appendonly", "yes", "--appendfsync", "always"])
-        .args(["--auto-aof-rewrite-percentage", "0"]);
+        .args(settings);
     let server = Server::start(&mut command, &directory.join("log"))?;
     wait_until("a node of Valkey Cluster", || {
         Ok(ask(port, "ping").is_ok_and(|answer| answer == "PONG"))
