@@ -267,12 +267,10 @@ fn with_options(command: &Command<'_>) -> Option<String> {
         }
         Command::Increment { key: name, by: 1 } => format!("INCR {}", key(name)),
         Command::Increment { key: name, by: -1 } => format!("DECR {}", key(name)),
-        Command::Optimistic(OptimisticCommand::Store { key: name, page: [], record }) => {
-            effect(name, record.as_deref())
-        }
-        Command::Optimistic(OptimisticCommand::Edit {
-            key: name, record: Some(record), ..
-        }) => effect(name, Some(record)),
+        Command::Optimistic(
+            OptimisticCommand::Store { key: name, page: [], record }
+            | OptimisticCommand::Edit { key: name, record: record @ Some(_), .. },
+        ) => effect(name, record.as_deref()),
         Command::DeleteIf { key: name, condition: when } => {
             format!("DELEX {}{}", key(name), condition(*when))
         }

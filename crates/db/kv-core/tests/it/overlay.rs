@@ -137,8 +137,7 @@ fn a_commit_writes_nothing_if_one_of_its_records_differs() {
     assert!(edited.len() >= 3, "the key's record and its pages");
     for key in edited {
         let mut differing = group.clone();
-        let value = &mut differing.table.0.get_mut(key).unwrap().1;
-        *value = [&value[..], b"x"].concat().into();
+        differing.table.0.get_mut(key).unwrap().1.push(0);
         let before = differing.table.clone();
         let replies = differing.apply(DATE_MS, &commit);
         assert!(matches!(&replies[..], [Reply::Transaction(it)] if !it.succeeded));
