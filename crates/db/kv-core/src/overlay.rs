@@ -14,6 +14,7 @@
 
 mod absent;
 mod commit;
+mod encode;
 mod index;
 mod layers;
 mod patches;
@@ -29,6 +30,8 @@ use stdx::Prng;
 
 use self::absent::AbsentKeys;
 pub use self::commit::Commit;
+#[doc(hidden)]
+pub use self::encode::{EncodedCommit, EncodedCommits};
 #[doc(hidden)]
 pub use self::layers::DatabaseChanges;
 use self::layers::{Change, Layer};
@@ -64,6 +67,9 @@ const FRAMING_BYTES: usize = 48;
 /// learns early that a queue has changed, instead of at its commit.
 const CHECK_INTERVAL: usize = 16_384;
 const CHECKED_KEYS: usize = 16;
+
+/// A larger overlay gives up its memory when it is reset.
+const REUSED_ENTRIES_MAX: usize = 4_096;
 
 /// The committed state. It may be stale, which at worst causes a conflict.
 pub trait Source {
@@ -145,6 +151,8 @@ struct Entry {
     /// The first unit that used it.
     unit: Option<usize>,
     is_dirty: bool,
+    /// The source's value if the commit may log a [delta](crate::delta) from it; otherwise empty.
+    base: Bytes,
     /// Set if it is dirty, and only parts of its string have changed.
     patched: Option<Box<patches::Patched>>,
     /// Its deadline was given as a duration.
@@ -213,6 +221,20 @@ impl Overlay {
         }
     }
 
+    /// Makes it equal to a [new](Self::new) overlay, but keeps the memory of its tables. Internal.
+    #[doc(hidden)]
+    pub fn reset(&mut self, date_ms: u64, seed: u64) {
+        let mut old = core::mem::replace(self, Self::new(date_ms, seed));
+        if old.entries.capacity() <= REUSED_ENTRIES_MAX {
+            old.entries.clear();
+            old.positions.clear();
+            old.clocks.clear();
+            old.savepoint.entries.clear();
+            (self.entries, self.positions, self.clocks) = (old.entries, old.positions, old.clocks);
+            (self.savepoint.entries, self.machine) = (old.savepoint.entries, old.machine);
+        }
+    }
+
     /// Selects the keyspace events that the commits emit. At first there are none.
     pub const fn select_events(&mut self, filter: EventFilter) {
         self.filter = filter;
@@ -231,8 +253,8 @@ impl Overlay {
         self.rules = Rules::RecentRemovals;
     }
 
-    /// After [`Self::allow_staging`], lets an element exceed a record, and allows flushes and swaps.
-    /// Needs feature level 12. Internal.
+    /// After [`Self::allow_staging`], lets an element exceed a record, allows flushes and swaps, and
+    /// commits collections as deltas. Needs feature level 12. Internal.
     #[doc(hidden)]
     pub const fn allow_level_12(&mut self) {
         self.rules = Rules::Level12;
@@ -516,6 +538,7 @@ impl Overlay {
             record,
             unit: None,
             is_dirty: false,
+            base: Bytes::new(),
             patched: None,
             is_relative: false,
         })

@@ -1,13 +1,15 @@
 //! Commands on an overlay give the replies and the state that the log gives.
 
 use std::collections::BTreeSet;
+use std::iter::once;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use kv_core::batch::begin_payload_with_calendar;
 use kv_core::collections::{Call, Op};
-use kv_core::overlay::{Interrupt, Overlay, Source};
+use kv_core::overlay::{Interrupt, OptimisticCommand, Overlay, Source, Stored};
 use kv_core::{
-    Batch, Command, Deadline, ExpireCondition, Kind, MapTable, Put, Reply, StateMachine,
+    Batch, Command, Compare, Deadline, EventFilter, ExpireCondition, Kind, MapTable, Put, Reply,
+    StateMachine, Transaction,
 };
 use stdx::Prng;
 
@@ -74,6 +76,75 @@ fn increment(key: &[u8]) -> Command<'_> {
     Command::Increment { key, by: 1 }
 }
 
+fn newest(seed: u64) -> Overlay {
+    let mut overlay = Overlay::new(DATE_MS, seed);
+    overlay.allow_staging();
+    overlay.allow_level_12();
+    overlay
+}
+
+/// A group with the sorted set `ranking`, whose members are named as `valkey-benchmark` does.
+fn with_ranking(members: u64, random: &mut Prng) -> Group {
+    let mut group = Group::default();
+    let pair = |nth| [random.below(members).to_string(), format!("member:{nth:012}")];
+    let words: Vec<_> = once("ranking".to_owned()).chain((0..members).flat_map(pair)).collect();
+    group.run(&call("zadd", &Vec::from_iter(words.iter().map(String::as_bytes))));
+    group
+}
+
+/// The commit of a script that adds to the score of a member.
+fn add_score(group: &mut Group, mut overlay: Overlay, nth: u64, by: u64) -> Batch {
+    let (by, member) = (by.to_string(), format!("member:{nth:012}"));
+    overlay.begin_unit();
+    let command = call("zincrby", &[b"ranking", by.as_bytes(), member.as_bytes()]);
+    overlay.execute(group, &command).unwrap();
+    overlay.commits(&mut BTreeSet::new()).remove(0).batch
+}
+
+#[test]
+fn a_script_logs_the_changes_to_a_large_sorted_set_instead_of_its_pages() {
+    let (members, scripts, mut random) = (100_000, 40, Prng::from_seed(3));
+    let mut group = with_ranking(members, &mut random);
+    let mut whole = group.clone();
+    for by_max in [2, members] {
+        let (mut edited_bytes, mut whole_bytes) = (0, 0);
+        for seed in 0..scripts {
+            let (nth, by) = (random.below(members), random.range(1..by_max));
+            let mut without_deltas = Overlay::new(DATE_MS, seed);
+            without_deltas.allow_staging();
+            for (group, overlay, bytes) in [
+                (&mut group, newest(seed), &mut edited_bytes),
+                (&mut whole, without_deltas, &mut whole_bytes),
+            ] {
+                let commit = add_score(group, overlay, nth, by);
+                *bytes += commit.bytes().len() as u64;
+                group.apply(DATE_MS, &commit);
+            }
+        }
+        let means = (edited_bytes / scripts, whole_bytes / scripts);
+        assert!(means.0 <= 400 && means.1 > 2_000, "{means:?}");
+        assert!(group.table == whole.table);
+    }
+}
+
+#[test]
+fn a_commit_writes_nothing_if_one_of_its_records_differs() {
+    let mut group = with_ranking(200, &mut Prng::from_seed(4));
+    let (commit, mut after) = (add_score(&mut group, newest(1), 7, 100), group.clone());
+    after.apply(DATE_MS, &commit);
+    let edited = group.table.0.iter().filter(|(key, old)| after.table.0[*key] != **old);
+    let edited: Vec<_> = edited.map(|(key, _)| key).collect();
+    assert!(edited.len() >= 3, "the key's record and its pages");
+    for key in edited {
+        let mut differing = group.clone();
+        differing.table.0.get_mut(key).unwrap().1.push(0);
+        let before = differing.table.clone();
+        let replies = differing.apply(DATE_MS, &commit);
+        assert!(matches!(&replies[..], [Reply::Transaction(it)] if !it.succeeded));
+        assert!(differing.table == before);
+    }
+}
+
 #[test]
 fn random_units_behave_as_in_the_log_and_leak_no_page() {
     let keys: [&[u8]; 4] = [b"a", b"{a}1", b"b", b"c"];
@@ -81,7 +152,7 @@ fn random_units_behave_as_in_the_log_and_leak_no_page() {
     let (mut direct, mut optimistic) = (Group::default(), Group::default());
     let mut pages_max = 0;
     for round in 0..150 {
-        let mut overlay = Overlay::new(DATE_MS, round);
+        let mut overlay = if round % 2 == 0 { Overlay::new(DATE_MS, round) } else { newest(round) };
         for _ in 0..3 {
             overlay.begin_unit();
             let mut attempt = direct.clone();
@@ -113,6 +184,50 @@ fn random_units_behave_as_in_the_log_and_leak_no_page() {
 }
 
 #[test]
+fn commits_have_the_bytes_of_their_commands_also_on_a_reused_overlay() {
+    let store = |key, value| {
+        let record =
+            Stored { kind: Kind::String, expires_ms: 0, counted_from_ms: 0, clock: None, value };
+        OptimisticCommand::Store { key, page: b"", record: Some(Box::new(record)) }
+    };
+    let notify = |key| OptimisticCommand::Notify { key, class: b'$', name: "incrby" };
+    let mut expected = Batch::new();
+    let release = OptimisticCommand::Release { key: b"b" };
+    for (keys, then) in [
+        ("ab", vec![store(b"a", b"1"), release, store(b"b", b"1"), notify(b"a"), notify(b"b")]),
+        ("x", vec![store(b"x", b"1"), notify(b"x")]),
+    ] {
+        expected.push(&Command::Transaction(Box::new(Transaction {
+            compares: keys.as_bytes().chunks(1).map(|key| Compare::version(key, 0)).collect(),
+            then: then.into_iter().map(Command::Optimistic).collect(),
+            otherwise: Vec::new(),
+        })));
+    }
+    let (mut group, mut overlay) = (Group::default(), Overlay::new(0, 0));
+    for seed in 0..2 {
+        overlay.reset(DATE_MS, seed);
+        overlay.select_events(EventFilter::parse(b"K$").unwrap());
+        for commands in [
+            &[increment(b"a")][..],
+            &[increment(b"x")],
+            &[Command::Get { key: b"a" }, increment(b"b")],
+        ] {
+            overlay.begin_unit();
+            commands.iter().for_each(|it| drop(overlay.execute(&mut group, it).unwrap()));
+        }
+        let mut reserved = BTreeSet::from([Bytes::from("b"), Bytes::from("unused")]);
+        let (commits, mut batch) = (overlay.encode_commits(&mut reserved), Batch::new());
+        commits.iter().for_each(|it| it.append_to(&mut batch));
+        assert_eq!(batch, expected);
+        assert_eq!(Vec::from_iter(commits.iter().map(|it| it.units)), [&[0, 2][..], &[1]]);
+        assert_eq!(Vec::from_iter(reserved), ["unused"]);
+        assert!(batch.is_checked());
+        batch.put(&vec![0; kv_core::limits::KEY_BYTES_MAX + 1], b"");
+        assert!(!batch.is_checked() && batch.validate().is_err());
+    }
+}
+
+#[test]
 fn a_conflict_fails_exactly_the_units_that_share_keys() {
     let (mut group, mut overlay) = (Group::default(), Overlay::new(DATE_MS, 1));
     for keys in ["a", "x", "b", "ba"] {
@@ -133,7 +248,7 @@ fn a_transaction_creates_no_more_than_a_log_entry_may() {
     let (mut group, mut overlay) = (Group::default(), Overlay::new(DATE_MS, 1));
     let (key, offset, value) = (&b"k"[..], 1 << 20, &b"x"[..]);
     let steps = [Command::SetRange { key, offset, value }, Command::Delete { keys: vec![key] }];
-    let transaction = kv_core::Transaction {
+    let transaction = Transaction {
         then: steps.into_iter().cycle().take(2 * 1_025).collect(),
         ..Default::default()
     };
@@ -373,7 +488,7 @@ fn a_large_overlay_rolls_back_unsaved_writes_and_its_pieces_are_its_commit() {
         assert_eq!(overlay.execute(&mut group, &increment(b"new")), Ok(Reply::Integer(1)));
     }
     let pieces: Vec<_> = kv_core::staging::Tail::pieces(&overlay).collect();
-    let mut joined = Box::<kv_core::Transaction<'_>>::default();
+    let mut joined = Box::<Transaction<'_>>::default();
     for (command, _) in pieces.iter().flat_map(Batch::each) {
         match command {
             Command::Transaction(it) => joined.compares.extend(it.compares),
@@ -383,6 +498,7 @@ fn a_large_overlay_rolls_back_unsaved_writes_and_its_pieces_are_its_commit() {
     assert_eq!((joined.compares.len(), joined.then.len()), (66_002, 2));
     let commit = overlay.commits(&mut BTreeSet::new()).remove(0);
     assert!(commit.batch.each().next().unwrap().0 == Command::Transaction(joined));
+    assert!(!commit.batch.is_checked());
 }
 
 #[test]
