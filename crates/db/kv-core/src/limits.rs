@@ -47,7 +47,8 @@ pub const LIST_ITEMS_MAX: usize = 1_000;
 /// clients take a slower path.
 pub const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// The most bytes that a write, or a transaction that writes, returns from feature level 11.
+/// The most bytes that a write returns from feature level 11. At that level, it also limits a
+/// transaction that writes.
 #[doc(hidden)]
 pub const LOGGED_REPLY_BYTES_MAX: usize = 1 << 30;
 

@@ -174,8 +174,8 @@ impl Replicas {
         self.0.write().insert(replica.group, replica);
     }
 
-    /// Adds a replica to a running node. Nobody finds it before `announce` has told the Raft thread
-    /// of its group, which would drop the requests of an unknown one.
+    /// Adds a replica to a running node. No caller finds it before `announce` has told the Raft
+    /// thread of its group, because that thread drops the reads of an unknown group.
     pub(crate) fn add_announced(&self, replica: Arc<Replica>, announce: impl FnOnce()) {
         let mut replicas = self.0.write();
         replicas.insert(replica.group, replica);
