@@ -15,7 +15,8 @@ use kv_core::{Batch, ClusterTime, Command, Reply, ReplyError, View};
 use crate::deferred::{DeferredReplies, UnfinishedReads};
 use crate::engine::Engine;
 use crate::error::EngineError;
-use crate::pinned_view::{PinError, PinnedView};
+use crate::pin::PinError;
+use crate::pinned_view::PinnedView;
 use crate::view::{ReadView, Source};
 
 /// How long commands may read pages under one view.

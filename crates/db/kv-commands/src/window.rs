@@ -6,6 +6,7 @@
 //! to the previous one, with a slow start as in TCP.
 
 use kv_core::Reply;
+use kv_core::pinned::Handle;
 
 /// The bytes of values that a batch should return: a quarter of a peer message.
 const BYTES_AIM: usize = 16 << 20;
@@ -64,7 +65,9 @@ impl ReplyWindow {
         if self.used == 0 || replies.is_empty() {
             return self;
         }
-        let largest = replies.iter().map(Reply::payload_bytes).fold(1, usize::max);
+        // A pinned reply keeps its old data until the whole batch has run.
+        let bytes = |it: &Reply| if Handle::is_in(it) { BYTES_AIM } else { it.payload_bytes() };
+        let largest = replies.iter().map(bytes).fold(1, usize::max);
         let size_max = SHORT.max(GROWTH * self.used.max(self.used_before));
         Self { used: 0, used_before: self.used, size: (BYTES_AIM / largest).clamp(1, size_max) }
     }

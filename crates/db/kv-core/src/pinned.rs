@@ -29,9 +29,9 @@ use crate::types::strings::{StringCommand, offsets};
 use crate::value::Kind;
 use crate::versions::Versions;
 
-/// The bytes that every replica builds of a reply that is saved. The limit of a command also counts
-/// its framing, so this is more than a saved reply can have.
-pub(crate) const SAVED_ROOM: usize = 2 * ANSWER_KEPT_BYTES_MAX;
+/// The bytes that every replica builds of a reply that is saved. The limit of a command counts up
+/// to nine bytes for each encoded byte, so every reply that can be saved fits.
+pub(crate) const SAVED_ROOM: usize = 9 * ANSWER_KEPT_BYTES_MAX;
 
 /// A shorter reply is never pinned: the pin would take more memory.
 const PINNED_BYTES_MIN: usize = 512;

@@ -260,8 +260,9 @@ impl<'a, C: Coordinator> Session<'a, C> {
             let add = PartStep::Staged(StagedStep::Add { number, chunk });
             steps.insert(*group, batch_of(&self.id, add));
         }
-        if !steps.is_empty() {
-            self.prepare_all(&steps).await?;
+        // A chunk has no comparisons, so only a delta that does not fit fails it.
+        if !steps.is_empty() && self.prepare_all(&steps).await?.contains(&Reply::Integer(0)) {
+            return Err(Ok(kv_core::overlay::CONFLICT));
         }
         Ok(())
     }
