@@ -36,9 +36,13 @@ mod host;
 mod in_flight;
 mod keepalives;
 mod limbo;
+#[doc(hidden)]
+pub mod neighbours;
 mod reads;
 mod reservations;
 mod slow_disk;
+#[doc(hidden)]
+pub mod voters;
 
 pub use batch_window::GATHERED_BYTES_MAX;
 pub use config::Config;

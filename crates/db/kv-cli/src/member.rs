@@ -63,8 +63,13 @@ pub(crate) async fn run(args: MemberArgs) -> Result<ExitCode> {
             say!("node {id} at {address} is a learner now; promote it once it has caught up");
         }
         Change::Promote { id, client } => {
-            committed(client.connect()?.promote(id).await)?;
-            say!("node {id} is a voter now");
+            let client = client.connect()?;
+            committed(client.promote(id).await)?;
+            let role = match replace::is_standby(&client, id).await {
+                true => "a standby now: it votes when a voter has to be replaced",
+                false => "a voter now",
+            };
+            say!("node {id} is {role}");
         }
         Change::Remove { id, client } => {
             committed(client.connect()?.remove_member(id).await)?;

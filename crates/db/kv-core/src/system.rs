@@ -28,6 +28,10 @@ pub const KEYSPACE_EVENTS: &[u8] = b"doors/notify-keyspace-events";
 pub const MAXMEMORY: [&[u8]; 2] = [b"doors/maxmemory", b"doors/maxmemory-policy"];
 /// The cluster-specific prefix of the roster of nodes that hold read leases.
 pub const LEASES: &[u8] = b"leases/";
+/// The cluster-specific prefix of the marks of the learners that may become voters. Internal.
+#[doc(hidden)]
+pub const STANDBYS: &[u8] = b"standbys/";
+
 /// The cluster-specific prefix of the outcomes of restores.
 pub const RESTORES: &[u8] = b"restores/";
 
@@ -67,6 +71,14 @@ struct Records {
 }
 
 impl SystemRecords {
+    /// A copy of some records of another state machine, at its revision. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn copied(revision: u64, by_name: BTreeMap<Bytes, SystemRecord>) -> Self {
+        let bytes = by_name.iter().map(|(name, record)| name.len() + record.value.len()).sum();
+        Self(Arc::new(Records { by_name, revision, bytes }))
+    }
+
     /// The number of changes so far: equal revisions mean equal records.
     #[inline]
     #[must_use]
@@ -102,9 +114,7 @@ impl SystemRecords {
         if by_name.is_empty() {
             return Self::default();
         }
-        let sizes = by_name.iter();
-        let bytes = sizes.map(|(name, record)| name.len() + record.value.len());
-        Self(Arc::new(Records { bytes: bytes.sum(), revision: self.0.revision, by_name }))
+        Self::copied(self.0.revision, by_name)
     }
 
     /// Takes over the scripts of a backup, and its other records unless there are such records
@@ -116,8 +126,9 @@ impl SystemRecords {
         let takes_all = if is_sharded {
             own.all(|it| is_script(it) || is_cluster_specific(it))
         } else {
-            let is_neutral =
-                |name: &[u8]| is_script(name) || name.starts_with(LEASES) || is_setting(name);
+            let is_neutral = |name: &[u8]| {
+                [SCRIPTS, DOORS, LEASES, STANDBYS].iter().any(|it| name.starts_with(it))
+            };
             !self.0.by_name.is_empty() && own.all(|it| is_neutral(it))
         };
         let backup = backup.filtered(|name| match is_setting(name) {
@@ -214,7 +225,7 @@ fn is_setting(name: &[u8]) -> bool {
 }
 
 fn is_cluster_specific(name: &[u8]) -> bool {
-    [SHARDS, DOORS, LEASES, RESTORES].iter().any(|prefix| name.starts_with(prefix))
+    [SHARDS, DOORS, LEASES, STANDBYS, RESTORES].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Encodes a change: the counted names and versions of the expected records, then the counted

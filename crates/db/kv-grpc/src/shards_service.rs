@@ -69,12 +69,15 @@ impl pb::shards_server::Shards for ShardsService {
 }
 
 impl ShardsService {
-    /// The members that should get no replica unasked: learners, and those that seem to be down.
+    /// The members that should get no replica unasked: learners other than standbys, and those that
+    /// seem to be down.
     fn unfit_nodes(&self) -> BTreeSet<NodeId> {
         let monitor = self.handle.monitor();
         let (live, members) = (monitor.live_nodes(), monitor.status().members);
-        let unfit = members.iter().filter(|it| !it.voter || !live.contains(&it.node_id));
-        unfit.map(|it| it.node_id).collect()
+        let standbys = monitor.standbys();
+        let nodes =
+            members.iter().map(|it| (it.node_id, it.voter || standbys.contains(&it.node_id)));
+        nodes.filter(|(id, is_host)| !is_host || !live.contains(id)).map(|(id, _)| id).collect()
     }
 }
 

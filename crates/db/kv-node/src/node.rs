@@ -55,6 +55,7 @@ mod telemetry;
 pub(crate) mod timekeeping;
 mod upgrade;
 mod views;
+pub(crate) mod voters;
 mod waiters;
 pub mod watches;
 mod worker;

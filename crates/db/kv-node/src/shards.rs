@@ -12,6 +12,7 @@
 //! | [`state`] | this node's view of the configuration |
 //! | [`client`] | requests to one group, local or remote |
 //! | [`controller`], [`controller_sync`] | create group 0, and keep its members those of the cluster |
+//! | [`metadata`], [`metadata_copy`] | group 0's copy of the users and the code |
 //! | [`change`] | configuration changes by administrators |
 //! | [`router`], [`parts`] | route requests; run cross-shard transactions |
 //! | [`batching`], [`cleanup`], [`queues`], [`conflicts`] | share transactions between clients; delete their decision records |
@@ -41,6 +42,8 @@ mod leaders;
 mod load;
 pub(crate) mod maintenance;
 mod members;
+pub(crate) mod metadata;
+pub(crate) mod metadata_copy;
 mod migration;
 mod migration_source;
 mod parts;

@@ -1,8 +1,9 @@
 //! The peer protocol and its connections.
 //!
-//! Each node dials every other one, so a pair of nodes has two connections. A node sends its Raft
-//! messages and forwarded writes on the one that it dialled. Only the outcomes of those writes come
-//! back on it, so that a waiting client learns at once when the connection is lost.
+//! Each node dials its [neighbours](group_core::neighbours), so a pair of them has two connections.
+//! It dials any other node when it has a request for it, and hangs up when that link is idle. A node
+//! sends its Raft messages and forwarded writes on the connection that it dialled. Only the outcomes
+//! of those writes come back on it, so that a waiting client learns at once when it is lost.
 //!
 //! The protocol uses its own framing on TCP rather than a gRPC stream: measured on two shared
 //! cores, a stream of 4 KiB frames costs 2.2 us of CPU time per round trip this way and 4.9 us
@@ -30,6 +31,7 @@ mod inbound;
 mod join;
 mod link;
 mod load;
+mod mesh;
 mod outbox;
 pub(crate) mod peers;
 mod probe;

@@ -5,9 +5,14 @@
 
 use core::time::Duration;
 
-/// The maximum number of members of a group, including learners. Progress is kept in sorted vectors
-/// and quorums are computed on the stack, which suits only small groups.
+/// The maximum number of voters in both halves of a joint configuration. Quorums are computed on the
+/// stack, which suits only a few voters.
 pub const MEMBERS_MAX: usize = 32;
+
+/// The maximum number of members of a group, including learners. Each membership entry lists all of
+/// them, and goes to all of them. Internal.
+#[doc(hidden)]
+pub const NODES_MAX: usize = 500;
 
 /// The limit on a zone name's length, which is encoded in one byte.
 pub const ZONE_BYTES_MAX: usize = 32;

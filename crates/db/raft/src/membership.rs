@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use stdx::NodeId;
 
-use crate::limits::MEMBERS_MAX;
+use crate::limits::{MEMBERS_MAX, NODES_MAX};
 use crate::policy::{LeasePolicy, LeasePolicyError};
 use crate::zones::{ZoneChange, Zones};
 
@@ -130,7 +130,7 @@ impl Membership {
             }
             MembershipChange::Zones(_) => unreachable!("these leave the members as they are"),
         }
-        next.check_shape()?;
+        next.check_shape(self.voters.len())?;
         if next == *self {
             return Err(ChangeError::Unchanged);
         }
@@ -141,17 +141,18 @@ impl Membership {
         Ok(next)
     }
 
-    /// Checks that the member sets are valid.
-    fn check_shape(&self) -> Result<(), ChangeError> {
+    /// Checks that the member sets are valid. A group that was founded with too many voters may keep
+    /// or reduce them.
+    fn check_shape(&self, voters_before: usize) -> Result<(), ChangeError> {
         if self.voters.is_empty() {
             return Err(ChangeError::NoVoters);
         }
         if self.contains(NodeId::ZERO) {
             return Err(ChangeError::ZeroId);
         }
-        let count = self.members().len();
-        if count > MEMBERS_MAX / 2 {
-            let count_max = MEMBERS_MAX / 2;
+        let voters_max = voters_before.max(MEMBERS_MAX / 2);
+        let counts = [(self.voters.len(), voters_max), (self.members().len(), NODES_MAX)];
+        if let Some((count, count_max)) = counts.into_iter().find(|(count, max)| count > max) {
             return Err(ChangeError::TooMany { count, count_max });
         }
         self.check_span()
@@ -215,7 +216,7 @@ pub enum ChangeError {
     /// Zero is not a valid node id.
     #[error("node id 0 is reserved")]
     ZeroId,
-    /// Too many members.
+    /// Too many voters, or too many members.
     #[error("{count} members exceed the limit of {count_max} per group")]
     TooMany {
         /// The resulting number of members.
@@ -305,20 +306,19 @@ mod tests {
     }
 
     #[test]
-    fn a_group_has_sixteen_members_at_most_learners_included() {
+    fn a_group_has_at_most_sixteen_voters_and_five_hundred_members() {
         let replace = |voters: u64, learners: u64| MembershipChange::Replace {
             voters: (1..=voters).map(NodeId::new).collect(),
             // The last voter is also listed as a learner, and counts once.
             learners: (voters..=voters + learners).map(NodeId::new).collect(),
         };
-        let (count, count_max) = (17, 16);
-        let many = Err(ChangeError::TooMany { count, count_max });
-        for (voters, learners) in [(16, 0), (3, 13)] {
+        let many = |count, count_max| Err(ChangeError::TooMany { count, count_max });
+        assert_eq!(three().apply(&replace(17, 0)), many(17, 16));
+        for (voters, learners) in [(16, 484), (3, 497)] {
             let next = three().apply(&replace(voters, learners)).unwrap();
-            assert_eq!(next.members().len(), 16);
+            assert_eq!(next.members().len(), 500);
             assert_eq!(next.learners.len() as u64, learners);
-            assert_eq!(three().apply(&replace(voters, learners + 1)), many);
-            assert_eq!(three().apply(&replace(voters + 1, learners)), many);
+            assert_eq!(three().apply(&replace(voters, learners + 1)), many(501, 500));
         }
     }
 

@@ -260,6 +260,9 @@ impl Leader {
         }
         self.dirty = true;
         peer.last_contact = node.now;
+        // A quorum is computed over all peers, and a large group has hundreds of learners.
+        let is_sole_voter = node.memberships.current().voters.len() == 1;
+        let counts = peer.seat.votes() || is_sole_voter || planted!(node.config, LearnerCounted);
         if round > peer.acked_round {
             peer.acked_round = round;
             if lease_counts {
@@ -268,9 +271,13 @@ impl Leader {
                         if planted!(node.config, LeaseFromReceipt) { node.now } else { sent };
                     peer.lease_end = peer.lease_end.max(anchor.after(span));
                 }
-                self.refresh_lease(node);
+                if counts {
+                    self.refresh_lease(node);
+                }
             }
-            self.confirm_reads(node);
+            if counts {
+                self.confirm_reads(node);
+            }
         }
         true
     }

@@ -1,5 +1,11 @@
 //! Minimum-cost flow.
 
+use core::mem;
+use std::collections::{BTreeSet, VecDeque};
+
+/// An edge, and the change of its flow: 1 along it, or -1 against it.
+type Arc = (usize, i64);
+
 /// The cost of one unit of flow.
 pub(crate) type Cost = i128;
 
@@ -50,46 +56,85 @@ impl Flow {
         self.edges[edge].flow > 0
     }
 
-    /// Finds a maximum flow of minimum cost by successive shortest paths, one unit at a time.
+    /// Finds a maximum flow of minimum cost by successive shortest paths.
+    ///
+    /// Costs take few distinct values, so many paths are equally cheap. Each round computes the
+    /// distances once, and then uses all paths of that length that a depth-first search finds.
     pub(crate) fn fill(&mut self, source: usize, sink: usize) {
-        while let Some(way) = self.cheapest(source, sink) {
-            for (edge, units) in way {
-                self.edges[edge].flow += units;
+        let mut arcs = vec![Vec::new(); self.vertices];
+        for (at, edge) in self.edges.iter().enumerate() {
+            arcs[edge.from].push((at, 1));
+            arcs[edge.to].push((at, -1));
+        }
+        loop {
+            let distances = self.distances(source, &arcs);
+            if distances[sink].is_none() {
+                return;
+            }
+            let mut tried = vec![0; self.vertices];
+            while let Some(path) = self.shortest_path([source, sink], &arcs, &distances, &mut tried)
+            {
+                for (edge, units) in path {
+                    self.edges[edge].flow += units;
+                }
             }
         }
     }
 
-    /// The edges of the cheapest augmenting path, and the change of flow on each.
-    fn cheapest(&self, source: usize, sink: usize) -> Option<Vec<(usize, i64)>> {
-        let mut reached: Vec<Option<(Cost, usize, i64)>> = vec![None; self.vertices];
-        reached[source] = Some((Cost::default(), 0, 0));
-        let mut is_better = true;
-        while is_better {
-            is_better = false;
-            for (at, edge) in self.edges.iter().enumerate() {
-                let mut go = |from: usize, to: usize, cost: Cost, units| {
-                    if let Some((before, ..)) = reached[from]
-                        && reached[to].is_none_or(|(known, ..)| before + cost < known)
-                    {
-                        reached[to] = Some((before + cost, at, units));
-                        is_better = true;
+    /// Where one more unit along an arc leads, and its cost; `None` if the arc has no room.
+    fn step(&self, (edge, units): Arc) -> Option<(usize, Cost)> {
+        let edge = &self.edges[edge];
+        match units > 0 {
+            true => (edge.flow < edge.limit).then(|| (edge.to, edge.cost_of(edge.flow))),
+            false => (edge.flow > 0).then(|| (edge.from, -edge.cost_of(edge.flow - 1))),
+        }
+    }
+
+    /// The cost of the cheapest path to each vertex, by Bellman-Ford with a queue.
+    fn distances(&self, source: usize, arcs: &[Vec<Arc>]) -> Vec<Option<Cost>> {
+        let (mut distances, mut is_queued) =
+            (vec![None; self.vertices], vec![false; self.vertices]);
+        let mut queue = VecDeque::from([source]);
+        distances[source] = Some(Cost::default());
+        while let Some(from) = queue.pop_front() {
+            is_queued[from] = false;
+            let before = distances[from].unwrap_or_default();
+            for (to, cost) in arcs[from].iter().filter_map(|arc| self.step(*arc)) {
+                if distances[to].is_none_or(|known| before + cost < known) {
+                    distances[to] = Some(before + cost);
+                    if !mem::replace(&mut is_queued[to], true) {
+                        queue.push_back(to);
                     }
-                };
-                if edge.flow < edge.limit {
-                    go(edge.from, edge.to, edge.cost_of(edge.flow), 1);
-                }
-                if edge.flow > 0 {
-                    go(edge.to, edge.from, -edge.cost_of(edge.flow - 1), -1);
                 }
             }
         }
-        let (mut way, mut at) = (Vec::new(), sink);
-        while at != source {
-            let (_, edge, units) = reached[at]?;
-            way.push((edge, units));
-            let Edge { from, to, .. } = self.edges[edge];
-            at = if units > 0 { from } else { to };
+        distances
+    }
+
+    /// A path whose every arc costs the difference of its ends' distances. `tried` counts the arcs of
+    /// each vertex that have led nowhere in this round.
+    fn shortest_path(
+        &self,
+        [source, sink]: [usize; 2],
+        arcs: &[Vec<Arc>],
+        distances: &[Option<Cost>],
+        tried: &mut [usize],
+    ) -> Option<Vec<Arc>> {
+        let (mut path, mut visited) = (vec![source], BTreeSet::from([source]));
+        while let Some(&from) = path.last().filter(|it| **it != sink) {
+            let Some(arc) = arcs[from].get(tried[from]) else {
+                path.pop();
+                continue;
+            };
+            let is_shortest = |&(to, cost): &(usize, Cost)| {
+                distances[from].map(|before| before + cost) == distances[to]
+            };
+            match self.step(*arc).filter(is_shortest) {
+                Some((to, _)) if visited.insert(to) => path.push(to),
+                _ => tried[from] += 1,
+            }
         }
-        Some(way)
+        path.pop()?;
+        Some(path.into_iter().map(|from| arcs[from][tried[from]]).collect())
     }
 }

@@ -34,6 +34,8 @@ mod known;
 mod lead;
 mod links;
 mod load;
+#[doc(hidden)]
+pub mod metadata;
 mod migration;
 mod owners;
 mod places;

@@ -99,8 +99,22 @@ impl LinkTable {
     /// The time since each peer last answered this node.
     #[must_use]
     pub fn ages(&self, now: Instant) -> Vec<(NodeId, Duration)> {
-        let peers = self.peers.iter();
-        peers.filter_map(|(id, it)| Some((*id, now.since(it.direct?.last)))).collect()
+        self.peers.keys().filter_map(|id| Some((*id, self.age(now, *id)?))).collect()
+    }
+
+    /// The same for one peer.
+    #[must_use]
+    pub fn age(&self, now: Instant, peer: NodeId) -> Option<Duration> {
+        Some(now.since(self.peers.get(&peer)?.direct?.last))
+    }
+
+    /// The peers that have missed a probe or are relayed. Only their [`Self::ages`] at other nodes
+    /// matter.
+    #[must_use]
+    pub fn doubtful(&self, now: Instant) -> Vec<NodeId> {
+        let is_late = |id| self.age(now, id).is_none_or(|age| age > Self::PROBE_PERIOD * 3 / 2);
+        let doubtful = self.peers.iter().filter(|(id, it)| it.relay.is_some() || is_late(**id));
+        doubtful.map(|(id, _)| *id).collect()
     }
 
     /// The node through which a peer is reached; `None` for the direct link.

@@ -14,6 +14,9 @@ use crate::sizing::Sizing;
 /// The hottest slots are counted individually; the others share one counter.
 const SLOTS_MAX: usize = 1_000;
 
+/// The same for all nodes together, whose reports share group 0's system records.
+const CLUSTER_SLOTS_MAX: usize = 50_000;
+
 /// Fewer requests than this are not a meaningful sample.
 const REQUESTS_LEAST: u64 = 10_000;
 
@@ -43,10 +46,18 @@ impl Loads {
     /// Summarizes the request count of every slot.
     #[must_use]
     pub fn new(requests: &[u64], bytes: BTreeMap<GroupId, u64>) -> Self {
+        Self::of_one_among(1, requests, bytes)
+    }
+
+    /// The same for the report of one of this many nodes. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_one_among(nodes: usize, requests: &[u64], bytes: BTreeMap<GroupId, u64>) -> Self {
+        let slots_max = SLOTS_MAX.min(CLUSTER_SLOTS_MAX / nodes.max(1));
         let asked = (0..SLOT_COUNT).zip(requests.iter().copied());
         let mut asked: Vec<_> = asked.filter(|(_, count)| *count > 0).collect();
         asked.sort_by_key(|(slot, count)| (core::cmp::Reverse(*count), *slot));
-        let others = asked.split_off(asked.len().min(SLOTS_MAX));
+        let others = asked.split_off(asked.len().min(slots_max));
         Self {
             slots: asked.into_iter().collect(),
             others: others.iter().map(|(_, count)| count).sum(),

@@ -424,8 +424,11 @@ impl Placer<'_> {
         node_zones: &NodeZones,
     ) -> Vec<NodeId> {
         // No other replica moves, so the greedy choice is optimal.
-        let demands = self.demands();
-        let load = |node| demands.values().filter(|it| it.nodes.contains(&node)).count();
+        let mut loads = BTreeMap::<NodeId, usize>::new();
+        for node in self.demands().into_values().flat_map(|it| it.nodes) {
+            *loads.entry(node).or_default() += 1;
+        }
+        let load = |node| loads.get(&node).copied().unwrap_or(0);
         let mut left: Vec<_> = spare.into_iter().map(|it| (load(it), it)).collect();
         while chosen.len() < replicas && !left.is_empty() {
             let neighbours = |node: &NodeId| {
@@ -433,8 +436,10 @@ impl Placer<'_> {
                 zones.filter(|zone| Some(*zone) == node_zones.get(node)).count()
             };
             let is_unfit = |node: &NodeId| self.0.unfit.contains(node);
-            left.sort_by_key(|&(load, node)| (is_unfit(&node), neighbours(&node), load, node));
-            chosen.push(left.remove(0).1);
+            let key =
+                |&(load, node): &(usize, NodeId)| (is_unfit(&node), neighbours(&node), load, node);
+            let best = (0..left.len()).min_by_key(|at| key(&left[*at])).unwrap_or(0);
+            chosen.push(left.swap_remove(best).1);
         }
         chosen.sort_unstable();
         chosen

@@ -77,7 +77,7 @@ struct Snapshot {
 
 impl Replica {
     /// Applies an entry. As on a node, a follower computes no replies.
-    fn apply(&mut self, entry: &[u8], replies: Option<&mut Vec<Reply>>) {
+    pub(crate) fn apply(&mut self, entry: &[u8], replies: Option<&mut Vec<Reply>>) {
         let mut table = Recorded { table: &mut self.table, changes: &mut self.changes };
         // There are too few keys to exhaust the real budget of a sweep.
         let header = take_payload_header(&mut &*entry).expect("it was encoded here");

@@ -25,6 +25,7 @@
 //! | `run_databases` | flush and swap databases lazily, write large strings, and read all keys at once |
 //! | `run_eviction` | remove and restore deadlines while a `volatile-` policy evicts |
 //! | `run_staged` | stage their transactions, scripts and copies over several entries |
+//! | `run_large` | move money in a cluster of hundreds of nodes, whose groups run Raft |
 //! | `run_watches` | watch missing keys, which come and go or stay missing |
 //!
 //! A [`ShardScenario`] runs a scripted scenario: `tests/SCENARIOS.md` has a list.
@@ -42,6 +43,7 @@ mod databases;
 mod eviction;
 mod group;
 mod keyspace;
+mod large;
 mod leader;
 mod model;
 mod multi_puts;
@@ -75,6 +77,8 @@ pub use databases::run_databases;
 #[doc(hidden)]
 pub use eviction::run_eviction;
 pub use group::{REPLICAS, Reach, Server};
+#[doc(hidden)]
+pub use large::{LargeCluster, run_large};
 pub use model::RoutingBug;
 pub use queues::{QueueBug, QueueSummary, run_queues};
 #[doc(hidden)]

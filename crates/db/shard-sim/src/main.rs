@@ -4,13 +4,14 @@
 
 use std::process::ExitCode;
 
-use shard_sim::{REPLICAS, Scale, Swarm};
+use shard_sim::{REPLICAS, Scale, Swarm, run_large};
 
 /// The default number of seeds.
 const SEEDS: u64 = 1_000;
 
 const OPTIONS: &str = "
-  --groups N    As the only option: measure N groups, for `cargo xtask bench shard`";
+  --groups N    As the only option: measure N groups, for `cargo xtask bench shard`
+  --nodes N     As the only option: run a cluster of N nodes and 2N groups through faults";
 
 fn main() -> Result<ExitCode, String> {
     let words: Vec<_> = std::env::args().skip(1).collect();
@@ -20,6 +21,7 @@ fn main() -> Result<ExitCode, String> {
     }
     match &words[..] {
         [flag, groups] if flag == "--groups" => measure(sim::scenario::parse_seed(groups)?),
+        [flag, nodes] if flag == "--nodes" => run_nodes(sim::scenario::parse_seed(nodes)?),
         _ => sim::scenario::main(&Swarm, &words, SEEDS),
     }
 }
@@ -33,5 +35,13 @@ fn measure(groups: u64) -> Result<ExitCode, String> {
     println!(
         r#"{{"nodes":{nodes},"writes":{writes},"transfers":{transfers},"rebalance":{seconds}}}"#
     );
+    Ok(ExitCode::SUCCESS)
+}
+
+fn run_nodes(nodes: u64) -> Result<ExitCode, String> {
+    if !(17..=500).contains(&nodes) {
+        return Err("--nodes takes 17 to 500".to_owned());
+    }
+    println!("{:#?}", run_large(1, nodes)?);
     Ok(ExitCode::SUCCESS)
 }

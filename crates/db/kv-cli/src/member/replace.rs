@@ -89,8 +89,15 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
         it.before.is_empty() && (!is_short || it.nodes.contains(&id))
     };
     wait_for_groups(&client, is_restored).await?;
-    say!("node {id} is replaced: it has caught up and votes again");
+    let role = if is_standby(&client, id).await { "is a standby" } else { "votes again" };
+    say!("node {id} is replaced: it has caught up and {role}");
     Ok(())
+}
+
+/// Whether a node that was just promoted has no vote, as most nodes of a large cluster.
+pub(super) async fn is_standby(client: &Client, id: u64) -> bool {
+    let status = cluster_status(client).await.filter(|it| it.leader == it.node_id);
+    status.is_some_and(|it| it.members.iter().any(|it| it.node_id == id && !it.voter))
 }
 
 /// An old process would connect first, and become the member again in place of the new one.

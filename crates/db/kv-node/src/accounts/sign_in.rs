@@ -59,9 +59,7 @@ impl Admission {
         // The pause comes first, so that a client cannot skip it by disconnecting.
         sleep(PAUSE).await;
         let began = clock::now();
-        let has_succeeded = self.home.barrier_of(ReadScope::SystemRecords).await.is_ok();
-        // The thread that applies does this too, but perhaps a moment later.
-        permissions.applied(&self.home.replica.system_records());
+        let has_succeeded = self.home.confirm_metadata(ReadScope::SystemRecords).await.is_ok();
         *latest = Some(CatchUp { began, has_succeeded });
         has_succeeded
     }

@@ -122,6 +122,8 @@ pub async fn remove(handle: &Handle, names: &[&[u8]]) -> Result<usize, UserError
         keys.sort_unstable();
         keys.dedup();
         if keys.is_empty() {
+            // An earlier attempt may have removed them without an acknowledgement.
+            handle.database().publish_metadata().await?;
             return Ok(0);
         }
         let writes: Vec<(&[u8], Option<&[u8]>)> = keys.iter().map(|key| (&**key, None)).collect();
@@ -165,9 +167,7 @@ async fn write(
         Some(Reply::Error(ReplyError::TooLarge)) => return Err(UserError::Full),
         _ => return Ok(false),
     }
-    handle.database().read_barrier().await?;
-    // The apply thread does this too, but perhaps a moment later.
-    handle.admission().permissions().applied(&handle.database().home.replica.system_records());
+    handle.database().publish_metadata().await?;
     Ok(true)
 }
 

@@ -129,7 +129,8 @@ impl Admin {
         self.home.add_member(node, address).await
     }
 
-    /// Promotes a learner that has caught up to voter.
+    /// Promotes a learner that has caught up to voter. In a cluster of more than 16 nodes it becomes
+    /// a standby, which votes when it has to replace a voter.
     ///
     /// # Errors
     ///
@@ -196,7 +197,12 @@ impl Admin {
     /// Every error but [`ExecuteError::Unknown`] means that the step was not executed.
     pub async fn restore(&self, id: u64, step: RestoreStep<'_>) -> Result<Reply, ExecuteError> {
         if self.home.was_sharded() {
-            return Router::new(&self.home).restore_anywhere(id, step).await;
+            let is_last = matches!(step, RestoreStep::End { .. });
+            let reply = Router::new(&self.home).restore_anywhere(id, step).await?;
+            if is_last && reply == Reply::Ok {
+                Database::from(&self.home).publish_metadata().await?;
+            }
+            return Ok(reply);
         }
         let mut batch = Batch::new();
         batch.push(&Command::Restore(Restore { id, step }));

@@ -14,7 +14,7 @@ use super::pinned_replies::PinnedReplies;
 use super::staging::Staging;
 use crate::clock;
 use crate::config::LogFormat;
-use crate::error::{ExecuteError, ReadError};
+use crate::error::{ExecuteError, ReadError, describe};
 use crate::features::level::Feature;
 use crate::node::handle::{ReadGuard, ReplicaHandle, execute_error};
 use crate::node::inheritance::{InheritedGuard, Scope};
@@ -187,6 +187,20 @@ impl Database {
     /// When no leader confirms that in time.
     pub async fn read_barrier(&self) -> Result<(), ReadError> {
         self.home.read_barrier().await
+    }
+
+    /// Waits until every node will find a change of the users or the code that has just been
+    /// written. Internal.
+    ///
+    /// # Errors
+    ///
+    /// [`ExecuteError::Unknown`]: the change may take effect later.
+    #[doc(hidden)]
+    pub async fn publish_metadata(&self) -> Result<(), ExecuteError> {
+        self.home.publish_metadata().await.map_err(|error| {
+            tracing::debug!("cannot publish a change of users or code: {}", describe(&error));
+            ExecuteError::Unknown
+        })
     }
 
     /// As [`Self::read_barrier`], and tries to advance the state machine's clock, which only log

@@ -114,10 +114,24 @@ impl Monitor {
         groups.collect()
     }
 
-    /// This node, and the peers that it has heard from recently.
+    /// This node, and the peers that it, or else a voter, has heard from recently.
     #[must_use]
     pub fn live_nodes(&self) -> BTreeSet<NodeId> {
         self.home.transport.live_nodes()
+    }
+
+    /// The learners that host groups, and replace a voter that fails. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn standbys(&self) -> BTreeSet<NodeId> {
+        self.home.standbys()
+    }
+
+    /// The peers that this node has a link to. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn linked_nodes(&self) -> BTreeSet<NodeId> {
+        self.home.transport.linked()
     }
 
     /// The peers that have recently reported a full disk.

@@ -171,6 +171,13 @@ impl<'a> Reads<'a> {
         (replica.time.published(), replica.system_records())
     }
 
+    /// The system records of users and code, as far as this node knows. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn metadata(self) -> kv_core::SystemRecords {
+        self.database.home.metadata()
+    }
+
     /// Whether this node's replica of the home group is restoring a backup. Internal.
     #[doc(hidden)]
     #[must_use]
@@ -178,11 +185,11 @@ impl<'a> Reads<'a> {
         self.database.home.replica.summary().is_restoring
     }
 
-    /// Waits until the system records of [`Self::home_state`] are linearizable, which a long
-    /// command does not delay. Internal.
+    /// Waits until [`Self::metadata`] is linearizable, which no group's long command or replay
+    /// delays. Internal.
     #[doc(hidden)]
     pub async fn wait_for_system(self) -> Result<(), ReadError> {
-        self.database.home.barrier_of(ReadScope::SystemRecords).await
+        self.database.home.confirm_metadata(ReadScope::SystemRecords).await
     }
 
     /// Waits for a read barrier. [`Freshness::Any`] then suffices for the reads that had arrived.

@@ -225,7 +225,7 @@ async fn draw_id(home: &ReplicaHandle) {
     if is_due && node.features.has_enabled(Feature::Level11) && home.replica.published.is_leading()
     {
         match store_id(home, |_, own| own.or_else(|| Some(stdx::random_id()))).await {
-            Ok(()) => home.transport.announce(),
+            Ok(()) => home.transport.announce(&home.transport.book()),
             Err(error) => tracing::warn!("cannot store the cluster's id: {}", describe(&error)),
         }
     }

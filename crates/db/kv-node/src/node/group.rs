@@ -77,7 +77,13 @@ impl Shell {
                 replica.node.roster_applied(view.system());
                 replica.node.shards.home_applied(&view);
             }
-            CONTROLLER => replica.node.shards.controller_applied(&replica.system_records()),
+            CONTROLLER => {
+                let records = replica.system_records();
+                replica.node.shards.controller_applied(&records);
+                if let Some(copy) = replica.node.metadata.applied(&records) {
+                    replica.node.permissions.applied(&copy);
+                }
+            }
             _ => {}
         }
     }

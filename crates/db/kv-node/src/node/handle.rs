@@ -36,7 +36,7 @@ const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
 
 /// How long a deposed leader's reply is still awaited.
-const DEPOSED_LEADER_GRACE: Duration = Duration::from_millis(250);
+pub(crate) const DEPOSED_LEADER_GRACE: Duration = Duration::from_millis(250);
 
 /// The deadline of a request.
 #[derive(Clone, Copy, Debug)]
@@ -344,28 +344,6 @@ impl ReplicaHandle {
         };
         // The sender lives as long as this handle.
         drop(leadership.wait_for(ready).await);
-    }
-
-    /// Adds a node as a learner: it receives the log but does not vote.
-    ///
-    /// # Errors
-    ///
-    /// See [`AdminError`]; only the leader can do it.
-    pub(crate) async fn add_member(&self, node: NodeId, address: &str) -> Result<(), AdminError> {
-        // The change is refused for a member, whose address must then stay as it is.
-        if !self.replica.published.snapshot().membership.contains(node) {
-            self.transport.learn(node, address);
-        }
-        self.change(MembershipChange::AddLearner(node)).await
-    }
-
-    /// Promotes a learner that has caught up to voter.
-    ///
-    /// # Errors
-    ///
-    /// See [`AdminError`]; only the leader can do it.
-    pub(crate) async fn promote(&self, node: NodeId) -> Result<(), AdminError> {
-        self.change(MembershipChange::Promote(node)).await
     }
 
     pub(crate) async fn change(&self, change: MembershipChange) -> Result<(), AdminError> {

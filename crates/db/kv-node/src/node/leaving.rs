@@ -30,6 +30,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 impl Worker {
     pub(super) fn leave(&mut self, id: GroupId, step: Step) {
+        self.has_other_neighbours = true;
         match step {
             Step::Rest(answer) => {
                 if let Some(mut group) = self.groups.remove(id) {

@@ -235,6 +235,7 @@ impl Owner for PeerEndpoint {
             let transport = self.transport();
             let transport = transport.ok_or(AdminError::ShuttingDown)?;
             let handle = ReplicaHandle { replica: Arc::clone(&self.replica), transport };
+            let _turn = handle.membership_turn().await;
             let members = || self.replica.published.snapshot().membership;
             // The entry that added a learner may be left from a deposed leader. A node that relied
             // on it would wait forever.

@@ -29,6 +29,7 @@ use crate::node::status::{DiskStatus, LineStatus};
 use crate::node::telemetry::Metrics;
 use crate::node::working_memory::LargeOperations;
 use crate::push::hub::Hub;
+use crate::shards::metadata_copy::MetadataCopy;
 use crate::shards::state::Shards;
 use crate::trace::Trace;
 use crate::transport::Identity;
@@ -48,6 +49,10 @@ pub(crate) struct Shared {
     pub(super) sweeps_until: parking_lot::Mutex<Instant>,
     /// All local replicas, until the node stops.
     pub(crate) replicas: Replicas,
+    /// See [`crate::node::handle::ReplicaHandle::membership_turn`].
+    pub(super) membership_turn: tokio::sync::Mutex<()>,
+    /// Group 0's copy of the users and the code.
+    pub(crate) metadata: MetadataCopy,
     /// The shard configuration.
     pub(crate) shards: Shards,
     /// The zones whose nodes hold read leases.

@@ -55,6 +55,7 @@ use crate::node::status::DiskStatus;
 use crate::node::telemetry::Metrics;
 use crate::node::timekeeping::reports::tell_time;
 use crate::node::upgrade::finish_upgrade;
+use crate::node::voters::tend_voters;
 use crate::node::watches::tell_watches;
 use crate::node::worker::{self, Worker};
 use crate::node::working_memory::LargeOperations;
@@ -63,6 +64,7 @@ use crate::node::{Node, abandon, fetcher, repair};
 use crate::push::hub::Hub;
 use crate::push::{bus, feed, outage};
 use crate::shards::maintenance::tend_groups;
+use crate::shards::metadata_copy::MetadataCopy;
 use crate::shards::state::Shards;
 use crate::snapshot::{self, SnapshotThread};
 use crate::trace::Trace;
@@ -273,6 +275,11 @@ async fn new_identity(
         Cluster::Single | Cluster::Embedded => {
             (stdx::random_id(), vec![config.node_id], Levels::at(newest))
         }
+        Cluster::Static { peers, .. } if peers.len() > raft::limits::MEMBERS_MAX => {
+            let reason = "the list of peers is too long: list three or five nodes, and start the \
+                          others with --join";
+            return Err(StartError::Join { reason: reason.into() });
+        }
         Cluster::Static { name, peers } => {
             let voters = peers.keys().copied().collect();
             (cluster_of(name), voters, Levels::founding(newest))
@@ -420,6 +427,8 @@ fn share(
         enrolment,
         features,
         replicas: Replicas::default(),
+        membership_turn: tokio::sync::Mutex::default(),
+        metadata: MetadataCopy::default(),
         shards: Shards::default(),
         push: Hub::new(identity.node),
         permissions,
@@ -549,6 +558,7 @@ fn spawn_tasks(
     tasks.push(tokio::spawn(outage::run(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(observer::run(handle.clone())).abort_handle());
     if !matches!(handle.node().config.cluster, Cluster::Embedded) {
+        tasks.push(tokio::spawn(tend_voters(handle.clone())).abort_handle());
         let task = watch_identity(handle.clone(), found.voters.clone());
         tasks.push(tokio::spawn(task).abort_handle());
     }
@@ -586,8 +596,10 @@ async fn promote_when_ready(
     found: disk::Identity,
 ) {
     let (own, stays_learner) = (handle.node().identity.node, handle.node().config.learner);
-    let has_joined =
-        |it: &raft::Membership| it.voters.contains(&own) || stays_learner && it.contains(own);
+    let has_joined = |it: &raft::Membership| {
+        let is_placed = stays_learner || handle.standbys().contains(&own);
+        it.voters.contains(&own) || is_placed && it.contains(own)
+    };
     loop {
         sleep(JOIN_PAUSE).await;
         if handle.membership_is(has_joined).await {
@@ -600,7 +612,7 @@ async fn promote_when_ready(
         }
         let tls = handle.node().config.tls.as_ref();
         match transport::promote(tls, &recipient, found.cluster, own).await {
-            Ok(Joined::Done(_)) => tracing::info!("{own} was promoted to voter"),
+            Ok(Joined::Done(_)) => tracing::info!("{own} was promoted to voter or standby"),
             Ok(Joined::Refused { reason }) => tracing::debug!("not promoted yet: {reason}"),
             Ok(Joined::NotLeader { .. }) => {}
             Err(error) => tracing::debug!("could not request promotion from {leader}: {error}"),

@@ -33,6 +33,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use group_core::neighbours::Neighbours;
 use group_core::{ApplyTask, Contact};
 use raft::{NodeHeartbeats, RoleKind, SnapshotAction};
 use shard_core::CONTROLLER;
@@ -68,6 +69,7 @@ const STATUS_PERIOD: Duration = Duration::from_millis(20);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The Raft thread.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct Worker {
     pub(crate) shared: Arc<Shared>,
     pub(crate) transport: Transport,
@@ -83,6 +85,8 @@ pub(crate) struct Worker {
     pub(super) heartbeats: NodeHeartbeats,
     /// The disk was full in the last iteration.
     was_full: bool,
+    /// This node's groups, or their members, have changed since the neighbours were set.
+    pub(super) has_other_neighbours: bool,
     /// Contact with the home group's leader.
     contact: Contact,
     frames: Frames,
@@ -116,6 +120,7 @@ impl Worker {
         Self {
             heartbeats: NodeHeartbeats::new(&shared.config.raft, clock::now(), stdx::random_id()),
             was_full: false,
+            has_other_neighbours: true,
             contact: Contact::default(),
             shared,
             transport,
@@ -144,9 +149,7 @@ impl Worker {
         let no_timer = |error| format!("the timer of the Raft thread has failed: {error}");
         let mut timer = Timer::new().map_err(no_timer)?;
         let mut drained = Drained::default();
-        for group in self.groups.iter() {
-            self.connect(group);
-        }
+        self.groups.iter().for_each(|group| self.tell_members(group));
         self.settle(clock::now())?;
         while !self.is_over() {
             let now = clock::now();
@@ -385,7 +388,10 @@ impl Worker {
                     self.writes.push(Job::SaveRoom);
                 }
             }
-            Control::Host(group) => self.groups.insert(*group),
+            Control::Host(group) => {
+                self.groups.insert(*group);
+                self.has_other_neighbours = true;
+            }
             Control::Leaving(id, step) => self.leave(id, step),
             Control::Run(task) => {
                 task();
@@ -414,13 +420,17 @@ impl Worker {
         }
     }
 
-    /// Connects to the members of the home group, which every node belongs to.
-    fn connect(&self, group: &Group) {
+    /// Tells the transport the members of the home group, which every node belongs to.
+    fn tell_members(&self, group: &Group) {
         if group.id == HOME_GROUP {
-            let members = group.raft.membership().members();
-            self.transport.set_members(&members);
+            self.transport.set_members(group.raft.membership());
             self.keepalive.sent.lock().on_members_changed();
         }
+    }
+
+    fn connect_to_neighbours(&self) {
+        let groups = self.groups.iter().map(|it| (&**it.raft.membership(), can_quiesce(it.id)));
+        self.transport.set_neighbours(Neighbours::of(self.shared.identity.node, groups));
     }
 
     fn compact(&mut self, id: GroupId, through: stdx::LogIndex) {
@@ -459,10 +469,7 @@ impl Worker {
                 }
                 group.raft.want_read_lease(self.shared.is_on_roster());
                 group.set_cut_off(self.contact.is_cut_off() && group.id != HOME_GROUP);
-                // The home group's heartbeats track node liveness, and every keyspace-wide read
-                // queries group 0.
-                let may_quiesce = group.id != HOME_GROUP && group.id != CONTROLLER;
-                let heartbeats = may_quiesce.then_some(&mut self.heartbeats);
+                let heartbeats = can_quiesce(group.id).then_some(&mut self.heartbeats);
                 busy |= group.settle(now, heartbeats);
                 self.publish(group);
                 group.host.replies.flush();
@@ -492,6 +499,9 @@ impl Worker {
             self.status_due = now.after(STATUS_PERIOD);
         }
         self.groups = groups;
+        if mem::take(&mut self.has_other_neighbours) {
+            self.connect_to_neighbours();
+        }
         Ok(())
     }
 
@@ -565,6 +575,11 @@ impl Worker {
             }
         }
     }
+}
+
+/// The home group's heartbeats track node liveness, and every keyspace-wide read queries group 0.
+fn can_quiesce(group: GroupId) -> bool {
+    group != HOME_GROUP && group != CONTROLLER
 }
 
 /// Waits for input or the deadline, and lets the thread's other tasks read the peers' sockets.

@@ -1,6 +1,7 @@
 //! Sends a batch to one group: to its local replica, or else to its members.
 
 use core::sync::atomic::Ordering;
+use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -10,15 +11,18 @@ use listen::Boxed;
 use shard_core::{Group, Known};
 use stdx::{GroupId, NodeId};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{sleep, timeout};
 
 use crate::error::{ExecuteError, ReadError};
 use crate::ids::HOME_GROUP;
-use crate::node::handle::{ReplicaHandle, check_size};
+use crate::node::handle::{DEPOSED_LEADER_GRACE, ReplicaHandle, check_size};
 use crate::node::shared::Shared;
 use crate::shards::ShardError;
 use crate::shards::backoff::Backoff;
 use crate::transport::Transport;
+
+/// The interval at which a request that waits for a remote group checks who leads that group.
+const LEADER_CHECK_PERIOD: Duration = Duration::from_millis(100);
 
 /// Reaches any group of the cluster. It knows nothing of keys and slots.
 #[derive(Clone, Debug)]
@@ -136,14 +140,21 @@ impl GroupClient {
                 let group_of = known.configuration.groups.get(&group);
                 let own = self.node.identity.node;
                 let nodes = group_of.into_iter().flat_map(Group::hosts);
-                let nodes: Vec<_> = nodes.filter(|node| *node != own).collect();
+                let mut nodes: Vec<_> = nodes.filter(|node| *node != own).collect();
+                // A frozen node would keep the request until it times out.
+                if next > 0 {
+                    let live = self.transport.live_nodes();
+                    if nodes.iter().any(|it| live.contains(it)) {
+                        nodes.retain(|it| live.contains(it));
+                    }
+                }
                 let Some(node) =
                     hint.take().or_else(|| nodes.get(next % nodes.len().max(1)).copied())
                 else {
                     return Err(ExecuteError::NoLeader { leader: None });
                 };
                 next += 1;
-                let given_up = sleep_until(Instant::now() + self.node.forward_timeout(&batch));
+                let given_up = self.give_up_on(node, group, &batch);
                 let asked = self.transport.forward(node, group, &batch, given_up);
                 match asked.await {
                     Err(ExecuteError::NoLeader { leader }) => {
@@ -159,6 +170,20 @@ impl GroupClient {
                 }
             }
         })
+    }
+
+    /// As [`ReplicaHandle::give_up_on`], by the leaders that group 0 records.
+    async fn give_up_on(&self, asked: NodeId, group: GroupId, batch: &Batch) {
+        let before = self.node.leader_of(group);
+        let is_replaced =
+            || self.node.leader_of(group).is_some_and(|it| it != asked && Some(it) != before);
+        let replaced = async {
+            while !is_replaced() {
+                sleep(LEADER_CHECK_PERIOD).await;
+            }
+            sleep(DEPOSED_LEADER_GRACE).await;
+        };
+        drop(timeout(self.node.forward_timeout(batch), replaced).await);
     }
 
     /// Runs idempotent commands in a group, retrying until it answers.

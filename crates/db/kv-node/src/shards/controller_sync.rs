@@ -8,6 +8,7 @@
 
 use core::time::Duration;
 
+use group_core::voters::towards;
 use raft::{Membership, MembershipChange};
 use shard_core::CONTROLLER;
 use stdx::NodeId;
@@ -15,10 +16,12 @@ use tokio::time::sleep;
 
 use crate::error::{AdminError, describe};
 use crate::node::handle::ReplicaHandle;
+use crate::node::staleness::reads::keep_asking;
 use crate::shards::ShardError;
 use crate::shards::backoff::Backoff;
 use crate::shards::controller::{Controller, take_part, tidy};
 use crate::shards::leaders::Succession;
+use crate::shards::metadata::keep_copy;
 use crate::shards::rules::{adopt_rules, adopt_rules_to_serve};
 
 /// How long the home group's leader must have been stable. A node that shuts down transfers its
@@ -38,6 +41,14 @@ enum Next {
 /// Joins group 0, and keeps it in sync whenever this node leads it.
 pub(super) async fn sync_controller(home: ReplicaHandle) {
     let controller = take_part(&home).await;
+    tokio::join!(
+        keep_members(&home, &controller),
+        keep_copy(&controller),
+        keep_asking(&controller)
+    );
+}
+
+async fn keep_members(home: &ReplicaHandle, controller: &ReplicaHandle) {
     let mut role = controller.replica.published.watch_leadership();
     let mut home_role = home.replica.published.watch_leadership();
     let mut members = home.replica.published.watch_members();
@@ -45,14 +56,14 @@ pub(super) async fn sync_controller(home: ReplicaHandle) {
     loop {
         let present = *role.borrow_and_update();
         let next = if present.serves {
-            let next = step(&controller, &home, &mut succession).await;
+            let next = step(controller, home, &mut succession).await;
             next.unwrap_or_else(|error| {
                 tracing::debug!("{CONTROLLER}: {}", describe(&error));
                 Next::Later
             })
         } else if present.leader == Some(home.node().identity.node) {
             succession = Succession::default();
-            adopt_rules_to_serve(&controller, &home).await;
+            adopt_rules_to_serve(controller, home).await;
             Next::Later
         } else {
             succession = Succession::default();
@@ -82,7 +93,11 @@ async fn step(
     let members = |handle: &ReplicaHandle| handle.replica.published.snapshot().membership;
     let leader = || home.replica.published.leadership().leader;
     let change = || match leader()? {
-        leader if leader == own => towards(&members(home), &members(controller)),
+        leader if leader == own => {
+            let snapshot = controller.replica.published.snapshot();
+            let is_fit = |node| node == own || controller.candidates(&snapshot).is_fit(node);
+            towards(&members(home), &snapshot.membership, is_fit)
+        }
         leader => vote_for(leader, &members(controller)),
     };
     if change().is_some() {
@@ -103,24 +118,6 @@ async fn step(
     }
     tidy(home).await?;
     Ok(Next::Nothing)
-}
-
-/// The next change that brings a group's members closer to the cluster's. Promotions come last,
-/// because they may have to wait for a node that is down.
-fn towards(cluster: &Membership, group: &Membership) -> Option<MembershipChange> {
-    let first_of = |these: &Membership, without: &Membership| {
-        let mut nodes = these.members().into_iter();
-        nodes.find(|node| !without.contains(*node))
-    };
-    let first_voter = |these: &Membership, without: &Membership| {
-        let mut voters = these.voters.iter().copied();
-        voters.find(|node| !without.is_voter(*node))
-    };
-    let change = first_of(cluster, group).map(MembershipChange::AddLearner);
-    change
-        .or_else(|| first_of(group, cluster).map(MembershipChange::Remove))
-        .or_else(|| first_voter(group, cluster).map(MembershipChange::Demote))
-        .or_else(|| first_voter(cluster, group).map(MembershipChange::Promote))
 }
 
 /// The next change that lets a node lead a group.
@@ -219,7 +216,7 @@ mod tests {
         let mut group = members(&[1, 2, 3], &[]);
         for cluster in [members(&[1, 2, 3], &[4, 5]), members(&[1, 4, 6], &[2]), members(&[1], &[])]
         {
-            while let Some(change) = towards(&cluster, &group) {
+            while let Some(change) = towards(&cluster, &group, |_| true) {
                 group = group.apply(&change).unwrap().leave_joint();
             }
             assert_eq!(group, cluster);

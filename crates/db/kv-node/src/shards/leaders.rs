@@ -11,6 +11,7 @@ use stdx::{GroupId, LogIndex, NodeId, Term};
 use tokio::time::Instant;
 
 use super::ShardError;
+use crate::error::ExecuteError;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 use crate::node::shared::Shared;
@@ -130,7 +131,11 @@ pub(super) async fn announce(handle: &ReplicaHandle) -> Result<bool, ShardError>
         writes: vec![(&name, Some(value.as_bytes()))],
     };
     let controller = Controller::new(handle);
-    let is_written = controller.groups.change_records(CONTROLLER, change).await?;
+    let is_written = match controller.groups.change_records(CONTROLLER, change).await {
+        // Group 0 may have lost its leader together with this group, and other nodes are waiting.
+        Err(ShardError::Execute(ExecuteError::Unknown)) => false,
+        written => written?,
+    };
     // After this, the node has the latest record, whichever node wrote it.
     controller.certain_records().await?;
     Ok(!is_written)

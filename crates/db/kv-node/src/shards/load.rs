@@ -65,7 +65,8 @@ async fn report(handle: &ReplicaHandle, requests: &[u64]) -> Result<(), ShardErr
     let requests = requests.iter().map(|count| per_window(*count).try_into());
     let requests: Vec<_> = requests.map(|count| count.unwrap_or(u64::MAX)).collect();
     let mut loads = BytesMut::new();
-    Loads::new(&requests, bytes.collect()).encode(&mut loads);
+    let nodes = handle.replica.published.snapshot().membership.members().len();
+    Loads::of_one_among(nodes, &requests, bytes.collect()).encode(&mut loads);
     let name = record_of(&handle.node().identity.node.get().to_string());
     let change = SystemChange { expected: Vec::new(), writes: vec![(&name, Some(&loads))] };
     GroupClient::new(handle).change_records(CONTROLLER, change).await?;

@@ -26,7 +26,7 @@ use crate::shards::backoff::PERIOD;
 use crate::shards::controller::Controller;
 use crate::shards::controller_sync::sync_controller;
 use crate::shards::migration_source::Migrations;
-use crate::shards::topology::declare_resp_address;
+use crate::shards::topology::keep_resp_address;
 
 /// The pause before another attempt to create a replica, such as on a full disk.
 const HOSTING_RETRY: Duration = Duration::from_secs(5);
@@ -42,6 +42,7 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
     // The home group can have a staged transaction without any configuration.
     let mut recovery = JoinSet::new();
     recovery.spawn(end_abandoned(handle.clone()));
+    recovery.spawn(keep_resp_address(handle.clone()));
     loop {
         let mut has_failed = false;
         if handle.was_sharded() && syncing.is_empty() {
@@ -151,11 +152,6 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
         }
         if group == HOME_GROUP {
             handle.node().shards.come_together(&handle.replica.data.view_in_task());
-            if handle.is_sharded()
-                && let Err(error) = Box::pin(declare_resp_address(&handle)).await
-            {
-                tracing::debug!("cannot record this node's RESP address: {error}");
-            }
         }
         let cares = role.serves || leads || group == HOME_GROUP;
         tokio::select! {

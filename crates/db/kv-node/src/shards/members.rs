@@ -4,16 +4,20 @@
 //! removes old ones. If it must leave itself, it first transfers leadership, and the next leader
 //! does the rest.
 //!
-//! The home group's leader detects new nodes, and assigns them their share in the configuration.
+//! The home group's leader detects new nodes, and assigns them their share in the configuration. In a
+//! large cluster it also empties its own group.
 
 use std::collections::BTreeSet;
 
+use group_core::voters::{SMALL_NODES_MAX, is_large};
 use raft::MembershipChange;
+use shard_core::Known;
 use stdx::NodeId;
+use tokio::task::spawn_blocking;
 
 use super::ShardError;
 use crate::clock;
-use crate::error::AdminError;
+use crate::error::{AdminError, ReadError};
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 use crate::shards::controller::Controller;
@@ -77,17 +81,24 @@ async fn welcome(home: &ReplicaHandle) -> Result<bool, ShardError> {
     let membership = home.replica.published.snapshot().membership;
     let members: Vec<_> = membership.members().into_iter().collect();
     let stored = &known.configuration;
+    if is_large(&membership) && vacate_home(home, &known).await? {
+        return Ok(true);
+    }
     if stored.newcomers.is_empty() && stored.members() == members && !stored.lacks_replicas() {
         return Ok(false);
     }
     let present = stored.clone().with_members(&members);
     // A learner is still catching up with the home group, or is not meant to host other groups.
     let mut ready = ready(home);
-    ready.retain(|node| membership.is_voter(*node) || !present.newcomers.contains(node));
+    let hosts = &membership.voters | &home.standbys();
+    ready.retain(|node| hosts.contains(node) || !present.newcomers.contains(node));
     let controller = Controller::new(home);
     let zones = controller.node_zones();
-    let restored = present.restore_replicas(&zones, &ready);
-    let next = restored.or_else(|| present.fill(&zones, &ready)).unwrap_or(present);
+    let placing = spawn_blocking(move || {
+        let restored = present.restore_replicas(&zones, &ready);
+        restored.or_else(|| present.fill(&zones, &ready)).unwrap_or(present)
+    });
+    let next = placing.await.map_err(|_| ReadError::ShuttingDown)?;
     if next == *stored || !controller.write_shards(&known, &next, None).await? {
         return Ok(false);
     }
@@ -97,6 +108,24 @@ async fn welcome(home: &ReplicaHandle) -> Result<bool, ShardError> {
         tracing::info!("{count} groups get a replica on a new node");
     }
     Ok(true)
+}
+
+/// Gives the home group's slots to the other groups, if there are any. Every node has a replica of
+/// the home group, so a large cluster would write each of its keys hundreds of times.
+async fn vacate_home(home: &ReplicaHandle, known: &Known) -> Result<bool, ShardError> {
+    let groups = &known.configuration.groups;
+    if !groups.get(&HOME_GROUP).is_some_and(|it| it.takes_part) {
+        return Ok(false);
+    }
+    let Ok(next) = known.configuration.leave(HOME_GROUP) else { return Ok(false) };
+    if Controller::new(home).write_shards(known, &next, None).await? {
+        tracing::info!(
+            "{HOME_GROUP} gives its slots to the other groups: the cluster has more than \
+             {SMALL_NODES_MAX} nodes"
+        );
+        return Ok(true);
+    }
+    Ok(false)
 }
 
 /// The nodes that could host a new replica now, as the home group's leader sees them.

@@ -1,7 +1,7 @@
 //! The cluster layout shown to clients, as in `CLUSTER SLOTS`.
 //!
-//! Nodes learn each other's RESP addresses from their probes. Once there are several groups, each
-//! node also records its own in the log.
+//! Nodes learn each other's RESP addresses from their probes. Once there are several groups or
+//! standbys, each node also records its own in the log.
 
 use core::sync::atomic::Ordering;
 use core::time::Duration;
@@ -19,6 +19,7 @@ use super::ShardError;
 use crate::api::monitor::Monitor;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
+use crate::shards::backoff::PERIOD;
 use crate::shards::client::GroupClient;
 use crate::shards::controller::Controller;
 
@@ -103,8 +104,21 @@ pub(crate) fn client_host(home: &ReplicaHandle, local: IpAddr) -> String {
     certified.unwrap_or_else(|| host.to_owned())
 }
 
+/// Keeps this node's RESP address recorded while the cluster has several groups, or standbys.
+pub(super) async fn keep_resp_address(home: ReplicaHandle) {
+    let mut news = home.node().shards.watch();
+    loop {
+        let is_needed = home.is_sharded() || home.transport.is_large();
+        if is_needed && let Err(error) = declare_resp_address(&home).await {
+            tracing::debug!("cannot record this node's RESP address: {error}");
+        }
+        // The listener may start later, and a failed write must be repeated.
+        drop(timeout(PERIOD, news.changed()).await);
+    }
+}
+
 /// Records this node's RESP address, unless it is recorded already.
-pub(super) async fn declare_resp_address(home: &ReplicaHandle) -> Result<(), ShardError> {
+async fn declare_resp_address(home: &ReplicaHandle) -> Result<(), ShardError> {
     let own = home.node().identity.node;
     let Some(listener) = home.node().resp_address.get() else {
         return Ok(());
@@ -158,8 +172,20 @@ impl Monitor {
         let routes = self.home.transport.routes();
         match node == self.node_id() {
             true => Place::parse(node, routes.resp_address.get()?),
-            false => Place::parse(node, routes.resp_addresses.lock().get(&node)?),
+            false => self.probed_place(node).or_else(|| self.recorded_place(node)),
         }
+    }
+
+    /// Only a neighbour is probed all the time.
+    fn probed_place(&self, node: NodeId) -> Option<Place> {
+        let address = self.home.transport.routes().resp_addresses.lock().get(&node).cloned()?;
+        let is_current = !self.home.transport.is_large() || self.home.transport.is_neighbour(node);
+        Place::parse(node, &address).filter(|_| is_current)
+    }
+
+    fn recorded_place(&self, node: NodeId) -> Option<Place> {
+        let (name, records) = (Bytes::from(name_of(node)), self.home.replica.system_records());
+        Place::read((&name, records.get(&name).filter(|_| self.home.transport.is_large())?))
     }
 
     /// The port of a peer's listener for Sentinel clients, if it has one. Internal.
@@ -186,12 +212,15 @@ impl Monitor {
         members.into_iter().filter_map(|node| self.resp_place(node)).collect()
     }
 
-    /// Waits a moment until every other member has been asked for its RESP address. A cluster client
+    /// Waits a moment until every neighbour has been asked for its RESP address. A cluster client
     /// that is shown only this node forgets its other addresses, and then cannot fail over. Internal.
     #[doc(hidden)]
     pub async fn until_peers_are_known(&self) {
         let mut peers = self.home.replica.published.snapshot().membership.members();
-        peers.remove(&self.node_id());
+        let transport = &self.home.transport;
+        peers.retain(|it| {
+            *it != self.node_id() && (!transport.is_large() || transport.is_neighbour(*it))
+        });
         let mut probed = self.home.transport.routes().probed.subscribe();
         let _known_or_late =
             timeout(PROBE_WAIT_MAX, probed.wait_for(|it| it.is_superset(&peers))).await;

@@ -18,8 +18,8 @@ use crate::transport::frame::{FrameError, put_text, take_text, take_u64};
 /// The first line of the file: its format. Files of earlier versions have none.
 const HEADER: &str = "kontiki 1";
 
-/// The maximum number of entries accepted from a peer.
-const ENTRIES_MAX: u64 = 1_024;
+/// The maximum number of entries accepted from a peer. Former members keep theirs.
+const ENTRIES_MAX: u64 = 16_384;
 
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct Entry {
@@ -65,17 +65,23 @@ impl Book {
         self.entries.entry(node).or_insert_with(|| Entry { address: address.into(), stamp: 0 });
     }
 
-    /// Merges the newer entries of another book. Returns true if there were any.
-    pub(crate) fn merge(&mut self, other: &Self) -> bool {
-        let mut changed = false;
+    /// Merges the newer entries of another book. Returns their nodes.
+    pub(crate) fn merge(&mut self, other: &Self) -> Vec<NodeId> {
+        let mut changed = Vec::new();
         for (node, entry) in &other.entries {
             let newer = self.entries.get(node).is_none_or(|known| known.stamp < entry.stamp);
             if newer && *node != NodeId::ZERO {
                 self.entries.insert(*node, entry.clone());
-                changed = true;
+                changed.push(*node);
             }
         }
         changed
+    }
+
+    /// The entries of these nodes.
+    pub(crate) fn only(&self, nodes: &[NodeId]) -> Self {
+        let entries = nodes.iter().filter_map(|it| Some((*it, self.entries.get(it)?.clone())));
+        Self { entries: entries.collect() }
     }
 
     pub(crate) fn encode(&self, body: &mut BytesMut) {
@@ -160,9 +166,9 @@ mod tests {
         new.set(n(1), "a:2", 20);
         new.set(n(2), "b:2", 5);
         let mut one = old.clone();
-        assert!(one.merge(&new));
+        assert!(!one.merge(&new).is_empty());
         let mut two = new.clone();
-        assert!(!two.merge(&old));
+        assert!(two.merge(&old).is_empty());
         assert_eq!(one, two);
         assert_eq!(one.address(n(1)).as_deref(), Some("a:2"));
     }

@@ -1,6 +1,7 @@
 //! The outbound connection to one peer, with reconnection.
 
 use core::convert::Infallible;
+use core::sync::atomic::{AtomicU32, Ordering};
 use core::time::Duration;
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, IoSlice};
@@ -10,12 +11,13 @@ use std::time::Instant;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use group_core::Outcome;
+use group_core::neighbours::{HEARTBEAT_PERIOD, LINK_IDLE_MAX};
 use kv_core::Batch;
 use listen::{ReadHalf, WriteHalf};
 use parking_lot::Mutex;
 use stdx::{Backoff, GroupId, NodeId, Prng};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
@@ -53,6 +55,9 @@ const ABSENCE_MIN: Duration = Duration::from_secs(1);
 const TRANSFER_PERIOD: Duration = Duration::from_secs(1);
 const TRANSFER_PERIODS_MAX: usize = 120;
 
+/// How long a forwarded write waits for a new link's connection, before it tries another node.
+const FIRST_ATTEMPT_WAIT: Duration = Duration::from_millis(500);
+
 /// Slices passed to one system call.
 const SLICES_MAX: usize = 64;
 
@@ -77,13 +82,34 @@ pub(crate) struct Link {
     forwards: Mutex<Forwards>,
     /// When the latest fragment of a long outcome arrived.
     last_fragment: Mutex<Option<Instant>>,
+    /// Whether the first attempt to connect has ended.
+    is_dialled: watch::Sender<bool>,
 }
 
 /// The owner of a link. Dropping it ends the link's task and connection.
 #[derive(Debug)]
 pub(crate) struct WantedLink {
     pub(crate) link: Arc<Link>,
+    /// The heartbeats since it was last used.
+    idle_heartbeats: AtomicU32,
     _stop: oneshot::Sender<()>,
+}
+
+impl WantedLink {
+    /// The link, for a request or a Raft message.
+    pub(super) fn take_for_use(&self) -> Arc<Link> {
+        // Skipping the store keeps the cache line shared.
+        if self.idle_heartbeats.load(Ordering::Relaxed) != 0 {
+            self.idle_heartbeats.store(0, Ordering::Relaxed);
+        }
+        Arc::clone(&self.link)
+    }
+
+    /// Counts a heartbeat, and returns whether the link has been idle for long enough to close it.
+    pub(super) fn has_expired(&self) -> bool {
+        let idle = HEARTBEAT_PERIOD * self.idle_heartbeats.fetch_add(1, Ordering::Relaxed);
+        idle >= LINK_IDLE_MAX && !self.link.has_forwards()
+    }
 }
 
 impl Link {
@@ -97,6 +123,7 @@ impl Link {
             needs_urgent: Notify::new(),
             forwards: Mutex::default(),
             last_fragment: Mutex::default(),
+            is_dialled: watch::Sender::new(false),
         });
         let mut dialler = Dialler::new(transport.clone(), Arc::clone(&link));
         let probes = probe::run(transport.clone(), peer);
@@ -108,7 +135,7 @@ impl Link {
                 _ = stopped => {}
             }
         });
-        WantedLink { link, _stop: stop }
+        WantedLink { link, idle_heartbeats: AtomicU32::new(0), _stop: stop }
     }
 
     /// Sends an item that may be dropped, ahead of the others if they load the connection.
@@ -130,6 +157,9 @@ impl Link {
         given_up: impl Future<Output = ()>,
     ) -> Outcome {
         let no_leader = ExecuteError::NoLeader { leader: Some(self.peer) };
+        if !*self.is_dialled.borrow() {
+            Box::pin(self.wait_for_first_attempt()).await;
+        }
         let (answer, mut answered) = ReplySender::channel();
         let id = {
             let mut forwards = self.forwards.lock();
@@ -160,6 +190,12 @@ impl Link {
         }
         self.forwards.lock().waiting.remove(&id);
         Err(ExecuteError::Unknown)
+    }
+
+    async fn wait_for_first_attempt(&self) {
+        let mut is_dialled = self.is_dialled.subscribe();
+        // Either way, the queue shows whether there is a connection.
+        drop(timeout(FIRST_ATTEMPT_WAIT, is_dialled.wait_for(|it| *it)).await);
     }
 
     /// Waits for an outcome as long as fragments keep arriving.
@@ -334,6 +370,7 @@ impl Dialler {
     /// Sends a queue and reads the responses, until the connection fails.
     async fn exchange(&self, (reader, writer, socket): Halves, outbox: &Outbox) -> FrameError {
         outbox.open(socket);
+        self.link.is_dialled.send_replace(true);
         tokio::select! {
             error = read_outcomes(reader, &self.link, &self.transport) => error,
             result = write_items(writer, outbox) => match result {
@@ -382,6 +419,7 @@ impl Dialler {
     /// refuses the other. Repeated failures are not logged.
     fn failed(&mut self, error: &FrameError, address: &str) {
         let (peer, owner) = (self.link.peer, self.transport.owner());
+        self.link.is_dialled.send_replace(true);
         self.transport.contacted(peer, Some(error));
         let away = *self.away.get_or_insert_with(|| {
             self.transport.lost(peer);

@@ -10,12 +10,13 @@ use std::sync::{Arc, Weak};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use group_core::Outcome;
+use group_core::neighbours::Neighbours;
 use kv_core::{Batch, ClockReport};
 use listen::{Boxed, Demand, ReadHalf, Tls, WriteHalf, host_of};
 use parking_lot::{Mutex, RwLock};
 use passwords::Proofs;
-use raft::{NodeHeartbeat, Zone};
-use stdx::{GroupId, Instant, NodeId};
+use raft::{Membership, NodeHeartbeat, Zone};
+use stdx::{GroupId, NodeId};
 use tokio::runtime;
 use tokio::sync::watch;
 
@@ -30,6 +31,7 @@ use crate::transport::frame::{
     take_report, take_u64,
 };
 use crate::transport::link::{Link, WantedLink};
+use crate::transport::mesh::{Mesh, RollCall};
 use crate::transport::received::Received;
 use crate::transport::routes::Routes;
 use crate::transport::standing::{
@@ -39,9 +41,6 @@ use crate::transport::stores::Stores;
 use crate::transport::submission::Submission;
 use crate::transport::witnesses::{Contact, Witnesses, is_of_election};
 use crate::transport::{Book, Identity};
-
-/// A peer counts as down after this much silence. It sends its clocks every second.
-const SILENCE_MAX: Duration = Duration::from_secs(4);
 
 /// A request from another node, which may not be a member yet.
 #[derive(Clone, Debug)]
@@ -108,8 +107,7 @@ struct Inner {
     configured: BTreeMap<NodeId, String>,
     stores: Mutex<Stores>,
     witnesses: Mutex<Witnesses>,
-    /// When each connected peer was last heard.
-    last_contact: Mutex<BTreeMap<NodeId, Instant>>,
+    mesh: Mutex<Mesh>,
     links: RwLock<BTreeMap<NodeId, WantedLink>>,
     routes: Routes,
     /// Set when all tasks must stop.
@@ -186,7 +184,7 @@ impl Transport {
                 configured,
                 stores: Mutex::new(stores),
                 witnesses: Mutex::default(),
-                last_contact: Mutex::default(),
+                mesh: Mutex::default(),
                 links: RwLock::default(),
                 routes: Routes::default(),
                 closed,
@@ -274,12 +272,14 @@ impl Transport {
         times.flatten().collect()
     }
 
-    /// Sends this node's heartbeat to all others, or drops it.
+    /// Sends this node's heartbeat to the nodes that share a group with it, or drops it.
     pub(crate) fn send_heartbeat(&self, heartbeat: &NodeHeartbeat) {
         let mut item = ItemBuilder::new(Kind::NodeHeartbeat);
         item.body().put_slice(heartbeat.bytes());
         let item = item.finish();
-        for wanted in self.inner.links.read().values() {
+        let peers = self.inner.mesh.lock().of_quiescing.clone();
+        let links = self.inner.links.read();
+        for wanted in peers.iter().filter_map(|peer| links.get(peer)) {
             wanted.link.push_urgent(item.clone());
         }
     }
@@ -306,7 +306,7 @@ impl Transport {
 
     pub(super) fn link(&self, to: NodeId) -> Option<Arc<Link>> {
         if let Some(wanted) = self.inner.links.read().get(&to) {
-            return Some(Arc::clone(&wanted.link));
+            return Some(wanted.take_for_use());
         }
         if to == self.inner.identity.node || to == NodeId::ZERO {
             return None;
@@ -316,17 +316,41 @@ impl Transport {
         Some(Arc::clone(&wanted.link))
     }
 
-    /// Sets the peers to connect to, and disconnects from all others.
-    pub(crate) fn set_members(&self, members: &BTreeSet<NodeId>) {
-        self.forget_others(members);
-        let met = members.iter().filter(|node| self.knows_store(**node));
-        let met: BTreeSet<_> = met.collect();
+    /// Sets the cluster's members, and disconnects from all others. [`Self::set_neighbours`] must
+    /// follow.
+    pub(crate) fn set_members(&self, cluster: &Membership) {
+        let members = cluster.members();
+        self.inner.mesh.lock().set_members(self.inner.identity.node, cluster);
+        self.forget_others(&members);
+        let met: BTreeSet<_> = members.iter().filter(|node| self.knows_store(**node)).collect();
         // Reconnect to new members, so that they announce their store id again.
         self.inner.links.write().retain(|node, _| met.contains(node));
-        for member in members {
+    }
+
+    /// Sets the peers to stay connected to.
+    pub(crate) fn set_neighbours(&self, neighbours: Neighbours) {
+        self.inner.mesh.lock().set_neighbours(neighbours);
+        for neighbour in self.neighbours() {
             // The map keeps the link; creating it starts the connection.
-            drop(self.link(*member));
+            drop(self.link(neighbour));
         }
+    }
+
+    pub(crate) fn is_neighbour(&self, node: NodeId) -> bool {
+        self.inner.mesh.lock().liveness.neighbours().contains(&node)
+    }
+
+    fn neighbours(&self) -> BTreeSet<NodeId> {
+        self.inner.mesh.lock().liveness.neighbours().clone()
+    }
+
+    pub(crate) fn linked(&self) -> BTreeSet<NodeId> {
+        self.inner.links.read().keys().copied().collect()
+    }
+
+    /// Whether the cluster has standbys, which are not linked to every node.
+    pub(crate) fn is_large(&self) -> bool {
+        self.inner.mesh.lock().is_large
     }
 
     /// Forgets the data directories of all but these nodes, so that they may return with new ones.
@@ -368,16 +392,17 @@ impl Transport {
         self.spawn(async move { transport.save_stores() });
     }
 
-    /// This node and the peers that it hears from.
+    /// This node, the peers that it hears from, and the other members that a voter hears from.
     pub(crate) fn live_nodes(&self) -> BTreeSet<NodeId> {
-        let (last_contact, now) = (self.inner.last_contact.lock(), clock::now());
-        let live = last_contact.iter().filter(|(_, at)| now.since(**at) <= SILENCE_MAX);
-        live.map(|(node, _)| *node).chain([self.inner.identity.node]).collect()
+        let mesh = self.inner.mesh.lock();
+        let mut live = mesh.liveness.live(clock::now(), &mesh.members);
+        live.insert(self.inner.identity.node);
+        live
     }
 
     /// The connection to a peer has failed.
     pub(super) fn lost(&self, peer: NodeId) {
-        self.inner.last_contact.lock().remove(&peer);
+        self.inner.mesh.lock().liveness.lost(peer);
         self.owner().unreachable(peer);
     }
 
@@ -403,7 +428,7 @@ impl Transport {
         self.owner().enrolment().filter(&mut received, || self.owner().has_empty_log());
         let mut messages = received.messages.iter();
         if messages.any(|(_, it)| is_of_election(it)) && self.owner().has_empty_log() {
-            let peers: Vec<_> = self.inner.links.read().keys().copied().collect();
+            let peers = self.linked();
             if !(self.inner.witnesses.lock()).allow_elections(peers.into_iter()) {
                 received.messages.retain(|(_, it)| !is_of_election(it));
             }
@@ -452,33 +477,28 @@ impl Transport {
 
     /// Sets a node's address, and gossips it if it changed.
     pub(crate) fn learn(&self, node: NodeId, address: &str) {
-        let changed = self.inner.book.lock().set(node, address, clock::wall_ms());
-        if changed {
-            self.book_changed();
-        }
+        self.change_book(|book| book.set(node, address, clock::wall_ms()).then(|| vec![node]));
     }
 
     fn merge_book(&self, other: &Book) {
-        let changed = {
-            let mut book = self.inner.book.lock();
-            let own = book.address(self.inner.identity.node);
-            let changed = book.merge(other);
+        let own = self.inner.identity.node;
+        self.change_book(|book| {
+            let (address, changed) = (book.address(own), book.merge(other));
             // This node is the authority on its own address.
-            if let Some(own) = own {
-                book.set(self.inner.identity.node, &own, clock::wall_ms());
+            if let Some(address) = address {
+                book.set(own, &address, clock::wall_ms());
             }
-            changed
-        };
-        if changed {
-            self.book_changed();
-        }
+            Some(changed).filter(|it| !it.is_empty())
+        });
     }
 
     pub(crate) fn book(&self) -> Book {
         self.inner.book.lock().clone()
     }
 
-    fn book_changed(&self) {
+    /// Saves and gossips the entries that `change` returns.
+    fn change_book(&self, change: impl FnOnce(&mut Book) -> Option<Vec<NodeId>>) {
+        let Some(changed) = change(&mut self.inner.book.lock()) else { return };
         let book = self.book();
         authorize_book(self.tls(), &book, self.inner.identity.node);
         if let Err(error) = book.save(&self.inner.book_file) {
@@ -487,26 +507,36 @@ impl Transport {
                 "could not write {file}: {error}; addresses may be stale after a restart"
             );
         }
-        self.announce();
+        self.announce(&book.only(&changed));
     }
 
-    /// Sends the address book and the cluster's id to all peers, ahead of the next heartbeat.
-    pub(crate) fn announce(&self) {
-        let item = self.book_item(&self.book(), self.owner().clocks(), |_| {});
+    /// Sends addresses and the cluster's id to the linked peers, ahead of the next heartbeat.
+    pub(crate) fn announce(&self, addresses: &Book) {
+        let item = self.book_item(addresses, self.owner().clocks(), |_| {});
         for wanted in self.inner.links.read().values() {
             wanted.link.outbox.push_kept(item.clone());
         }
     }
 
-    /// Sends the heartbeat to all peers: this node's clock readings, its report section, the
-    /// replacements that it has seen, and the passwords that it has verified. It is dropped rather
-    /// than delayed.
+    /// Closes the idle links, and sends the heartbeat on the others: this node's clock readings, its
+    /// report section, the replacements that it has seen, a voter's roll call, and the passwords that
+    /// it has verified. It is dropped rather than delayed.
     pub(crate) fn tell_clocks(&self, report: &[u8]) {
-        let (book, clocks) = (self.book(), self.owner().clocks());
-        let replacements = self.inner.stores.lock().replacements();
+        let heartbeat = self.inner.mesh.lock().next_heartbeat(clock::now());
+        let kept = self.neighbours();
+        self.inner.links.write().retain(|node, it| kept.contains(node) || !it.has_expired());
+        let book = if heartbeat.is_full { self.book() } else { Book::default() };
+        let (clocks, stores) = (self.owner().clocks(), self.inner.stores.lock());
+        let roll_call = heartbeat.silent.map(|silent| RollCall {
+            silent,
+            stores: stores.met().filter(|_| heartbeat.is_full).collect(),
+        });
+        let replacements = stores.replacements();
+        drop(stores);
         let item = self.book_item(&book, clocks, |body| {
             put_report(body, report);
             put_replacements(body, &replacements);
+            roll_call.iter().for_each(|it| it.put(body));
         });
         let news = Proofs::shared().news();
         let with_news = (!news.is_empty())
@@ -537,7 +567,7 @@ impl Transport {
         let negotiated = self.owner().features().on_advertisement(from, take_levels(body)?);
         negotiated.map_err(|reason| FrameError::Refused(reason.into()))?;
         self.identities().on_cluster_id(from, take_cluster_id(body)?);
-        self.inner.last_contact.lock().insert(from, clock::now());
+        self.inner.mesh.lock().liveness.heard(clock::now(), from);
         self.merge_book(&book);
         self.owner().on_clocks(from, clocks);
         if let Some(section) = take_report(body)? {
@@ -549,6 +579,13 @@ impl Transport {
                 tracing::info!("{from} reports that {} was replaced or fenced", replacement.node);
                 self.save_stores();
                 self.reconnect(replacement.node);
+            }
+        }
+        if let Some(RollCall { silent, stores }) = RollCall::take(body)? {
+            self.inner.mesh.lock().liveness.reported(clock::now(), from, silent);
+            let is_changed = self.inner.stores.lock().adopt(self.inner.identity.node, &stores);
+            if is_changed {
+                self.save_stores();
             }
         }
         Proofs::shared().learn(&take_proofs(body));

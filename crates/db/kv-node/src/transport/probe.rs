@@ -8,6 +8,8 @@
 //! piece    length u32 | RESP address, or nothing | (node u64 | age of its last answer in ms u64) ..
 //! ```
 //!
+//! In a large cluster, each later probe is `0 u8 | node u64 ..`, and asks only for those nodes' ages.
+//!
 //! From feature level 12, a space and the port for Sentinel clients may follow the RESP address.
 
 use core::convert::Infallible;
@@ -79,6 +81,12 @@ async fn probe(
 ) -> Result<(ItemReader<Stream>, Answer), FrameError> {
     let (mut item, mut request) = (ItemBuilder::new(Kind::Probe), Vec::new());
     let mut reader = if let Some(reader) = connection {
+        if transport.is_large() {
+            item.body().put_u8(0);
+            for node in transport.routes().doubtful(clock::now()) {
+                item.body().put_u64_le(node.get());
+            }
+        }
         reader
     } else {
         let address = transport.address(peer).ok_or(FrameError::Closed)?;
@@ -135,7 +143,7 @@ async fn answer(
     mut reader: ItemReader<Stream>,
 ) -> Result<Infallible, FrameError> {
     reader.stream().move_to_current_runtime()?;
-    let routes = transport.routes();
+    let (routes, mut probe) = (transport.routes(), Bytes::new());
     loop {
         if !transport.owner().is_member() {
             // A new node learns the members from its log, but may need one as a relay to get it.
@@ -149,12 +157,12 @@ async fn answer(
             }
             _ => put_text(item.body(), address),
         }
-        for (node, age) in routes.update(|table| table.ages(clock::now())) {
+        for (node, age) in routes.ages(clock::now(), &probe) {
             item.body().put_u64_le(node.get());
             item.body().put_u64_le(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
         }
         reader.stream().write_all(&item.finish()).await?;
         reader.stream().flush().await?;
-        timeout(IDLE_MAX, reader.next()).await.map_err(io::Error::from)??;
+        (_, probe) = timeout(IDLE_MAX, reader.next()).await.map_err(io::Error::from)??;
     }
 }

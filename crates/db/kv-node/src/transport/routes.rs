@@ -1,12 +1,13 @@
 //! The route to each peer, and what else the probes have found.
 
 use core::sync::atomic::AtomicBool;
+use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use shard_core::LinkTable;
-use stdx::NodeId;
+use stdx::{Instant, NodeId};
 use tokio::sync::watch;
 
 /// Follows the relay for one peer; `None` stands for the direct link.
@@ -39,6 +40,19 @@ impl Routes {
     pub(crate) fn relayed(&self) -> Vec<(NodeId, NodeId)> {
         let relays = self.relays.lock();
         relays.iter().filter_map(|(peer, relay)| Some((*peer, (*relay.borrow())?))).collect()
+    }
+
+    /// See [`LinkTable::doubtful`].
+    pub(super) fn doubtful(&self, now: Instant) -> Vec<NodeId> {
+        self.table.lock().doubtful(now)
+    }
+
+    /// The [`LinkTable::ages`] that a probe asks for. An empty one asks for all.
+    pub(super) fn ages(&self, now: Instant, probe: &[u8]) -> Vec<(NodeId, Duration)> {
+        let table = self.table.lock();
+        let Some(named) = probe.get(1..) else { return table.ages(now) };
+        let named = named.as_chunks().0.iter().map(|it| NodeId::new(u64::from_le_bytes(*it)));
+        named.filter_map(|node| Some((node, table.age(now, node)?))).collect()
     }
 
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut LinkTable) -> T) -> T {

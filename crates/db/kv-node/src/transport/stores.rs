@@ -118,6 +118,24 @@ impl Stores {
         self.leaving.len() != before
     }
 
+    /// The directories of the members that this node has met, except fenced ones.
+    pub(crate) fn met(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        self.known.iter().map(|(node, store)| (*node, *store)).filter(|it| it.1 != FENCED)
+    }
+
+    /// Records a voter's [`Self::met`] for the members that this node has no link to. It may have to
+    /// recognize them later, as a voter or in a new group. Returns true if the file must be saved.
+    pub(crate) fn adopt(&mut self, own: NodeId, met: &[(NodeId, u64)]) -> bool {
+        let before = self.known.len();
+        for &(node, store) in met.iter().filter(|it| it.0 != own && self.members.contains(&it.0)) {
+            // The voter may not have seen the removal of that directory yet.
+            if self.leaving.get(&node) != Some(&store) && !self.removed.contains(&(node, store)) {
+                self.known.entry(node).or_insert(store);
+            }
+        }
+        self.known.len() != before
+    }
+
     /// The replacements that this node has seen.
     pub(crate) fn replacements(&self) -> Vec<Replacement> {
         let replacement = |&(node, old): &(NodeId, u64)| {

@@ -34,10 +34,10 @@ pub(super) fn check_size(source: &[u8]) -> Result<(), CommandError> {
 impl Node {
     /// The system records that this node has applied.
     pub(super) fn system(&self) -> SystemRecords {
-        self.frontend.handle.database().reads(Freshness::Any).home_state().1
+        self.frontend.handle.database().reads(Freshness::Any).metadata()
     }
 
-    /// Changes system records, and waits until this node has applied that. Returns false if one of
+    /// Changes system records, and waits until every node will find that. Returns false if one of
     /// the expected versions was wrong.
     pub(super) fn change(&self, change: SystemChange<'_>) -> Result<bool, CommandError> {
         let (database, mut batch) = (self.frontend.handle.database(), Batch::new());
@@ -53,7 +53,7 @@ impl Node {
             Some(_) => true,
             None => return Err(CommandError::NO_REPLY),
         };
-        let applied = self.runtime.block_on(database.read_barrier());
+        let applied = self.runtime.block_on(database.publish_metadata());
         applied.map_err(|_| CommandError::UNKNOWN)?;
         Ok(is_changed)
     }

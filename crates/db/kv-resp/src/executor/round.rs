@@ -84,9 +84,12 @@ impl Rounds {
         let is_busy = || may_split && database.reads(Freshness::Any).is_busy(None);
         // Sharded keys are read after the barriers of their own groups.
         let barrier = pin!(async {
-            match is_sharded {
+            if !is_sharded {
+                database.read_barrier().await?;
+            }
+            match database.was_sharded() {
                 true => database.reads(Freshness::Any).wait_for_system().await,
-                false => database.read_barrier().await,
+                false => Ok(()),
             }
         });
         let barrier = self.worker.runtime.block_on(unless_stalled(barrier, is_busy(), is_busy));

@@ -6,7 +6,6 @@ use bytes::{Buf, Bytes};
 use stdx::{LogIndex, NodeId, Term};
 
 use super::{DecodeError, VERSION, VERSION_LEASES};
-use crate::limits::MEMBERS_MAX;
 use crate::message::TransferTicket;
 
 /// Validates an index: it must be small enough that later increments cannot overflow.
@@ -110,8 +109,8 @@ impl Input<'_> {
         Ok(self.0.split_to(len))
     }
 
-    pub(super) fn ids(&mut self) -> Result<BTreeSet<NodeId>, DecodeError> {
-        let count = self.count("membership", 8, MEMBERS_MAX)?;
+    pub(super) fn ids(&mut self, count_max: usize) -> Result<BTreeSet<NodeId>, DecodeError> {
+        let count = self.count("membership", 8, count_max)?;
         let mut ids = BTreeSet::new();
         for _ in 0..count {
             let id = NodeId::new(self.u64()?);

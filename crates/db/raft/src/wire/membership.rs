@@ -7,6 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::input::Input;
 use super::{DecodeError, VERSION, VERSION_LEASES, length, put_duration, zones};
 use crate::config::Lease;
+use crate::limits::{MEMBERS_MAX, NODES_MAX};
 use crate::membership::Membership;
 use crate::policy::{LeaseClock, LeasePolicy};
 
@@ -100,9 +101,9 @@ pub fn decode_membership(bytes: &mut Bytes) -> Result<Membership, DecodeError> {
         return Err(DecodeError::Version { found: version });
     }
     let mut membership = Membership {
-        voters: input.ids()?,
-        outgoing: input.ids()?,
-        learners: input.ids()?,
+        voters: input.ids(MEMBERS_MAX)?,
+        outgoing: input.ids(MEMBERS_MAX)?,
+        learners: input.ids(NODES_MAX)?,
         ..Membership::default()
     };
     if version != VERSION {

@@ -7,7 +7,7 @@ use stdx::NodeId;
 
 use super::input::Input;
 use super::{DecodeError, length};
-use crate::limits::MEMBERS_MAX;
+use crate::limits::{MEMBERS_MAX, NODES_MAX};
 use crate::zones::{Zone, Zones};
 
 pub(super) fn encoded_len(zones: &Zones) -> usize {
@@ -37,7 +37,8 @@ fn encode_name(zone: &Zone, buffer: &mut BytesMut) {
 }
 
 pub(super) fn decode(input: &mut Input<'_>) -> Result<Zones, DecodeError> {
-    let count = input.count("zones", 8 + 2, MEMBERS_MAX)?;
+    // A joint configuration also has the zones of the voters that leave.
+    let count = input.count("zones", 8 + 2, NODES_MAX + MEMBERS_MAX)?;
     let mut by_node = BTreeMap::new();
     for _ in 0..count {
         let id = NodeId::new(input.u64()?);

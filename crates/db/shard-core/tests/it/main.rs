@@ -11,6 +11,7 @@ mod controller;
 mod enqueues;
 mod links;
 mod load;
+mod metadata;
 mod moving;
 mod places;
 mod progress;

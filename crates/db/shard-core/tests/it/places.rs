@@ -320,3 +320,21 @@ fn balancing_takes_no_more_unfit_nodes_than_it_needs_and_fills_the_others_later(
     assert!(placed(&after).iter().all(|it| it[..2] == nodes([1, 2])));
     assert_eq!(after.newcomers, unfit);
 }
+
+#[test]
+fn a_thousand_groups_spread_evenly_over_five_hundred_nodes_in_three_zones() {
+    let ids = |count| Vec::from_iter((1..=count).map(NodeId::new));
+    let zones = ids(500).into_iter().map(|it| (it, (it.get() % 3).to_string())).collect();
+    let join = |it: &Configuration, group| it.join_anywhere(group, &zones, None);
+    let few = Configuration::first(ids(30)).join_several(group(2), 1_000, join).unwrap();
+    let spread = few.with_members(&ids(500)).spread_nodes(&zones, None).unwrap();
+    let mut counts = [0; 500];
+    for group in spread.groups.values().skip(1) {
+        assert_eq!(BTreeSet::from_iter(group.nodes.iter().map(|it| &zones[it])).len(), 3);
+        group.nodes.iter().for_each(|it| counts[usize::try_from(it.get() - 1).unwrap()] += 1);
+    }
+    assert!(counts.iter().all(|it| (5..=7).contains(it)), "{counts:?}");
+    let mut encoded = bytes::BytesMut::new();
+    spread.encode(&mut encoded);
+    assert!(encoded.len() <= kv_core::limits::SYSTEM_VALUE_BYTES_MAX);
+}

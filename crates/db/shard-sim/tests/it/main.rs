@@ -11,6 +11,7 @@ mod databases;
 mod eviction;
 mod failures;
 mod groups;
+mod large;
 mod model;
 mod queues;
 mod routing;

@@ -3,7 +3,6 @@
 use core::sync::atomic::Ordering;
 use core::time::Duration;
 
-use group_core::Freshness;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -11,6 +10,7 @@ use crate::accounts::AGE_MAX;
 use crate::clock;
 use crate::error::ReadError;
 use crate::node::handle::ReplicaHandle;
+use crate::node::inbox::ReadScope;
 use crate::node::staleness::{DEMAND_SPAN, PROOF_WAIT, QUESTIONS_MAX, SETTLE_PAUSE, pause_for};
 
 /// The task that refreshes a node's proof for as long as the node runs.
@@ -26,7 +26,7 @@ async fn settle(handle: &ReplicaHandle) {
 }
 
 /// Requests read indexes periodically while bounded reads arrive.
-async fn keep_asking(handle: &ReplicaHandle) {
+pub(crate) async fn keep_asking(handle: &ReplicaHandle) {
     let staleness = &handle.replica.staleness;
     let mut questions = JoinSet::new();
     loop {
@@ -57,8 +57,7 @@ async fn keep_asking(handle: &ReplicaHandle) {
 impl ReplicaHandle {
     /// Whether this node's view of the users is at most [`AGE_MAX`] old, without asking a peer.
     pub(crate) fn users_are_fresh_now(&self) -> bool {
-        let basis = self.replica.basis(Freshness::Within(AGE_MAX));
-        let are_fresh = basis.is_some_and(|it| it.covers_everything());
+        let are_fresh = self.is_metadata_within(AGE_MAX);
         if are_fresh {
             self.node().permissions.settle();
         }
@@ -70,7 +69,8 @@ impl ReplicaHandle {
         if !self.node().permissions.are_in_use() || self.users_are_fresh_now() {
             return true;
         }
-        let is_proven = self.wait_for_proof(AGE_MAX).await.is_ok();
+        let confirmed = Box::pin(self.confirm_metadata(ReadScope::Everything));
+        let is_proven = matches!(timeout(PROOF_WAIT, confirmed).await, Ok(Ok(())));
         if is_proven {
             self.node().permissions.settle();
         }

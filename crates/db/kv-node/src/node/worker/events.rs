@@ -1,5 +1,6 @@
 //! Logs and counts the events of the cores.
 
+use group_core::voters::is_large;
 use raft::{Event, Misbehaviour, RoleKind};
 
 use super::Worker;
@@ -60,12 +61,21 @@ impl Worker {
             }
             Event::TermChanged { .. } | Event::MembershipCommitted { .. } => {}
             Event::MembershipChanged { index, membership } => {
-                tracing::info!("members of {} at {index}: {membership:?}", group.id);
+                if is_large(&membership) {
+                    let (count, voters) = (membership.members().len(), &membership.voters);
+                    tracing::info!(
+                        "{} has {count} members at {index}; voters: {voters:?}",
+                        group.id
+                    );
+                } else {
+                    tracing::info!("members of {} at {index}: {membership:?}", group.id);
+                }
                 if group.id == HOME_GROUP {
                     // A node may be removed and added again within one batch of entries.
                     self.transport.forget_others(&membership.members());
                 }
-                self.connect(group);
+                self.tell_members(group);
+                self.has_other_neighbours = true;
             }
             Event::TransferEnded { to, outcome } => {
                 tracing::info!("leadership transfer{} to {to}: {outcome:?}", of());

@@ -1,0 +1,158 @@
+//! Keeps the right voters in the home group (group 1), and marks the learners that are standbys.
+//!
+//! [`group_core::voters`] decides. A standby has an empty system record `standbys/NODE`, which tells
+//! it from a learner that is still catching up or is never to vote.
+
+use core::time::Duration;
+use std::collections::BTreeSet;
+
+use group_core::voters::{Candidates, SMALL_NODES_MAX, has_enough_voters};
+use kv_core::system::STANDBYS;
+use kv_core::{Batch, Command, Reply, SystemChange};
+use raft::MembershipChange;
+use stdx::NodeId;
+use tokio::sync::MutexGuard;
+use tokio::time::{sleep, timeout};
+
+use crate::clock;
+use crate::error::{AdminError, ExecuteError, describe};
+use crate::features::level::Feature;
+use crate::node::handle::ReplicaHandle;
+use crate::node::publish::Snapshot;
+
+/// The interval at which the leader checks its voters.
+const PERIOD: Duration = Duration::from_millis(500);
+
+/// The longest wait for another membership change. That one may need this one in order to commit.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(3);
+
+impl ReplicaHandle {
+    /// The home group's learners that may replace a voter.
+    pub(crate) fn standbys(&self) -> BTreeSet<NodeId> {
+        let learners = &self.replica.published.snapshot().membership.learners;
+        learners & &self.marked_nodes()
+    }
+
+    fn marked_nodes(&self) -> BTreeSet<NodeId> {
+        let records = self.replica.system_records();
+        let names = records.list(STANDBYS).map(|(name, _)| &name[STANDBYS.len()..]);
+        names.filter_map(|it| str::from_utf8(it).ok()?.parse().ok()).map(NodeId::new).collect()
+    }
+
+    /// What this leader knows of its group.
+    pub(crate) fn candidates<'a>(&'a self, snapshot: &'a Snapshot) -> Candidates<'a> {
+        Candidates {
+            now: clock::now(),
+            own: self.node().identity.node,
+            members: &snapshot.membership,
+            followers: &snapshot.progress,
+            config: &self.node().config.raft,
+        }
+    }
+
+    /// Queues behind the other automatic changes of the membership, since Raft refuses a second
+    /// one. Hundreds of nodes may ask to join at once.
+    pub(crate) async fn membership_turn(&self) -> Option<MutexGuard<'_, ()>> {
+        timeout(TURN_WAIT_MAX, self.node().membership_turn.lock()).await.ok()
+    }
+
+    /// Adds a node as a learner: it receives the log but does not vote.
+    ///
+    /// # Errors
+    ///
+    /// See [`AdminError`]; only the leader can do it.
+    pub(crate) async fn add_member(&self, node: NodeId, address: &str) -> Result<(), AdminError> {
+        let members = self.replica.published.snapshot().membership.members();
+        // The change is refused for a member, whose address must then stay as it is.
+        if !members.contains(&node) {
+            if members.len() >= SMALL_NODES_MAX && !self.node().features.supports(Feature::Level12)
+            {
+                let reason = format!(
+                    "a cluster has at most {SMALL_NODES_MAX} nodes until every node is upgraded"
+                );
+                return Err(AdminError::Refused { reason: reason.into() });
+            }
+            // A former standby may return as a learner that is never to vote.
+            if self.replica.published.is_leading() {
+                self.mark(node, false).await?;
+            }
+            self.transport.learn(node, address);
+        }
+        self.change(MembershipChange::AddLearner(node)).await
+    }
+
+    /// Makes a learner that has caught up a voter, or a standby if there are enough voters.
+    ///
+    /// # Errors
+    ///
+    /// See [`AdminError`]; only the leader can do it.
+    pub(crate) async fn promote(&self, node: NodeId) -> Result<(), AdminError> {
+        let snapshot = self.replica.published.snapshot();
+        let stays_learner = self.replica.published.is_leading()
+            && snapshot.membership.learners.contains(&node)
+            && has_enough_voters(&snapshot.membership);
+        if !stays_learner {
+            return self.change(MembershipChange::Promote(node)).await;
+        }
+        if !self.candidates(&snapshot).is_fit(node) {
+            let reason = format!("{node} is down, or has not caught up yet");
+            return Err(AdminError::Refused { reason: reason.into() });
+        }
+        self.mark(node, true).await
+    }
+
+    async fn mark(&self, node: NodeId, is_standby: bool) -> Result<(), AdminError> {
+        if self.marked_nodes().contains(&node) == is_standby {
+            return Ok(());
+        }
+        let (name, mut batch) =
+            ([STANDBYS, node.get().to_string().as_bytes()].concat(), Batch::new());
+        let writes = vec![(&name[..], is_standby.then_some(&[][..]))];
+        batch.push(&Command::System(Box::new(SystemChange { expected: Vec::new(), writes })));
+        let reason = match self.execute_in_group(batch).await.as_deref() {
+            Ok([Reply::Version(_)]) => return Ok(()),
+            Err(ExecuteError::Unknown) => return Err(AdminError::Unknown),
+            Err(error) => error.to_string(),
+            Ok(other) => format!("{other:?}"),
+        };
+        let reason = format!("cannot record whether {node} is a standby: {reason}");
+        Err(AdminError::Refused { reason: reason.into() })
+    }
+}
+
+/// Replaces failed voters, and spreads the voters over the zones, whenever this node leads.
+pub(crate) async fn tend_voters(home: ReplicaHandle) {
+    let mut leadership = home.replica.published.watch_leadership();
+    // The handle owns the sender.
+    while leadership.wait_for(|it| it.serves).await.is_ok() {
+        sleep(PERIOD).await;
+        if let Err(error) = change_voters(&home).await {
+            tracing::debug!("cannot change the voters: {}", describe(&error));
+        }
+    }
+}
+
+async fn change_voters(home: &ReplicaHandle) -> Result<(), AdminError> {
+    let next = || {
+        let snapshot = home.replica.published.snapshot();
+        let change = home.candidates(&snapshot).next_change(&home.standbys());
+        change.filter(|_| home.replica.published.is_leading())
+    };
+    if next().is_none() || !home.node().features.supports(Feature::Level12) {
+        return Ok(());
+    }
+    let _turn = home.membership_turn().await;
+    match next() {
+        Some(change @ MembershipChange::Demote(node)) => {
+            home.mark(node, true).await?;
+            home.change(change).await?;
+            tracing::info!("{node} no longer votes, and is a standby");
+        }
+        Some(change @ MembershipChange::Promote(node)) => {
+            home.change(change).await?;
+            tracing::info!("{node} is no longer a standby, and votes");
+        }
+        _ => {}
+    }
+    Ok(())
+}
