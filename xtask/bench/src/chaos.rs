@@ -7,13 +7,17 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use xtask::sh;
 
 use crate::report;
 
 const TEST: &str = "chaos::every_answer_can_be_explained_whatever_breaks";
+/// The test for more than [`SMALL_NODES_MAX`] nodes. It needs no namespaces.
+const LARGE_TEST: &str =
+    "chaos::large::a_cluster_grows_beyond_sixteen_nodes_and_survives_the_loss_of_a_zone";
+const SMALL_NODES_MAX: u16 = 16;
 /// The `unshare` flags that isolate the test, so that its mounts, links and processes are removed
 /// however it ends.
 const NAMESPACES: [&str; 6] =
@@ -32,6 +36,7 @@ const EPISODES: [&str; 10] = [
 ];
 const TITLE: &str = "Fault injection";
 const TITLE_OF_GROUPS: &str = "Fault injection during slot migration";
+const TITLE_OF_LARGE: &str = "Fault injection into a large cluster";
 const TITLE_OF_READ_LEASES: &str = "Fault injection with read leases";
 
 /// Arguments of `cargo xtask chaos`.
@@ -43,8 +48,8 @@ pub(crate) struct ChaosArgs {
     /// Seeds the fault schedule and the clients' requests.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How many nodes.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
+    /// How many nodes. More than 16 grow from three, and then lose a standby, the leader and a zone.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=99))]
     nodes: u16,
     /// With more than one, slots move between the groups all the time, and a member is drained before it is replaced.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
@@ -75,6 +80,8 @@ fn minutes(text: &str) -> Result<f64, String> {
 
 /// Runs the test, and writes its results to bench/results.
 pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
+    let has_groups = args.nodes <= SMALL_NODES_MAX || args.groups >= 8;
+    ensure!(has_groups, "more than {SMALL_NODES_MAX} nodes need --groups 8 or more");
     let binary = args.binary.as_ref().map(fs::canonicalize).transpose().context("--binary")?;
     let binary = binary.as_deref().map(Path::to_string_lossy);
     let directory = sh::root().join("target/chaos").join(args.seed.to_string());
@@ -88,8 +95,9 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     let test = ["test", "--quiet", "--package", "kontiki", "--package", "features", "--test", "it"];
     sh::run_cargo(&[&test[..], &["--no-run"]].concat(), &[])?;
 
-    let alone = sh::have("unshare", &[&NAMESPACES[..], &["true"]].concat());
-    if !alone {
+    let is_large = args.nodes > SMALL_NODES_MAX;
+    let alone = !is_large && sh::have("unshare", &[&NAMESPACES[..], &["true"]].concat());
+    if !alone && !is_large {
         println!(
             "no namespaces, which need root and `unshare`: all nodes share a network, a disk and a clock, without faults"
         );
@@ -109,7 +117,8 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     env.extend(args.lease.as_deref().map(|it| ("KONTIKI_CHAOS_LEASE", it)));
     env.extend(binary.as_deref().map(|it| ("KONTIKI_CHAOS_BINARY", it)));
     env.extend((!episodes.is_empty()).then_some(("KONTIKI_CHAOS_EPISODES", episodes.as_str())));
-    let run = [&test[..], &["--", TEST, "--exact", "--nocapture"]].concat();
+    let name = if is_large { LARGE_TEST } else { TEST };
+    let run = [&test[..], &["--", name, "--exact", "--nocapture"]].concat();
     let result = if alone {
         env.push(("KONTIKI_CHAOS_ALONE", "1"));
         let words = [&NAMESPACES[..], &[cargo.as_str()], &run].concat();
@@ -131,6 +140,15 @@ fn save(args: &ChaosArgs, directory: &Path, alone: bool) -> Result<()> {
     let seconds = (args.minutes * 60.0).round();
     let summary = directory.join("summary.md");
     let summary = fs::read_to_string(&summary).with_context(|| summary.display().to_string())?;
+    if *nodes > SMALL_NODES_MAX {
+        let section = format!(
+            "## {TITLE_OF_LARGE}\n\n\
+            The histories were linearizable and strictly serializable. {summary}\n\
+            Command: `cargo xtask chaos --nodes {nodes} --groups {groups}`. {}\n",
+            report::circumstances()
+        );
+        return report::save_section(TITLE_OF_LARGE, &section, TITLE);
+    }
     let lease = args.lease.as_ref().map(|it| format!(" --lease {it}"));
     let command = format!(
         "cargo xtask chaos --minutes {} --seed {seed} --nodes {nodes} --groups {groups} --rate {rate}{}{}",

@@ -111,8 +111,8 @@ impl Flow {
         distances
     }
 
-    /// A path whose every arc costs the difference of its ends' distances. `tried` counts the arcs of
-    /// each vertex that have led nowhere in this round.
+    /// A path whose every arc costs the difference of its ends' distances, found from the sink
+    /// backwards. `tried` counts the arcs of each vertex that have led nowhere in this round.
     fn shortest_path(
         &self,
         [source, sink]: [usize; 2],
@@ -120,21 +120,22 @@ impl Flow {
         distances: &[Option<Cost>],
         tried: &mut [usize],
     ) -> Option<Vec<Arc>> {
-        let (mut path, mut visited) = (vec![source], BTreeSet::from([source]));
-        while let Some(&from) = path.last().filter(|it| **it != sink) {
-            let Some(arc) = arcs[from].get(tried[from]) else {
+        let (mut path, mut visited) = (vec![sink], BTreeSet::from([sink]));
+        let into = |to: usize, nth: usize| arcs[to].get(nth).map(|(edge, units)| (*edge, -units));
+        while let Some(&to) = path.last().filter(|it| **it != source) {
+            let Some(arc) = into(to, tried[to]) else {
                 path.pop();
                 continue;
             };
-            let is_shortest = |&(to, cost): &(usize, Cost)| {
-                distances[from].map(|before| before + cost) == distances[to]
-            };
-            match self.step(*arc).filter(is_shortest) {
-                Some((to, _)) if visited.insert(to) => path.push(to),
-                _ => tried[from] += 1,
+            let edge = &self.edges[arc.0];
+            let from = if arc.1 > 0 { edge.from } else { edge.to };
+            let reached = distances[from].zip(self.step(arc)).map(|(before, it)| before + it.1);
+            match reached == distances[to] && visited.insert(from) {
+                true => path.push(from),
+                false => tried[to] += 1,
             }
         }
         path.pop()?;
-        Some(path.into_iter().map(|from| arcs[from][tried[from]]).collect())
+        path.into_iter().map(|to| into(to, tried[to])).collect()
     }
 }

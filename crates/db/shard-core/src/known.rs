@@ -19,6 +19,7 @@ pub struct Known {
     /// The configuration once all passing migrations have completed.
     expected: Option<Configuration>,
     leaders: OnceLock<BTreeMap<GroupId, NodeId>>,
+    greedy_leaders: OnceLock<BTreeMap<GroupId, NodeId>>,
 }
 
 impl Known {
@@ -30,6 +31,7 @@ impl Known {
             givers: configuration.givers(),
             expected: configuration.expected(),
             leaders: OnceLock::new(),
+            greedy_leaders: OnceLock::new(),
             configuration,
         }
     }
@@ -49,6 +51,14 @@ impl Known {
     #[must_use]
     pub fn leaders(&self) -> &BTreeMap<GroupId, NodeId> {
         self.leaders.get_or_init(|| self.configuration.leaders())
+    }
+
+    /// The same below feature level 12. Nodes that disagree would pass a group back and forth.
+    /// Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn greedy_leaders(&self) -> &BTreeMap<GroupId, NodeId> {
+        self.greedy_leaders.get_or_init(|| self.configuration.greedy_leaders())
     }
 
     /// Whether no migration is pending or in progress.

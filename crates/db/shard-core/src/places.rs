@@ -103,10 +103,30 @@ impl Configuration {
         self.groups.get(&HOME).map_or(&[], |home| &home.nodes)
     }
 
-    /// The preferred leader of each active group: its node with the fewest leaderships so far. The
-    /// first group counts for the first node, although any node may lead it.
+    /// The preferred leader of each active group. No node leads two groups more than another node
+    /// of one of its groups. The first group counts for the first node, although any node may lead it.
     #[must_use]
     pub fn leaders(&self) -> BTreeMap<GroupId, NodeId> {
+        let (mut leaders, mut counts) = (self.greedy_leaders(), BTreeMap::<NodeId, usize>::new());
+        leaders.values().for_each(|node| *counts.entry(*node).or_default() += 1);
+        let mut has_changed = true;
+        while core::mem::take(&mut has_changed) {
+            for (id, leader) in leaders.iter_mut().filter(|(id, _)| **id != HOME) {
+                let count = |node: &NodeId| counts.get(node).copied().unwrap_or(0);
+                let least = self.groups[id].nodes.iter().copied().min_by_key(count);
+                if let Some(least) = least.filter(|it| count(it) + 1 < count(leader)) {
+                    counts.entry(*leader).and_modify(|it| *it -= 1);
+                    *counts.entry(least).or_default() += 1;
+                    (*leader, has_changed) = (least, true);
+                }
+            }
+        }
+        leaders
+    }
+
+    /// The leaders that releases below feature level 12 prefer: each group's node with the fewest
+    /// leaderships so far.
+    pub(crate) fn greedy_leaders(&self) -> BTreeMap<GroupId, NodeId> {
         let mut counts = BTreeMap::<NodeId, usize>::new();
         let groups = self.groups.iter();
         let busy = groups.filter(|(id, group)| **id == HOME || group.takes_part);

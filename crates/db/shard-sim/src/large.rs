@@ -136,7 +136,7 @@ impl Run {
     /// Whether every group would keep a majority without a node.
     fn is_spare(&self, node: NodeId) -> bool {
         let network = self.network.lock();
-        let mut groups = network.placement.groups.iter().filter(|(id, _)| **id != HOME);
+        let mut groups = network.known.configuration.groups.iter().filter(|(id, _)| **id != HOME);
         let is_up = |it: &NodeId| network.nodes[it].is_up;
         groups.all(|(_, it)| !it.nodes.contains(&node) || it.nodes.iter().all(is_up))
     }

@@ -16,6 +16,7 @@ mod episodes;
 mod frontends;
 mod history;
 mod holders;
+mod large;
 mod machines;
 mod mover;
 mod pipelines;

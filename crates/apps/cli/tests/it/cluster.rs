@@ -105,8 +105,11 @@ impl Process {
 #[derive(Debug)]
 pub(crate) struct Cluster {
     directory: PathBuf,
-    first_port: u16,
+    /// The first node's port for each frontend.
+    first_ports: [u16; 4],
     nodes: Vec<Option<Process>>,
+    /// The number of nodes that found the cluster. The others join it.
+    founders: usize,
     /// Extra arguments for every node.
     args: Vec<String>,
     /// The emulated machines of the nodes, if any.
@@ -131,16 +134,7 @@ impl Cluster {
         count: u16,
         args: &[&str],
     ) -> Self {
-        std::fs::create_dir_all(directory).expect("a directory can be made");
-        let nodes = (0..count).map(|_| None).collect();
-        let first_port = free_ports(4 * count);
-        let mut cluster = Self {
-            directory: directory.to_path_buf(),
-            first_port,
-            nodes,
-            args: args.iter().map(|&arg| arg.to_owned()).collect(),
-            machines,
-        };
+        let mut cluster = Self { machines, ..Self::unstarted(directory, count, count, args) };
         for at in 0..cluster.nodes.len() {
             cluster.start_node(at);
         }
@@ -151,14 +145,26 @@ impl Cluster {
         cluster
     }
 
+    /// A cluster whose nodes have ports, but do not run yet.
+    pub(crate) fn unstarted(directory: &Path, founders: u16, count: u16, args: &[&str]) -> Self {
+        std::fs::create_dir_all(directory).expect("a directory can be made");
+        Self {
+            directory: directory.to_path_buf(),
+            first_ports: [(); 4].map(|()| free_ports(count)),
+            nodes: (0..count).map(|_| None).collect(),
+            founders: founders.into(),
+            args: args.iter().map(|&arg| arg.to_owned()).collect(),
+            machines: None,
+        }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.nodes.len()
     }
 
     /// The port of a node's frontend: 0 for Redis clients, 1 for gRPC, 2 for HTTP, 3 for lines.
     pub(crate) fn port(&self, at: usize, frontend: u16) -> u16 {
-        let narrow = |number: usize| u16::try_from(number).expect("a few nodes");
-        self.first_port + frontend * narrow(self.nodes.len()) + narrow(at)
+        self.first_ports[usize::from(frontend)] + u16::try_from(at).expect("a few nodes")
     }
 
     /// The address of a node's frontend.
@@ -208,11 +214,14 @@ impl Cluster {
     pub(crate) fn start_node_with(&mut self, at: usize, more: &[String]) {
         assert!(self.nodes[at].is_none(), "node {at} runs already");
         let peers: Vec<_> =
-            (0..self.nodes.len()).map(|at| format!("{}={}", at + 1, self.grpc(at))).collect();
+            (0..self.founders).map(|at| format!("{}={}", at + 1, self.grpc(at))).collect();
         let local = |frontend| self.address(at, frontend);
         let data = self.data_dir(at);
         // A single node is started without `--peers`, as a user would.
-        let members = (peers.len() > 1).then(|| format!("--peers={}", peers.join(",")));
+        let members = match at < self.founders {
+            true => (peers.len() > 1).then(|| format!("--peers={}", peers.join(","))),
+            false => Some(format!("--join={}", self.grpc(at % self.founders))),
+        };
         let args = [
             "serve".to_owned(),
             format!("--node-id={}", at + 1),

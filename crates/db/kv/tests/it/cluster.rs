@@ -170,13 +170,18 @@ impl TestCluster {
         assert!(looked.await.is_ok(), "{what}: did not happen within {DEADLINE:?}: {last:#?}");
     }
 
-    /// Waits until all running nodes have applied the same entries, and compares their data.
-    pub(crate) async fn assert_agreement(&self) {
+    /// Waits until all running nodes have applied the same entries of the home group.
+    pub(crate) async fn assert_applied(&self) {
         self.until("agreement", |statuses| {
             let furthest = statuses.iter().map(|it| it.last_index).max();
             statuses.iter().all(|it| Some(it.applied) == furthest && it.committed == it.applied)
         })
         .await;
+    }
+
+    /// The same, and compares their data.
+    pub(crate) async fn assert_agreement(&self) {
+        self.assert_applied().await;
         let mut contents = self.nodes.values().map(|node| contents(&node.handle()));
         let first = contents.next().unwrap();
         assert!(contents.all(|other| other == first), "the nodes hold different data");

@@ -17,6 +17,7 @@ mod gathering;
 mod grpc;
 mod http;
 mod info;
+mod large_clusters;
 mod large_values;
 mod leases;
 mod line;

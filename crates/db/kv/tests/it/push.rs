@@ -13,6 +13,7 @@ mod eviction;
 mod export;
 #[cfg(target_os = "linux")]
 mod long_commands;
+mod metadata;
 mod outage;
 mod partitions;
 mod permissions;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use group_core::{ExecuteError, Outcome};
 use kv_core::{Batch, Command, Reply, ReplyError, hash_slot};
-use shard_core::{Coordinator, Order, ask_slot, end_part, is_moving, route};
+use shard_core::{Coordinator, Known, Order, ask_slot, end_part, is_moving, route};
 use stdx::{GroupId, Instant, NodeId};
 
 use super::network::{Network, Shared, Task};
@@ -40,7 +40,9 @@ fn counter(teller: usize) -> String {
 
 /// The groups that have accounts.
 pub(super) fn groups(network: &Network) -> BTreeSet<GroupId> {
-    (0..ACCOUNTS).map(|it| network.placement.wanted(hash_slot(account(it).as_bytes()))).collect()
+    (0..ACCOUNTS)
+        .map(|it| network.known.configuration.holder(hash_slot(account(it).as_bytes())))
+        .collect()
 }
 
 pub(super) fn start(network: &Shared) -> Vec<Task> {
@@ -51,12 +53,12 @@ pub(super) fn start(network: &Shared) -> Vec<Task> {
 
 /// One client for each group, which increments a new key of that group.
 pub(super) fn check_all_groups(network: &Shared) -> Vec<Task> {
-    let placement = network.lock().placement.clone();
+    let placement = network.lock().known.configuration.clone();
     let mut unchecked =
         BTreeSet::from_iter(placement.groups.keys().copied().filter(|it| is_data(*it)));
     let count = unchecked.len();
     let keys = (0_u64..).map(|number| format!("key-{number}"));
-    let keys = keys.filter(|key| unchecked.remove(&placement.wanted(hash_slot(key.as_bytes()))));
+    let keys = keys.filter(|key| unchecked.remove(&placement.holder(hash_slot(key.as_bytes()))));
     let check = async |network: Shared, key: String| {
         let key = key.as_bytes();
         let reply =
@@ -193,7 +195,7 @@ impl Coordinator for Router {
     const UNKNOWN: ExecuteError = ExecuteError::Unknown;
 
     fn holder(&self, slot: u16, _: usize) -> GroupId {
-        self.network.lock().placement.wanted(slot)
+        self.network.lock().known.configuration.holder(slot)
     }
 
     async fn ask(&self, group: GroupId, commands: Batch) -> Outcome {
@@ -232,6 +234,10 @@ impl Coordinator for Router {
         let mut id = [0; 16];
         self.network.lock().prng.fill(&mut id);
         id
+    }
+
+    fn known(&self) -> Option<Arc<Known>> {
+        Some(Arc::clone(&self.network.lock().known))
     }
 
     fn supports_slot_locks(&self) -> bool {

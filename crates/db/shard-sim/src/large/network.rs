@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use raft::{HardState, Membership, Zones};
-use shard_core::{CONTROLLER, Configuration, NodeZones};
+use shard_core::{CONTROLLER, Configuration, Known, NodeZones};
 use stdx::{GroupId, Instant, NodeId, Prng};
 
 use super::node::{Abandoned, HOME, Node, is_data};
@@ -32,8 +32,7 @@ pub(super) struct Network {
     pub(super) now: Instant,
     pub(super) prng: Prng,
     pub(super) nodes: BTreeMap<NodeId, Node>,
-    /// Every group already has the slots that this assigns to it.
-    pub(super) placement: Configuration,
+    pub(super) known: Arc<Known>,
     pub(super) last_request: u64,
     /// Tasks that the run has yet to adopt.
     pub(super) spawned: Vec<Task>,
@@ -56,7 +55,11 @@ impl Network {
         let groups = u32::try_from(2 * count).map_err(|error| error.to_string())?;
         let join = |it: &Configuration, group| it.join_anywhere(group, &zones, None);
         let joined = Configuration::first(ids.clone()).join_several(GroupId::new(2), groups, join);
-        let placement = joined.and_then(|it| it.leave(HOME)).map_err(|error| error.to_string())?;
+        let mut placement =
+            joined.and_then(|it| it.leave(HOME)).map_err(|error| error.to_string())?;
+        while let Some((next, migration)) = placement.begin_handover(HOME, usize::MAX) {
+            placement = next.end_handover(migration.id).ok_or("a migration is lost")?;
+        }
         let homes = zones.iter().filter_map(|(id, zone)| Some((*id, zone.parse().ok()?)));
         let cluster = Arc::new(Membership {
             learners: ids.iter().copied().skip(VOTERS).collect(),
@@ -81,7 +84,7 @@ impl Network {
             now,
             nodes: nodes.collect(),
             prng,
-            placement,
+            known: Arc::new(Known::new(1, placement)),
             last_request: 0,
             spawned: Vec::new(),
             ending: BTreeSet::new(),
@@ -125,7 +128,8 @@ impl Network {
 
     /// The live node that leads a group in the newest term.
     pub(super) fn leader(&self, group: GroupId) -> Option<NodeId> {
-        let hosts = &self.placement.groups[if is_data(group) { &group } else { &HOME }].nodes;
+        let hosts =
+            &self.known.configuration.groups[if is_data(group) { &group } else { &HOME }].nodes;
         let live = hosts.iter().filter(|it| self.nodes[it].is_up);
         let replicas = live.map(|it| &self.nodes[it].groups[&group]);
         let leaders = replicas.filter(|it| it.raft.read_floor().is_some());
@@ -149,7 +153,7 @@ impl Network {
     /// Whether every group has a leader, and the observers know it.
     pub(super) fn has_known_leaders(&self) -> bool {
         let observers = Vec::from_iter(self.observers().map(|(_, node)| node));
-        self.placement.groups.keys().all(|group| {
+        self.known.configuration.groups.keys().all(|group| {
             let leader = self.leader(*group);
             leader.is_some() && observers.iter().all(|it| it.leader_of(*group) == leader)
         })
