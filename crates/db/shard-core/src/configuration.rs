@@ -20,6 +20,9 @@ pub const CONTROLLER: GroupId = GroupId::ZERO;
 /// slots.
 pub(crate) const HOME: GroupId = GroupId::new(1);
 
+/// Beyond this many nodes, the first group gives up its slots, since every node has a replica of it.
+const HOME_NODES_MAX: usize = 16;
+
 /// The most groups in a configuration, including those that have left.
 pub(crate) const GROUPS_KNOWN_MAX: usize = 1_024;
 
@@ -268,7 +271,7 @@ impl Configuration {
     }
 
     /// Adds a group and assigns it its share. Moves the fewest slots that equalize all shares to
-    /// within one.
+    /// within one. In a cluster of more than 16 nodes, the first group leaves at the same time.
     ///
     /// # Errors
     ///
@@ -284,6 +287,7 @@ impl Configuration {
         }
         match self.groups.get(&group) {
             Some(known) if known.takes_part => return Err(ChangeError::Joined { group }),
+            Some(_) if group == HOME && self.is_large() => return Err(ChangeError::Everywhere),
             Some(known) if known.nodes.is_empty() => return Err(ChangeError::Ended { group }),
             Some(known) if known.nodes != nodes => {
                 let nodes = known.nodes.clone();
@@ -296,8 +300,23 @@ impl Configuration {
         next.drained.retain(|node| !nodes.contains(node));
         let known = next.groups.entry(group);
         known.or_insert_with(|| Group::new(nodes)).takes_part = true;
+        if self.is_large() {
+            next.groups.entry(HOME).and_modify(|it| it.takes_part = false);
+        }
         spread(&mut next);
         Ok(next)
+    }
+
+    /// The configuration in which the first group of a cluster that has grown large has left. `None`
+    /// if it has already, or is the only group. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn vacate_home(&self) -> Option<Self> {
+        self.is_large().then(|| self.leave(HOME).ok())?
+    }
+
+    fn is_large(&self) -> bool {
+        self.members().len() > HOME_NODES_MAX
     }
 
     /// Adds several groups in one configuration change, numbered from `first`, each with `join`.

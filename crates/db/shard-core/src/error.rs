@@ -39,7 +39,9 @@ pub enum ChangeError {
         nodes: Vec<NodeId>,
     },
     /// The first group's nodes are the cluster's members, and cannot be placed.
-    #[error("group 1 is on all nodes: `kontiki member` adds and removes them")]
+    #[error(
+        "group 1 is on all nodes: `kontiki member` adds and removes them, and with more than 16 it has no slots"
+    )]
     Everywhere,
     /// The group ended when one of its nodes was removed.
     #[error("group {} was dissolved when one of its nodes was removed: choose another number", group.get())]

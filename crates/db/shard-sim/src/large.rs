@@ -16,9 +16,7 @@ mod replica;
 use core::task::{Context, Waker};
 use core::time::Duration;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use parking_lot::Mutex;
 use shard_core::CONTROLLER;
 use stdx::NodeId;
 
@@ -60,7 +58,7 @@ pub struct LargeCluster {
 ///
 /// The first violation.
 pub fn run_large(seed: u64, nodes: u64) -> Result<LargeCluster, String> {
-    let network = Arc::new(Mutex::new(Network::new(seed, nodes)?));
+    let network = Shared::new(Network::new(seed, nodes)?);
     let mut run = Run { network, tasks: Vec::new(), found: LargeCluster::default() };
     run.measure_idle()?;
     run.tasks = clients::start(&run.network);

@@ -40,9 +40,10 @@ pub(super) const SECTIONS: &[(&str, &[Source])] = &[
         Named("kv-node/visitors.rs", "CLIENTS_MAX",
             "The Redis clients of a node, authenticated or not, as in Redis by default. The line \
              protocol has the same limit. The error is `max number of clients reached`."),
-        // The constant counts both configurations of a joint consensus.
-        Named("raft/limits.rs", "MEMBERS_MAX / 2",
+        Named("raft/limits.rs", "NODES_MAX",
             "The nodes of a cluster, with its learners. Redis Cluster is meant for up to 1,000."),
+        // The constant counts both configurations of a joint consensus.
+        Named("raft/limits.rs", "MEMBERS_MAX / 2", "The voters of a group."),
     ]),
     ("Database", &[
         Module("kv-core", &[

@@ -9,9 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use group_core::voters::{SMALL_NODES_MAX, is_large};
 use raft::MembershipChange;
-use shard_core::Known;
 use stdx::NodeId;
 use tokio::task::spawn_blocking;
 
@@ -81,7 +79,12 @@ async fn welcome(home: &ReplicaHandle) -> Result<bool, ShardError> {
     let membership = home.replica.published.snapshot().membership;
     let members: Vec<_> = membership.members().into_iter().collect();
     let stored = &known.configuration;
-    if is_large(&membership) && vacate_home(home, &known).await? {
+    if let Some(next) = stored.vacate_home() {
+        if Controller::new(home).write_shards(&known, &next, None).await? {
+            tracing::info!(
+                "{HOME_GROUP} gives its slots to the other groups: the cluster is large"
+            );
+        }
         return Ok(true);
     }
     if stored.newcomers.is_empty() && stored.members() == members && !stored.lacks_replicas() {
@@ -108,24 +111,6 @@ async fn welcome(home: &ReplicaHandle) -> Result<bool, ShardError> {
         tracing::info!("{count} groups get a replica on a new node");
     }
     Ok(true)
-}
-
-/// Gives the home group's slots to the other groups, if there are any. Every node has a replica of
-/// the home group, so a large cluster would write each of its keys hundreds of times.
-async fn vacate_home(home: &ReplicaHandle, known: &Known) -> Result<bool, ShardError> {
-    let groups = &known.configuration.groups;
-    if !groups.get(&HOME_GROUP).is_some_and(|it| it.takes_part) {
-        return Ok(false);
-    }
-    let Ok(next) = known.configuration.leave(HOME_GROUP) else { return Ok(false) };
-    if Controller::new(home).write_shards(known, &next, None).await? {
-        tracing::info!(
-            "{HOME_GROUP} gives its slots to the other groups: the cluster has more than \
-             {SMALL_NODES_MAX} nodes"
-        );
-        return Ok(true);
-    }
-    Ok(false)
 }
 
 /// The nodes that could host a new replica now, as the home group's leader sees them.

@@ -102,7 +102,8 @@ struct Inner {
     identity: Identity,
     tls: Option<Tls>,
     queue_bytes_max: usize,
-    book_file: PathBuf,
+    /// Locked while the book is saved.
+    book_file: Mutex<PathBuf>,
     book: Mutex<Book>,
     configured: BTreeMap<NodeId, String>,
     stores: Mutex<Stores>,
@@ -179,7 +180,7 @@ impl Transport {
                 identity,
                 tls,
                 queue_bytes_max,
-                book_file,
+                book_file: Mutex::new(book_file),
                 book: Mutex::new(book),
                 configured,
                 stores: Mutex::new(stores),
@@ -499,10 +500,11 @@ impl Transport {
     /// Saves and gossips the entries that `change` returns.
     fn change_book(&self, change: impl FnOnce(&mut Book) -> Option<Vec<NodeId>>) {
         let Some(changed) = change(&mut self.inner.book.lock()) else { return };
+        let file = self.inner.book_file.lock();
         let book = self.book();
         authorize_book(self.tls(), &book, self.inner.identity.node);
-        if let Err(error) = book.save(&self.inner.book_file) {
-            let file = self.inner.book_file.display();
+        if let Err(error) = book.save(&file) {
+            let file = file.display();
             tracing::warn!(
                 "could not write {file}: {error}; addresses may be stale after a restart"
             );

@@ -338,3 +338,17 @@ fn a_thousand_groups_spread_evenly_over_five_hundred_nodes_in_three_zones() {
     spread.encode(&mut encoded);
     assert!(encoded.len() <= kv_core::limits::SYSTEM_VALUE_BYTES_MAX);
 }
+
+#[test]
+fn the_first_group_has_no_slots_beside_others_beyond_sixteen_nodes() {
+    let join = |it: &Configuration, id| it.join_anywhere(group(id), &NodeZones::new(), None);
+    let small = join(&Configuration::first(nodes(1..=16)), 2).unwrap();
+    assert_eq!((small.wanted_of(group(1)).len(), small.vacate_home()), (8_192, None));
+    let grown = small.with_members(&nodes(1..=17)).vacate_home().unwrap();
+    let alone = Configuration::first(nodes(1..=17));
+    assert_eq!(alone.vacate_home(), None);
+    for large in [grown, join(&alone, 2).unwrap()] {
+        assert_eq!((large.wanted_of(group(1)).len(), large.vacate_home()), (0, None));
+        assert_eq!(join(&large, 1), Err(ChangeError::Everywhere));
+    }
+}

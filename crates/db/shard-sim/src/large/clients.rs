@@ -47,8 +47,8 @@ pub(super) fn groups(network: &Network) -> BTreeSet<GroupId> {
 
 pub(super) fn start(network: &Shared) -> Vec<Task> {
     network.lock().acknowledged = vec![0; TELLERS];
-    let tellers = (0..TELLERS).map(|it| client(network, transfer(Arc::clone(network), it)));
-    tellers.chain([client(network, audit(Arc::clone(network)))]).collect()
+    let tellers = (0..TELLERS).map(|it| client(network, transfer(network.clone(), it)));
+    tellers.chain([client(network, audit(network.clone()))]).collect()
 }
 
 /// One client for each group, which increments a new key of that group.
@@ -67,11 +67,11 @@ pub(super) fn check_all_groups(network: &Shared) -> Vec<Task> {
             network.lock().violation = Some(format!("the first increment of a key gave {reply:?}"));
         }
     };
-    keys.take(count).map(|key| client(network, check(Arc::clone(network), key))).collect()
+    keys.take(count).map(|key| client(network, check(network.clone(), key))).collect()
 }
 
 fn client(network: &Shared, work: impl Future<Output = ()> + Send + 'static) -> Task {
-    let network = Arc::clone(network);
+    let network = network.clone();
     network.lock().clients += 1;
     Box::pin(async move {
         work.await;
@@ -154,7 +154,7 @@ struct Router {
 impl Router {
     fn new(network: &Shared, node: NodeId) -> Self {
         let starts = network.lock().node(node).starts;
-        Self { network: Arc::clone(network), node, starts }
+        Self { network: network.clone(), node, starts }
     }
 
     fn is_up(&self) -> bool {

@@ -4,9 +4,8 @@ use core::mem;
 use core::pin::Pin;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 
-use parking_lot::Mutex;
 use raft::{HardState, Membership, Zones};
 use shard_core::{CONTROLLER, Configuration, Known, NodeZones};
 use stdx::{GroupId, Instant, NodeId, Prng};
@@ -25,7 +24,20 @@ const VOTERS: usize = 5;
 /// The nodes whose view is checked. Checking all would take longer than the run.
 const OBSERVERS: usize = 8;
 
-pub(super) type Shared = Arc<Mutex<Network>>;
+/// The network, shared by all tasks.
+#[derive(Clone)]
+pub(super) struct Shared(Arc<Mutex<Network>>);
+
+impl Shared {
+    pub(super) fn new(network: Network) -> Self {
+        Self(Arc::new(Mutex::new(network)))
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Network> {
+        self.0.lock().expect("no task panics")
+    }
+}
+
 pub(super) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 pub(super) struct Network {
@@ -55,8 +67,7 @@ impl Network {
         let groups = u32::try_from(2 * count).map_err(|error| error.to_string())?;
         let join = |it: &Configuration, group| it.join_anywhere(group, &zones, None);
         let joined = Configuration::first(ids.clone()).join_several(GroupId::new(2), groups, join);
-        let mut placement =
-            joined.and_then(|it| it.leave(HOME)).map_err(|error| error.to_string())?;
+        let mut placement = joined.map_err(|error| error.to_string())?;
         while let Some((next, migration)) = placement.begin_handover(HOME, usize::MAX) {
             placement = next.end_handover(migration.id).ok_or("a migration is lost")?;
         }
