@@ -80,9 +80,15 @@ fn minutes(text: &str) -> Result<f64, String> {
 
 /// Runs the test, and writes its results to bench/results.
 pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
-    let has_groups = args.nodes <= SMALL_NODES_MAX || args.groups >= 8;
-    ensure!(has_groups, "more than {SMALL_NODES_MAX} nodes need --groups 8 or more");
-    let binary = args.binary.as_ref().map(fs::canonicalize).transpose().context("--binary")?;
+    let is_large = args.nodes > SMALL_NODES_MAX;
+    ensure!(
+        !is_large || args.groups >= 8,
+        "more than {SMALL_NODES_MAX} nodes need --groups 8 or more"
+    );
+    let binary = match &args.binary {
+        Some(binary) => Some(fs::canonicalize(binary).context("--binary")?),
+        None => is_large.then(optimized_binary).transpose()?,
+    };
     let binary = binary.as_deref().map(Path::to_string_lossy);
     let directory = sh::root().join("target/chaos").join(args.seed.to_string());
     if directory.exists() {
@@ -95,7 +101,6 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     let test = ["test", "--quiet", "--package", "kontiki", "--package", "features", "--test", "it"];
     sh::run_cargo(&[&test[..], &["--no-run"]].concat(), &[])?;
 
-    let is_large = args.nodes > SMALL_NODES_MAX;
     let alone = !is_large && sh::have("unshare", &[&NAMESPACES[..], &["true"]].concat());
     if !alone && !is_large {
         println!(
@@ -128,10 +133,19 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     };
     println!("the history and the logs of the nodes: {place}");
     result?;
-    if args.dry || binary.is_some() {
+    if args.dry || args.binary.is_some() {
         return Ok(());
     }
     save(args, &directory, alone)
+}
+
+/// Dozens of unoptimized nodes would overload a machine even while they are idle.
+fn optimized_binary() -> Result<PathBuf> {
+    if let Some(program) = crate::prebuilt("kontiki-db") {
+        return Ok(program);
+    }
+    sh::run_cargo(&["build", "--quiet", "--release", "--package", "kontiki-db"], &[])?;
+    Ok(sh::root().join("target/release/kontiki-db"))
 }
 
 /// Saves the results. `alone` is true if the nodes ran in separate namespaces.

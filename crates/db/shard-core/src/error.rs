@@ -38,7 +38,8 @@ pub enum ChangeError {
         /// Its nodes.
         nodes: Vec<NodeId>,
     },
-    /// The first group's nodes are the cluster's members, and cannot be placed.
+    /// The first group's nodes are the cluster's members. So it cannot be placed, and cannot join a
+    /// cluster of more than 16 nodes.
     #[error(
         "group 1 is on all nodes: `kontiki member` adds and removes them, and with more than 16 it has no slots"
     )]

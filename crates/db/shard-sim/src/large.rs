@@ -126,7 +126,7 @@ impl Run {
         if let Some(second) = second.or_else(|| others.find(|it| self.is_spare(*it))) {
             self.fail_one(second)?;
         }
-        self.until("the failed voters are replaced", |it| it.has_live_voters())?;
+        self.until("the failed voters are replaced", Network::has_live_voters)?;
         self.found.replacement = self.network.lock().now.since(began);
         self.restart_all()
     }
@@ -147,7 +147,7 @@ impl Run {
         victims.for_each(|(_, node)| node.is_up = false);
         drop(network);
         self.until("all groups have a leader without the zone", Network::has_known_leaders)?;
-        self.until("the zone's voters are replaced", |it| it.has_live_voters())?;
+        self.until("the zone's voters are replaced", Network::has_live_voters)?;
         self.until("all nodes know which are down", Network::agrees_on_liveness)?;
         self.restart_all()?;
         self.until("the voters span all zones again", has_voters_in_all_zones)

@@ -158,11 +158,13 @@ fn a_group_goes_to_other_nodes_and_serves_meanwhile() {
     let there = again.placed(group(2), &nodes(&[3])).unwrap();
     assert_eq!(there.without(NodeId::new(4)), Ok(None));
     assert_eq!(there.placed(group(2), &nodes(&[3])), None);
+    let everywhere = "group 1 is on all nodes: `kontiki member` adds and removes them, and with more \
+                      than 16 it has no slots";
     for (id, ids, text) in [
         (2, &[3][..], "group 2 is on the nodes 3 already"),
         (2, &[], "a group needs at least one node"),
         (3, &[1], "group 3 does not exist, or has left: see `kontiki shard query`"),
-        (1, &[1], "group 1 is on all nodes: `kontiki member` adds and removes them"),
+        (1, &[1], everywhere),
     ] {
         let refused = there.place(group(id), nodes(ids)).unwrap_err();
         assert_eq!(refused.to_string(), text);
