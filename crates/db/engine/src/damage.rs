@@ -4,7 +4,7 @@
 //! read that finds it leaves a marker file, which makes the next open read everything.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{fs, io};
 
 const MARKER: &str = "VERIFY";
@@ -50,5 +50,22 @@ impl Damage {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed,
         }
+    }
+}
+
+/// Logs that a script's delta does not fit a key's records. Checksums cannot tell whose are
+/// damaged, so nothing is repaired. Every further script on the key may repeat this, hence the
+/// backoff.
+#[cold]
+pub(crate) fn report_divergence(key: &[u8]) {
+    static COUNT: AtomicU64 = AtomicU64::new(0);
+    let count = COUNT.fetch_add(1, Ordering::Relaxed) + 1;
+    if count.is_power_of_two() {
+        tracing::error!(
+            slot = kv_core::hash_slot(key),
+            count,
+            "a collection differs between this replica and the one that ran a script; run \
+             `kontiki verify` to find the damaged replica"
+        );
     }
 }

@@ -660,6 +660,10 @@ impl Table for Store {
         Ok(Some(version))
     }
 
+    fn report_divergence(&self, key: &[u8]) {
+        crate::damage::report_divergence(key);
+    }
+
     fn expire(
         &mut self,
         now_ms: u64,

@@ -1,13 +1,13 @@
 //! The difference between two values of a record, which a script's commit logs instead of the new one.
 //!
 //! ```text
-//! delta   checksum u32 LE | hunks ..
+//! delta   checksum of the new value u16 LE | length of the old value u16 LE | hunks ..
 //! hunk    bytes kept | bytes removed | length | bytes inserted
 //! pages   for each: bytes of its key that the previous one shares | length | the rest | length | delta
 //! ```
 //!
-//! Whatever follows the last hunk is kept. The checksum is the lower half of the XXH3 of the new
-//! value, so a delta gives the value that its script computed, or nothing.
+//! Whatever follows the last hunk is kept. The checksum is the lowest 16 bits of an XXH3, and the
+//! length is cut to 16 bits too. They tell a replica whether its value [fits](Fit) the delta.
 
 use bytes::{BufMut, BytesMut};
 use xxhash_rust::xxh3::xxh3_64;
@@ -24,11 +24,23 @@ const SEARCHED_BYTES_MAX: usize = 256;
 /// After this many failed searches, the last hunk covers all further differences.
 const MISSES_MAX: usize = 3;
 
+/// How a value compares with the one that a delta was made for.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Fit {
+    /// The delta cannot be applied: the lengths differ, or the delta is malformed.
+    None,
+    /// The hunks apply, but some bytes that they keep differ, as after a bit flip in either value.
+    Inexact,
+    /// The result is the value that the script computed.
+    Exact,
+}
+
 /// Appends the delta from `old` to `new`. Returns false, and appends nothing, if it would not save
 /// half of the bytes.
 pub fn encode(old: &[u8], new: &[u8], buf: &mut BytesMut) -> bool {
     let (start, end_max) = (buf.len(), buf.len() + new.len() / 2);
-    buf.put_slice(&checksum(new));
+    buf.put_slice(&low_bytes(xxh3_64(new)));
+    buf.put_slice(&low_bytes(old.len() as u64));
     let suffix = common_suffix(old, new);
     let (mut old, mut new) = (&old[..old.len() - suffix], &new[..new.len() - suffix]);
     let mut misses = 0;
@@ -58,11 +70,13 @@ pub fn encode(old: &[u8], new: &[u8], buf: &mut BytesMut) -> bool {
     false
 }
 
-/// Replaces `new` with the result of a delta. Returns false if the delta is malformed, or was made
-/// for another value; `new` then has what its hunks gave.
-pub fn apply(old: &[u8], delta: &[u8], new: &mut Vec<u8>) -> bool {
-    let Some((expected, hunks)) = delta.split_first_chunk() else { return false };
-    apply_hunks(old, hunks, new).is_some() && checksum(new) == *expected
+/// Replaces `new` with the result of a delta. After [`Fit::None`], `new` is unspecified.
+pub fn apply(old: &[u8], delta: &[u8], new: &mut Vec<u8>) -> Fit {
+    let Some((&[a, b, c, d], hunks)) = delta.split_first_chunk() else { return Fit::None };
+    if [c, d] != low_bytes(old.len() as u64) || apply_hunks(old, hunks, new).is_none() {
+        return Fit::None;
+    }
+    if [a, b] == low_bytes(xxh3_64(new)) { Fit::Exact } else { Fit::Inexact }
 }
 
 fn apply_hunks(mut old: &[u8], mut hunks: &[u8], new: &mut Vec<u8>) -> Option<()> {
@@ -125,9 +139,9 @@ fn take_length(input: &mut &[u8]) -> Option<usize> {
     take_number(input, "a length").ok()?.try_into().ok()
 }
 
-fn checksum(value: &[u8]) -> [u8; 4] {
-    let [a, b, c, d, ..] = xxh3_64(value).to_le_bytes();
-    [a, b, c, d]
+const fn low_bytes(number: u64) -> [u8; 2] {
+    let [low, high, ..] = number.to_le_bytes();
+    [low, high]
 }
 
 /// The bytes that the shortest replacement, removal or insertion removes and inserts, after which
@@ -164,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_delta_gives_the_new_value_and_fits_no_other_old_one() {
+    fn a_delta_gives_the_new_value_and_does_not_spread_a_flipped_bit() {
         let (mut random, mut result, mut short) = (Prng::from_seed(1), Vec::new(), 0);
         for _ in 0..2_000 {
             // Few distinct bytes make for false matches.
@@ -188,11 +202,14 @@ mod tests {
             }
             short += 1;
             assert!(delta.len() <= new.len() / 2);
-            assert!(apply(&old, &delta, &mut result) && result == new);
+            assert!(apply(&old, &delta, &mut result) == Fit::Exact && result == new);
             let at = random.index(old.len());
             old[at] ^= 1;
-            assert!(!apply(&old, &delta, &mut result) || result == new);
-            assert!(!apply(&old[1..], &delta, &mut result) || result == new);
+            let fit = apply(&old, &delta, &mut result);
+            let differing = result.iter().zip(&new).filter(|(a, b)| a != b).count();
+            assert_eq!(result.len(), new.len());
+            assert!(matches!((fit, differing), (Fit::Exact, 0) | (Fit::Inexact, 1)));
+            assert_eq!(apply(&old[1..], &delta, &mut result), Fit::None);
         }
         assert!(short > 1_200, "only {short} deltas");
     }
@@ -203,6 +220,6 @@ mod tests {
         let new = [&old[..1], b"x", &old[2..40], &old[45..80], b"yz", &old[80..]].concat();
         let mut delta = BytesMut::new();
         assert!(encode(&old, &new, &mut delta));
-        assert_eq!(&delta[..], b"\x6a\x5d\xb2\xf8\x01\x01\x01x\x26\x05\x00\x23\x00\x02yz");
+        assert_eq!(&delta[..], b"\x6a\x5d\x64\x00\x01\x01\x01x\x26\x05\x00\x23\x00\x02yz");
     }
 }

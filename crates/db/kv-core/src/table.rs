@@ -372,6 +372,11 @@ pub trait Table {
         0
     }
 
+    /// Learns that a key's records here differ from those that a script has read on another replica
+    /// at the same version. A table that wraps another must forward it. Internal.
+    #[doc(hidden)]
+    fn report_divergence(&self, _key: &[u8]) {}
+
     /// Receives an effect that no other method implies. Storage ignores it; [`crate::Recorded`]
     /// collects it, and a table that wraps another must forward it.
     #[expect(deprecated, reason = "older tables implement these instead")]

@@ -201,6 +201,10 @@ impl<C: Cluster, O: Observer> Committer<'_, C, O> {
         match reply? {
             Reply::Error(ReplyError::VersionMismatch { .. }) => Err(Stop::Conflict),
             reply if self.tokens.is_some() => Ok(Some(reply)),
+            // The leader could not apply a delta, but other replicas may have.
+            Reply::Transaction(done) if done.succeeded && done.replies.contains(&Reply::Nil) => {
+                Err(Stop::Failed(C::UNKNOWN))
+            }
             Reply::Transaction(done) if done.succeeded => Ok(None),
             Reply::Transaction(_) => Err(Stop::Conflict),
             // It may have met the locks of a staged transaction, which can last minutes.

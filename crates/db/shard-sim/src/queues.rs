@@ -58,9 +58,9 @@ pub struct QueueSummary {
     /// Rounds that reserved keys. Internal.
     #[doc(hidden)]
     pub reserving_rounds: u64,
-    /// Commits that were given a delta of another page. Internal.
+    /// Commits that were given a delta with a wrong checksum. Internal.
     #[doc(hidden)]
-    pub foreign_deltas: u64,
+    pub inexact_deltas: u64,
     /// Blocking moves between groups, which run like scripts.
     pub moves_across: u64,
     /// Comparisons of a follower with its leader.

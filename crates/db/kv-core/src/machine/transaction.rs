@@ -72,14 +72,19 @@ impl<T: Table> Execution<'_, T> {
         Ok(Reply::Transaction(Box::new(TransactionReply { succeeded, replies })))
     }
 
-    /// Whether `then` is the branch to run. A delta that does not fit would corrupt its record, and
-    /// to skip it would tear the collection, so it counts as a failed comparison.
-    pub(super) fn all_hold(&mut self, transaction: &Transaction<'_>) -> Result<bool, T::Error> {
+    /// A participant's vote in two-phase commit. Only the leader's counts, and all replicas then
+    /// follow the logged decision. So unlike a branch, the vote may depend on the bytes of pages.
+    pub(super) fn vote(&mut self, part: &Transaction<'_>) -> Result<bool, T::Error> {
+        Ok(self.all_hold(part)? && edits_fit(self, &part.then)?)
+    }
+
+    /// Whether `then` is the branch to run.
+    fn all_hold(&mut self, transaction: &Transaction<'_>) -> Result<bool, T::Error> {
         for compare in &transaction.compares {
             if !compare.holds_in(self)? {
                 return Ok(false);
             }
         }
-        edits_fit(self, &transaction.then)
+        Ok(true)
     }
 }

@@ -10,7 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 pub use self::command::{OptimisticCommand, Stored};
 use crate::collections::alarm_key;
 use crate::command::Command;
-use crate::delta::{self, PageDeltas};
+use crate::delta::{self, Fit, PageDeltas};
 use crate::execution::{Execution, NewDeadline};
 use crate::opcode::{Description, FENCED, Keys, ONCE, Records, opcodes};
 use crate::reply::{Reply, Seen};
@@ -232,14 +232,14 @@ fn patch<T: Table>(
     Ok(Reply::Ok)
 }
 
-/// Whether all deltas among some commands fit their records.
+/// Whether all deltas among some commands give exactly the records that their script computed.
 pub(crate) fn edits_fit<T: Table>(
     execution: &mut Execution<'_, T>,
     commands: &[Command<'_>],
 ) -> Result<bool, T::Error> {
     for command in commands {
         if let Command::Optimistic(OptimisticCommand::Edit { key, record, pages }) = command
-            && !for_each_edited(execution, key, record.as_deref(), pages, |_, _, _| Ok(()))?
+            && fit(execution, key, record.as_deref(), pages)? != Fit::Exact
         {
             return Ok(false);
         }
@@ -247,45 +247,71 @@ pub(crate) fn edits_fit<T: Table>(
     Ok(true)
 }
 
+/// A delta is inexact if this replica or the script's has damaged bytes, and neither can tell
+/// which. So its hunks are applied regardless: the write is kept, and the damage stays where it is.
 fn edit<T: Table>(
     execution: &mut Execution<'_, T>,
     key: &[u8],
     record: Option<&Stored<'_>>,
     pages: &[u8],
 ) -> Result<Reply, T::Error> {
-    let fits = for_each_edited(execution, key, record, pages, |execution, page, edited| {
-        store(execution, key, page, Some(edited)).map(drop)
-    })?;
-    // The transaction has checked the deltas, so only a malformed command does not fit.
-    Ok(if fits { Reply::Ok } else { Reply::Nil })
+    let fit = fit(execution, key, record, pages)?;
+    if fit != Fit::Exact {
+        execution.table.report_divergence(key);
+    }
+    if fit != Fit::None {
+        for_each_edited(execution, key, record, pages, |execution, page, edited| {
+            store(execution, key, page, Some(edited)).map(drop)
+        })?;
+        return Ok(Reply::Ok);
+    }
+    // The values stay, but the version and the deadline must be those of the other replicas.
+    let old = execution.get(key)?.map(|(meta, value)| (meta.kind, value.into_owned()));
+    if let Some((record, (kind, value))) = record.zip(old) {
+        store(execution, key, &[], Some(&Stored { kind, value: &value, ..*record }))?;
+    }
+    Ok(Reply::Nil)
 }
 
-/// Visits the page and the record of each `Store` that an edit stands for. Returns false at the
-/// first delta that does not fit.
+/// The worst fit among the deltas of an edit.
+fn fit<T: Table>(
+    execution: &mut Execution<'_, T>,
+    key: &[u8],
+    record: Option<&Stored<'_>>,
+    pages: &[u8],
+) -> Result<Fit, T::Error> {
+    for_each_edited(execution, key, record, pages, |_, _, _| Ok(()))
+}
+
+/// Visits the page and the record of each `Store` that an edit stands for, up to the first delta
+/// that cannot be applied. Returns the worst fit.
 fn for_each_edited<'t, T: Table>(
     execution: &mut Execution<'t, T>,
     key: &[u8],
     record: Option<&Stored<'_>>,
     pages: &[u8],
     mut visit: impl FnMut(&mut Execution<'t, T>, &[u8], &Stored<'_>) -> Result<(), T::Error>,
-) -> Result<bool, T::Error> {
-    let (mut value, mut pages) = (Vec::new(), PageDeltas::new(pages));
+) -> Result<Fit, T::Error> {
+    let (mut value, mut pages, mut worst) = (Vec::new(), PageDeltas::new(pages), Fit::Exact);
     if let Some(record) = record {
-        if !execution.get(key)?.is_some_and(|it| delta::apply(&it.1, record.value, &mut value)) {
-            return Ok(false);
+        let old = execution.get(key)?;
+        worst = old.map_or(Fit::None, |it| delta::apply(&it.1, record.value, &mut value));
+        if worst == Fit::None {
+            return Ok(worst);
         }
         visit(execution, &[], &Stored { value: &value, ..*record })?;
     }
     while let Some((page, delta)) = pages.next_page() {
         let old = execution.page(page)?.filter(|it| it.0.kind == Kind::Page);
-        if !old.is_some_and(|it| delta::apply(&it.1, delta, &mut value)) {
-            return Ok(false);
+        worst = worst.min(old.map_or(Fit::None, |it| delta::apply(&it.1, delta, &mut value)));
+        if worst == Fit::None {
+            return Ok(worst);
         }
         let (kind, value) = (Kind::Page, &value[..]);
         let edited = Stored { kind, expires_ms: 0, counted_from_ms: 0, clock: None, value };
         visit(execution, page, &edited)?;
     }
-    Ok(pages.is_finished())
+    Ok(if pages.is_finished() { worst } else { Fit::None })
 }
 
 fn postpone<T: Table>(

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::iter::once;
 
 use bytes::{Bytes, BytesMut};
-use kv_core::batch::begin_payload_with_calendar;
+use kv_core::batch::{PayloadHeader, Rules, begin_payload_with_calendar};
 use kv_core::collections::{Call, Op};
 use kv_core::overlay::{Interrupt, OptimisticCommand, Overlay, Source, Stored};
+use kv_core::shards::{Decision, PartStep, StagedStep, staged_id};
 use kv_core::{
-    Batch, Command, Compare, Deadline, EventFilter, ExpireCondition, Kind, MapTable, Put, Reply,
-    StateMachine, Transaction,
+    Batch, Command, Compare, Deadline, EventFilter, ExpireCondition, Kind, MapTable, Part, Put,
+    Reply, SlotSet, Stamp, StateMachine, Transaction,
 };
 use stdx::Prng;
 
@@ -38,6 +39,15 @@ impl Group {
         let mut batch = Batch::new();
         batch.push(command);
         self.apply(DATE_MS, &batch).remove(0)
+    }
+
+    fn run_at_level_12(&mut self, command: &Command<'_>) -> Reply {
+        let (mut payload, mut replies) = (BytesMut::new(), Vec::new());
+        let stamp = Stamp { now_ms: DATE_MS, calendar_ahead_ms: None };
+        PayloadHeader { rules: Rules::Level12, stamp }.encode(&mut payload);
+        command.encode(&mut payload);
+        self.machine.apply_entry(&mut self.table, &payload, Some(&mut replies)).unwrap();
+        replies.remove(0)
     }
 
     /// Commits an overlay, and returns the units of each transaction with whether it succeeded.
@@ -127,21 +137,87 @@ fn a_script_logs_the_changes_to_a_large_sorted_set_instead_of_its_pages() {
     }
 }
 
-#[test]
-fn a_commit_writes_nothing_if_one_of_its_records_differs() {
-    let mut group = with_ranking(200, &mut Prng::from_seed(4));
-    let (commit, mut after) = (add_score(&mut group, newest(1), 7, 100), group.clone());
+/// A healthy replica, a commit with deltas, the replica after it, and the records that it edits.
+fn edited_ranking() -> (Group, Batch, Group, Vec<Vec<u8>>) {
+    let mut before = with_ranking(200, &mut Prng::from_seed(4));
+    let (commit, mut after) = (add_score(&mut before, newest(1), 7, 100), before.clone());
     after.apply(DATE_MS, &commit);
-    let edited = group.table.0.iter().filter(|(key, old)| after.table.0[*key] != **old);
-    let edited: Vec<_> = edited.map(|(key, _)| key).collect();
+    let edited = before.table.0.iter().filter(|(key, old)| after.table.0[*key] != **old);
+    let edited: Vec<_> = edited.map(|(key, _)| key.clone()).collect();
     assert!(edited.len() >= 3, "the key's record and its pages");
-    for key in edited {
-        let mut differing = group.clone();
-        differing.table.0.get_mut(key).unwrap().1.push(0);
-        let before = differing.table.clone();
-        let replies = differing.apply(DATE_MS, &commit);
-        assert!(matches!(&replies[..], [Reply::Transaction(it)] if !it.succeeded));
-        assert!(differing.table == before);
+    (before, commit, after, edited)
+}
+
+fn damaged(group: &Group, key: &[u8], damage: impl FnOnce(&mut Vec<u8>)) -> Group {
+    let mut group = group.clone();
+    damage(&mut group.table.0.get_mut(key).unwrap().1);
+    group
+}
+
+#[test]
+fn a_replica_with_a_damaged_record_takes_the_same_branch_and_gives_the_same_versions() {
+    let (before, commit, after, edited) = edited_ranking();
+    let metas = |group: &Group| Vec::from_iter(group.table.0.values().map(|it| it.0));
+    for key in &edited {
+        let mut flipped = damaged(&before, key, |value| *value.last_mut().unwrap() ^= 1);
+        assert_eq!(flipped.apply(DATE_MS, &commit), before.clone().apply(DATE_MS, &commit));
+        assert_eq!(metas(&flipped), metas(&after));
+        assert!(flipped.table.0.iter().all(|it| **it.0 == **key || after.table.0[it.0] == *it.1));
+
+        // No hunk can be placed in a value of another length, which the reply shows.
+        let mut longer = damaged(&before, key, |value| value.push(0));
+        let replies = longer.apply(DATE_MS, &commit);
+        let [Reply::Transaction(done)] = &replies[..] else { panic!("{replies:?}") };
+        assert!(done.succeeded && done.replies.contains(&Reply::Nil));
+        assert_eq!(metas(&longer), metas(&after));
+        assert!(longer.machine == after.machine);
+    }
+}
+
+/// Only a bit that has misled the script, or that it has moved, affects the other replicas.
+#[test]
+fn a_script_that_has_read_a_page_with_a_flipped_bit_mostly_leaves_the_healthy_replicas_right() {
+    let (before, _, after, edited) = edited_ranking();
+    let (mut right, mut unchanged, mut wrong) = (0, 0, 0);
+    for key in edited.iter().filter(|it| **it != b"ranking") {
+        for at in 0..before.table.0[key].1.len() {
+            let mut proposer = damaged(&before, key, |value| value[at] ^= 1 << (at % 8));
+            let commit = add_score(&mut proposer, newest(1), 7, 100);
+            let mut healthy = before.clone();
+            healthy.apply(DATE_MS, &commit);
+            match &healthy.table {
+                table if *table == after.table => right += 1,
+                table if *table == before.table => unchanged += 1,
+                _ => wrong += 1,
+            }
+        }
+    }
+    assert!(right > 3 * wrong, "{right} right, {unchanged} unchanged, {wrong} wrong");
+}
+
+#[test]
+fn a_participant_votes_against_a_delta_that_does_not_fit_but_follows_the_decision() {
+    let (before, commit, after, edited) = edited_ranking();
+    let Some((Command::Transaction(part), _)) = commit.each().next() else { panic!() };
+    let (slots, decision) = (SlotSet::all(), Decision::Then);
+    let open = StagedStep::Open { decider: 0, slots, locks_slots: false, request: b"" };
+    let chunk = Box::new(Transaction { then: part.then.clone(), ..Transaction::default() });
+    let staged = [open, StagedStep::Add { number: 0, chunk }].map(PartStep::Staged).to_vec();
+    let prepared = vec![PartStep::Hold { decider: 0, part }];
+    let page = edited.iter().find(|it| **it != b"ranking").unwrap();
+    for (id, steps) in [(staged_id([7; 16]), staged), (vec![7; 16], prepared)] {
+        let run = |group: &mut Group, step: &PartStep<'_>| {
+            group.run_at_level_12(&Command::Part(Box::new(Part { id: &id, step: step.clone() })))
+        };
+        let flipped = damaged(&before, page, |value| *value.last_mut().unwrap() ^= 1);
+        for (mut group, vote) in [(before.clone(), 1), (flipped, 0)] {
+            let replies = Vec::from_iter(steps.iter().map(|it| run(&mut group, it)));
+            assert_eq!(replies.last(), Some(&Reply::Integer(vote)));
+            run(&mut group, &PartStep::Finish { slot: 0, decision, keep_ms: 1 });
+            for key in edited.iter().filter(|it| vote == 1 || *it != page) {
+                assert!(group.table.0[&key[..]] == after.table.0[&key[..]]);
+            }
+        }
     }
 }
 

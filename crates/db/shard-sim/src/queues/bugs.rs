@@ -29,7 +29,7 @@ pub enum QueueBug {
     UnknownRetried,
     /// Of the scripts that share a failed transaction, all but the first are acknowledged.
     SharerAcknowledged,
-    /// A delta that was made for another page is applied, because its checksum is not verified.
+    /// A page gets the hunks that were made for another page, with a matching checksum.
     DeltaUnchecked,
 }
 
@@ -63,9 +63,10 @@ pub(super) fn unchecked(commit: &Batch) -> Batch {
     batch
 }
 
-/// A commit in which one page has the delta of another, as if the script had read a damaged replica.
-/// `None` if it edits no two pages of a key. With a world, the delta is forced on the page there.
-pub(super) fn with_foreign_delta(commit: &Batch, unchecked: Option<&World>) -> Option<Batch> {
+/// A commit in which one delta has the wrong checksum, as if the script had read a page with a
+/// flipped bit. `None` if it edits no two pages of a key. With a world, that page gets the hunks of
+/// another instead.
+pub(super) fn with_inexact_delta(commit: &Batch, unchecked: Option<&World>) -> Option<Batch> {
     let (mut command, _) = commit.each().next().filter(|_| commit.len() == 1)?;
     let Command::Transaction(transaction) = command.unwrapped() else { return None };
     let pages = transaction.then.iter_mut().find_map(|command| match command {
@@ -77,12 +78,11 @@ pub(super) fn with_foreign_delta(commit: &Batch, unchecked: Option<&World>) -> O
         deltas.push((page.to_vec(), delta.to_vec()));
     }
     let [(page, delta), (_, foreign), ..] = &mut deltas[..] else { return None };
-    // It keeps the checksum of the right result.
-    *delta = [&delta[..4], &foreign[4..]].concat();
+    delta[0] ^= 1;
     if let Some(world) = unchecked {
         let stored = world.groups.values().find_map(|it| it.led().table.0.get(&page[..]))?;
         let (mut damaged, mut forced) = (Vec::new(), BytesMut::new());
-        let _fits = delta::apply(&stored.1, delta, &mut damaged);
+        let _fit = delta::apply(&stored.1, &[&delta[..4], &foreign[4..]].concat(), &mut damaged);
         *delta = delta::encode(&stored.1, &damaged, &mut forced).then(|| forced.to_vec())?;
     }
     let mut encoded = BytesMut::new();

@@ -106,9 +106,9 @@ impl<'a> Cluster for RoutedCluster<'a> {
         if self.queues.draw(|it| it.chance(1, 4)) {
             let world = lock(&self.queues.world);
             let unchecked = (self.queues.bug == Some(QueueBug::DeltaUnchecked)).then_some(&*world);
-            if let Some(damaged) = bugs::with_foreign_delta(&batch, unchecked) {
+            if let Some(damaged) = bugs::with_inexact_delta(&batch, unchecked) {
                 batch = damaged;
-                self.queues.ledger().summary.foreign_deltas += 1;
+                self.queues.ledger().summary.inexact_deltas += 1;
             }
         }
         self.queues.ledger().summary.batches += u64::from(batch.len() > 1);

@@ -17,7 +17,7 @@ fn no_job_is_lost_or_delivered_twice_and_replicas_agree() {
         sum(|it| it.conflicts),
         sum(|it| it.shared_commits),
         sum(|it| it.batches),
-        sum(|it| it.foreign_deltas),
+        sum(|it| it.inexact_deltas),
         sum(|it| it.reserving_rounds),
         sum(|it| it.moves_across),
         sum(|it| it.comparisons),

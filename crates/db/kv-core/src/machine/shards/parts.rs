@@ -124,7 +124,7 @@ impl<T: Table> Participant<'_, T> {
         if lock.is_some_and(|lock| shards.has_key_lock(&lock.slots, b"")) {
             return Ok(Reply::Error(ReplyError::Held));
         }
-        let holds = self.machine.execution(self.table).all_hold(part)?;
+        let holds = self.machine.execution(self.table).vote(part)?;
         Ok(Reply::Integer(i64::from(holds)))
     }
 

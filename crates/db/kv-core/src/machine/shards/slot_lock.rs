@@ -326,6 +326,10 @@ impl<T: Table> Table for Scoped<'_, T> {
         self.table.reply_pins()
     }
 
+    fn report_divergence(&self, key: &[u8]) {
+        self.table.report_divergence(key);
+    }
+
     fn id_salt(&self) -> u64 {
         self.table.id_salt()
     }

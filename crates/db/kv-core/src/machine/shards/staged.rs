@@ -160,7 +160,7 @@ impl<T: Table> StagedPart<'_, T> {
                 self.table.put(self.table.key(&key), meta, &[PIECE_HEADER, piece].concat())?;
             }
         }
-        let holds = self.machine.execution(self.table).all_hold(chunk)?;
+        let holds = self.machine.execution(self.table).vote(chunk)?;
         Ok(Reply::Integer(holds.into()))
     }
 

@@ -50,8 +50,8 @@ pub enum OptimisticCommand<'a> {
         parts: Vec<(u64, &'a [u8])>,
     },
     /// As `Store`, for a key's existing record and pages, each given as a [delta](crate::delta).
-    /// A transaction fails as if by a comparison unless all its deltas fit. Needs feature level 12.
-    /// Internal.
+    /// Reply: `Ok`, or `Nil` if a delta cannot be applied here and all values stay as they are. The
+    /// key gets its new version in either case. Needs feature level 12. Internal.
     #[doc(hidden)]
     Edit {
         key: &'a [u8],
