@@ -142,6 +142,20 @@ impl History {
     ) -> Result<UnresolvedPiece, HistoryGone> {
         self.revisions.lock().unresolved_since(from, bytes_max)
     }
+
+    /// See [`kv_core::History::across_flushes_since`]. Internal.
+    ///
+    /// # Errors
+    ///
+    /// When some of the revisions are no longer retained.
+    #[doc(hidden)]
+    pub fn across_flushes_since(
+        &self,
+        from: LogIndex,
+        bytes_max: usize,
+    ) -> Result<UnresolvedPiece, HistoryGone> {
+        self.revisions.lock().across_flushes_since(from, bytes_max)
+    }
 }
 
 impl fmt::Debug for History {

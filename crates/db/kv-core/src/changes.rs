@@ -95,6 +95,8 @@ pub struct Recording {
     is_unsure: bool,
     /// More changed than can be reported: see [`Effect::Reset`].
     is_lost: bool,
+    /// The keys of some slots were flushed. A watch cannot be told that, so it is a reset too.
+    is_flushed: bool,
 }
 
 /// Once the changes of one entry exceed this, further values are left out and watches are reset. A
@@ -232,6 +234,10 @@ impl Recording {
     /// before and after it: a restore shows no changes, and ends with [`Effect::Reset`].
     pub fn finish(&mut self, index: LogIndex, restoring: (bool, bool)) -> Effects {
         let served = core::mem::take(&mut self.slot_changes);
+        let is_only_flush = self.is_flushed && !self.is_lost && restoring == (false, false);
+        if is_only_flush {
+            self.push(Change::Cleared);
+        }
         let shown = Some(self.take_unresolved()).filter(|_| restoring == (false, false));
         let (changes, deferred) = shown.unwrap_or_default();
         Effects {
@@ -241,6 +247,7 @@ impl Recording {
             grants: self.take_passed(),
             served,
             is_reset: self.take_lost() || restoring == (true, false),
+            is_only_flush,
         }
     }
 
@@ -328,7 +335,7 @@ impl Recording {
 
     /// Whether more has changed since the last call than was reported.
     pub fn take_lost(&mut self) -> bool {
-        core::mem::take(&mut self.is_lost)
+        core::mem::take(&mut self.is_lost) | core::mem::take(&mut self.is_flushed)
     }
 
     /// Starts recording the written keys of some slots; an empty set stops it.

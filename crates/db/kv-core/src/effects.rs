@@ -58,6 +58,8 @@ pub struct Effects {
     pub(crate) grants: Vec<Passed>,
     pub(crate) served: Vec<(SlotSet, Option<Change<'static>>)>,
     pub(crate) is_reset: bool,
+    /// A flush of some slots is the only cause of the reset, and `changes` end with a clear.
+    pub(crate) is_only_flush: bool,
 }
 
 impl Effects {

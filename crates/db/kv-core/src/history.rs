@@ -123,6 +123,8 @@ pub struct History {
     bytes_max: u64,
     /// The first revision that is fully retained.
     first: LogIndex,
+    /// The revision after the last flush of only some slots, which no watch can pass.
+    after_flush: LogIndex,
     /// The last applied revision.
     through: LogIndex,
     /// The revisions before `revisions`, which is then not empty.
@@ -141,6 +143,7 @@ impl History {
         Self {
             bytes_max: bytes_max.get(),
             first: applied.next(),
+            after_flush: LogIndex::ZERO,
             through: applied,
             blocks: VecDeque::new(),
             revisions: VecDeque::new(),
@@ -169,11 +172,12 @@ impl History {
 
     /// Retains the changes of an entry.
     pub fn record(&mut self, effects: &Effects) {
-        if effects.is_reset {
-            self.begin_again(effects.index);
-        } else {
-            self.retain(effects.index, effects.changes.clone(), &effects.deferred);
+        if effects.is_only_flush {
+            self.after_flush = effects.index.next();
+        } else if effects.is_reset {
+            return self.begin_again(effects.index);
         }
+        self.retain(effects.index, effects.changes.clone(), &effects.deferred);
     }
 
     /// Retains the changes of an entry, given whether a backup was being restored before and after
@@ -188,7 +192,7 @@ impl History {
 
     /// Restarts the history, because the state was replaced by one whose last entry is `applied`.
     pub fn begin_again(&mut self, applied: LogIndex) {
-        self.first = applied.next();
+        (self.first, self.after_flush) = (applied.next(), LogIndex::ZERO);
         self.through = applied;
         (self.blocks, self.revisions) = Default::default();
         self.chains.clear();
@@ -216,6 +220,25 @@ impl History {
     ///
     /// When some of the revisions are no longer kept.
     pub fn unresolved_since(
+        &self,
+        from: LogIndex,
+        bytes_max: usize,
+    ) -> Result<UnresolvedPiece, HistoryGone> {
+        if from < self.after_flush {
+            return Err(HistoryGone { first: self.first.max(self.after_flush) });
+        }
+        self.across_flushes_since(from, bytes_max)
+    }
+
+    /// As [`Self::unresolved_since`], but a flush of only some slots is a
+    /// [`crate::Change::Cleared`] instead of a gap. That suits keyspace events and caches, whereas
+    /// a watch would take it for the removal of all keys. Internal.
+    ///
+    /// # Errors
+    ///
+    /// When some of the revisions are no longer kept.
+    #[doc(hidden)]
+    pub fn across_flushes_since(
         &self,
         from: LogIndex,
         bytes_max: usize,

@@ -5,7 +5,7 @@ use stdx::LogIndex;
 
 /// Tells whether a reset of a group's history took changes from a reader. Internal.
 ///
-/// Each flush of a sharded cluster is a reset, but a reader that had caught up has lost nothing.
+/// A reader that had caught up loses nothing by a reset.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Resets {
     applied: LogIndex,

@@ -203,7 +203,7 @@ impl<T: Table> Table for Recorded<'_, T> {
     fn remove_slots(&mut self, slots: &SlotSet, count_max: usize) -> Result<usize, Self::Error> {
         self.changes.touch_all(slots);
         let served = self.changes.served.as_ref();
-        self.changes.is_lost |= served.is_none_or(|served| !served.is_disjoint(slots));
+        self.changes.is_flushed |= served.is_none_or(|served| !served.is_disjoint(slots));
         let late = &mut self.changes.late;
         late.retain(|key, _| !slots.contains(hash_slot(key)));
         self.table.remove_slots(slots, count_max)
@@ -218,7 +218,7 @@ impl<T: Table> Table for Recorded<'_, T> {
             self.changes.push(Change::Cleared);
         } else if has_keys {
             // Other groups still have their keys, so report a gap instead of a clear.
-            self.changes.is_lost = true;
+            self.changes.is_flushed = true;
         }
         Ok(())
     }
@@ -247,6 +247,10 @@ impl<T: Table> Table for Recorded<'_, T> {
     #[inline]
     fn reply_pins(&self) -> Option<&dyn ReplyPins> {
         self.table.reply_pins()
+    }
+
+    fn report_divergence(&self, key: &[u8]) {
+        self.table.report_divergence(key);
     }
 
     fn id_salt(&self) -> u64 {

@@ -205,7 +205,10 @@ impl ReplicaHandle {
         subject: Subject,
     ) -> Result<Piece, HistoryGone> {
         let history = self.replica.engine.history();
-        let piece = history.unresolved_since(from, bytes_max)?;
+        let piece = match subject {
+            Subject::Prefix(_) => history.unresolved_since(from, bytes_max)?,
+            Subject::Keys => history.across_flushes_since(from, bytes_max)?,
+        };
         resolve(piece, subject, &self.replica.blocking_permits.history_reads).await
     }
 }

@@ -109,6 +109,27 @@ async fn writes_that_follow_a_flush_of_several_groups_fire_their_events() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_that_are_committed_with_a_flush_of_several_groups_fire_their_events() {
+    let site = Site::sharded().await;
+    crate::staging::enabled(&site.cluster).await;
+    let [a, b, c] = site.key_per_group().await;
+    let mut writer = site.connect(n(2)).await;
+    writer.retry("CONFIG SET notify-keyspace-events E$").await;
+    let mut subscribers = [subscribe(&site, n(1)).await, subscribe(&site, n(2)).await];
+    let script = "redis.call('mset',KEYS[1],1,KEYS[3],1);redis.call('flushall');\
+                  redis.call('set',KEYS[2],1)";
+    for _ in 0..3 {
+        assert_eq!(writer.call(&format!("EVAL {script} 3 {a} {b} {c}")).await, "nil");
+        writer.send(&format!("MULTI\nSET {{{c}}}2 v\nFLUSHALL\nEXEC")).await;
+        writer.expect(&["OK", "QUEUED", "QUEUED", "[OK OK]"]).await;
+        for subscriber in &mut subscribers {
+            let keys = [&a, &b, &c, &format!("{{{c}}}2")];
+            hear(subscriber, &keys.map(|key| ("set", &**key))).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_fire_once_across_a_failover_a_restart_and_a_new_group() {
     let mut site = Site::of(3).await;
     let [leader, other, last] = site.roles().await;

@@ -203,18 +203,3 @@ async fn a_lost_group_disconnects_only_the_clients_that_wait_for_it() {
     assert_eq!(served.next().await, format!("[{kept} job]"));
     assert_eq!(subscriber.next().await, "[message news hello]");
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flush_that_takes_an_event_with_it_disconnects_the_subscriber() {
-    let site = Site::sharded().await;
-    let [key, ..] = site.key_per_group().await;
-    let mut writer = waiting(&site, n(2), &["CONFIG SET notify-keyspace-events E$"]).await;
-    let mut events = waiting(&site, n(1), &["SUBSCRIBE __keyevent@0__:set"]).await;
-    let commits = async || {
-        writer.send(&format!("MULTI\nSET {key} v\nFLUSHALL")).await;
-        writer.expect(&["OK", "QUEUED", "QUEUED"]).await;
-        writer.call("KONTIKI.ONCE flush EXEC").await == "[OK OK]"
-    };
-    testkit::clock::eventually(testkit::DEADLINE, "the commit", commits).await;
-    assert_eq!(events.try_next().await, None);
-}
