@@ -30,6 +30,7 @@ mod endpoint;
 mod error;
 mod keys;
 mod live;
+mod migration;
 mod notifications;
 mod plan;
 mod release;

@@ -20,6 +20,7 @@ use crate::deadlines::{Holds, now_ms};
 use crate::dump::Dump;
 use crate::error::{Error, Result};
 use crate::keys::Keys;
+use crate::migration::is_migration;
 use crate::plan::Plan;
 use crate::replica::{RECEIVED, Replica};
 use crate::report::Report;
@@ -30,9 +31,6 @@ use crate::translate::Translator;
 
 /// A transaction of the source stays in one plan up to this multiple of a plan's usual size.
 const TRANSACTION_FACTOR: usize = 16;
-
-/// The commands with which a slot migration appears in the stream of a shard.
-const MIGRATION: [&str; 4] = ["CLUSTER", "RESTORE-ASKING", "SFLUSH", "TRIMSLOTS"];
 
 /// The target, and what is known about the writes that it has had.
 pub(crate) struct Replay {
@@ -117,7 +115,7 @@ pub(crate) async fn follow(
         outcome = when_idle(replay, stop) => outcome,
     };
     drop(runs);
-    // Valkey's `CLUSTER SETSLOT` fails unless all replicas acknowledge it, and leaves its slot open.
+    // The streams are no longer applied, so the source must not wait for that.
     for stream in streams.iter().filter(|it| outcome.is_err() && it.shard.slots.is_some()) {
         stream.acknowledged.send_replace(RECEIVED);
     }
@@ -139,7 +137,7 @@ impl Stream {
         report: &Report,
     ) -> Result<(Self, Dump)> {
         let (mut file, spool) = (temporary_file(spool_dir)?, Arc::new(Spool::new(spool_dir)?));
-        let replica = Replica::start(&shard.endpoint, &mut file, report).await?;
+        let replica = Replica::start(shard, &mut file, report).await?;
         let (offset, acknowledged, mut receiver) =
             (replica.offset, watch::Sender::new(0), JoinSet::new());
         receiver.spawn(replica.run(Arc::clone(&spool), acknowledged.subscribe()));
@@ -279,7 +277,7 @@ impl Stream {
             Ok(Some(Value::Array(words))) if !words.is_empty() => {
                 self.decoded = self.input_end - self.input.len() as u64;
                 let request = Request(words.iter().map(string).collect());
-                if self.shard.slots.is_some() && request.has(0, &MIGRATION) {
+                if self.shard.slots.is_some() && is_migration(&request) {
                     return Err(resharded());
                 }
                 self.is_asked = request.0[0].eq_ignore_ascii_case(b"REPLCONF");

@@ -10,17 +10,19 @@ use bytes::Buf as _;
 use tokio::sync::watch;
 
 use crate::client::Backoff;
+use crate::cluster::Shard;
 use crate::connection::Connection;
 use crate::endpoint::Endpoint;
 use crate::error::{Error, Result};
+use crate::migration::MigrationDetector;
 use crate::report::{Report, Stage};
 use crate::request::{Request, info};
 use crate::spool::{Spool, Successor, disk_error};
 
-/// The source drops a replica that stays silent.
 /// In place of an applied offset: everything is acknowledged as soon as it is received.
 pub(crate) const RECEIVED: u64 = u64::MAX;
 
+/// The source drops a replica that stays silent.
 const ACK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An idle source sends a `PING` every ten seconds by default. This is its own `repl-timeout`.
@@ -35,15 +37,15 @@ pub(crate) struct Replica {
     /// The replication id and the offset of the last byte received.
     id: String,
     pub(crate) offset: u64,
+    /// Present if the source has several shards.
+    detector: Option<MigrationDetector>,
 }
 
 impl Replica {
     /// Requests a full synchronization, and writes the dump to a file.
-    pub(crate) async fn start(
-        endpoint: &Endpoint,
-        file: &mut File,
-        report: &Report,
-    ) -> Result<Self> {
+    pub(crate) async fn start(shard: &Shard, file: &mut File, report: &Report) -> Result<Self> {
+        let (endpoint, detector) =
+            (&shard.endpoint, shard.slots.is_some().then(MigrationDetector::new));
         let mut connection = Connection::open(endpoint, &endpoint.address(0)).await?;
         let line = handshake(&mut connection, "?", "-1").await;
         let line = line.map_err(|it| if it.is_transient() { it } else { it.forbidden() })?;
@@ -55,7 +57,14 @@ impl Replica {
         endpoint.shared.lock().run_id.clone_from(&connection.run_id);
         report.begin(Stage::Receiving);
         receive_dump(&mut connection, file, report).await?;
-        Ok(Self { endpoint: endpoint.clone(), connection, report: report.clone(), id, offset })
+        Ok(Self {
+            endpoint: endpoint.clone(),
+            connection,
+            report: report.clone(),
+            id,
+            offset,
+            detector,
+        })
     }
 
     /// Spools the stream, reconnecting as long as the source can continue it. The acknowledged
@@ -90,18 +99,16 @@ impl Replica {
     ) -> Result<Infallible> {
         let (mut ticks, mut received_at) = (tokio::time::interval(ACK_INTERVAL), Instant::now());
         loop {
-            let input = &mut self.connection.input;
-            if !input.is_empty() {
-                self.offset += input.len() as u64;
-                self.report.progress().received += input.len() as u64;
-                spool.append(input)?;
-                input.clear();
+            if self.spool_input(spool)? {
                 received_at = Instant::now();
             }
             tokio::select! {
                 received = self.connection.receive() => {
                     received?;
-                    if *applied.borrow() != RECEIVED {
+                    if self.spool_input(spool)? {
+                        received_at = Instant::now();
+                    }
+                    if self.acknowledged_max(*applied.borrow()) != RECEIVED {
                         continue;
                     }
                 }
@@ -112,10 +119,35 @@ impl Replica {
             if received_at.elapsed() > SILENCE_MAX.max(self.endpoint.timeout) {
                 return Err(self.connection.peer.transient("it stopped responding"));
             }
-            let received = self.offset + self.connection.input.len() as u64;
-            let request =
-                Request::of("REPLCONF ACK").number(received.min(*applied.borrow_and_update()));
-            self.connection.send(&request).await?;
+            let offset = self.offset.min(self.acknowledged_max(*applied.borrow_and_update()));
+            self.connection.send(&Request::of("REPLCONF ACK").number(offset)).await?;
+        }
+    }
+
+    /// Moves the received bytes to the spool. Returns false if there are none.
+    fn spool_input(&mut self, spool: &Spool) -> Result<bool> {
+        let input = &mut self.connection.input;
+        if input.is_empty() {
+            return Ok(false);
+        }
+        self.offset += input.len() as u64;
+        self.report.progress().received += input.len() as u64;
+        spool.append(input)?;
+        if let Some(detector) = &mut self.detector {
+            detector.feed(input);
+        }
+        input.clear();
+        Ok(true)
+    }
+
+    /// Valkey's `CLUSTER SETSLOT` fails, and leaves its slot open, unless all replicas acknowledge
+    /// it within two seconds. The import will end at that command, so nothing is withheld from then
+    /// on.
+    fn acknowledged_max(&self, applied: u64) -> u64 {
+        if self.detector.as_ref().is_some_and(MigrationDetector::has_ended) {
+            RECEIVED
+        } else {
+            applied
         }
     }
 
@@ -144,6 +176,10 @@ impl Replica {
         // A source that was promoted meanwhile has a new id.
         if let Some(id) = id.strip_prefix(' ') {
             id.clone_into(&mut self.id);
+        }
+        // A promoted replica may lack the end of the old stream.
+        if let Some(detector) = self.detector.as_mut().filter(|_| offset < self.offset) {
+            *detector = MigrationDetector::new();
         }
         (self.connection, self.offset) = (connection, offset);
         Ok(())

@@ -309,6 +309,21 @@ fn a_resharding_is_refused_by_name() {
 }
 
 #[test]
+fn a_resharding_does_not_fail_at_the_source_while_the_dumps_are_outstanding() {
+    // Only Valkey waits for its replicas.
+    let Some(mut source) = peers::valkey().and_then(|_| Sharded::start("")) else { return };
+    source.clients[2].run("CONFIG SET repl-diskless-sync yes repl-diskless-sync-delay 600");
+    let mut import = source.import("", "--timeout 600s");
+    eventually("the importer has the first dump", || {
+        source.clients[0].get::<String>("INFO replication").matches("state=online").count() == 2
+    });
+    let id: String = source.clients[2].get("CLUSTER MYID");
+    source.clients[0].run(&format!("CLUSTER SETSLOT 0 MIGRATING {id} TIMEOUT 30000"));
+    source.clients[2].run("CONFIG SET repl-diskless-sync-delay 0");
+    import.ends(2, &["resharded"]);
+}
+
+#[test]
 fn a_source_that_forbids_psync_is_scanned_and_its_lost_notifications_are_repaired() {
     let options = "--rename-command psync p --rename-command sync s --notify-keyspace-events EA";
     let Some(redis) = server(options) else { return };
