@@ -44,7 +44,8 @@ pub trait Cluster {
     /// Whether a staged transaction may hold locks.
     fn is_staging(&self) -> bool;
 
-    /// Locks a job's declared and contended keys. `None` if that fails.
+    /// Locks a job's declared and contended keys, or the whole keyspace if it has listed keys.
+    /// `None` if that fails.
     fn lock(&self, job: &Self::Job) -> impl Future<Output = Option<Self::Locks>>;
 
     /// Ends locks without a commit.

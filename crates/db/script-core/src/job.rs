@@ -64,12 +64,12 @@ pub type Attempt<J, E> = (J, Result<<J as Job>::Outcome, Stop<E>>);
 pub struct JobState {
     /// What the schedule knows of it.
     pub needs: Needs,
-    /// It has run a listing, which would wait for its own locks.
+    /// It has run a listing, so after a conflict it locks the whole keyspace.
     pub lists: bool,
     pub(crate) contended: Vec<Bytes>,
     /// Those of its conflicts in which one of its keys had expired, or a part of one.
     pub(crate) expiry_conflicts: u32,
-    /// Its conflicts since an attempt took too long for a reservation. With any, it locks its keys.
+    /// Its conflicts since an attempt needed more than a reservation. With any, it takes locks.
     pub(crate) long_conflicts: u32,
     /// The time of its first conflict.
     pub(crate) retried_since: Option<Instant>,

@@ -8,6 +8,7 @@ use stdx::Instant;
 
 use crate::cluster::Cluster;
 use crate::job::{Attempt, Job, JobState, KEYS_MAX, Stop};
+use crate::round::RESERVED_MAX;
 use crate::schedule::hash_key;
 
 /// A job with more conflicts takes turns with the others, instead of going first.
@@ -91,8 +92,10 @@ pub fn finish<C: Cluster>(
 /// Whether a job should lock its keys after a conflict, instead of reserving them.
 fn needs_locks<C: Cluster>(cluster: &C, job: &C::Job) -> bool {
     let state = job.state();
-    let is_long = cluster.staging_limits().is_some_and(|it| state.took >= it.optimistic_time_max);
-    (is_long || state.long_conflicts > 0) && !state.lists && job.with_tokens().is_none()
+    let Some(limits) = cluster.staging_limits() else { return false };
+    let exceeds_reservation =
+        state.took >= limits.optimistic_time_max || state.contended.len() > RESERVED_MAX.0;
+    (exceeds_reservation || state.lists || state.long_conflicts > 0) && job.with_tokens().is_none()
 }
 
 /// Makes a job claim the keys that it has used. Returns true if any of them is new.

@@ -21,7 +21,7 @@ pub const TIME_SLICE: Duration = Duration::from_millis(20);
 const ROUND_BYTES_AIM: usize = 256 << 10;
 
 /// The keys that one round reserves, and their bytes: as many as a commit can use.
-const RESERVED_MAX: (usize, usize) = (BATCH_COMMANDS_MAX, BATCH_BYTES_MAX / 2);
+pub(crate) const RESERVED_MAX: (usize, usize) = (BATCH_COMMANDS_MAX, BATCH_BYTES_MAX / 2);
 
 /// The time for which keys are reserved, besides twice the time that their jobs took.
 const RESERVATION_MARGIN: Duration = Duration::from_secs(1);

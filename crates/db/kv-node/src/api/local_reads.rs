@@ -35,6 +35,20 @@ impl LocalReads {
         self.holder.is_some()
     }
 
+    /// Whether those cover the whole keyspace. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_keyspace_lock(&self) -> bool {
+        self.holder.as_ref().is_some_and(LockHolder::has_keyspace)
+    }
+
+    /// Answers a count or `KEYS` under that lock. `None` if a group fails, or has lost the lock.
+    /// Internal.
+    #[doc(hidden)]
+    pub async fn list(&self, database: &Database, read: &Command<'_>) -> Option<Reply> {
+        self.holder.as_ref()?.list(&database.router, read).await
+    }
+
     /// Answers a read-only command from the replica of its first key's group. Returns `None` if
     /// there is none here. The reply is an error if that group does not serve all the keys now.
     ///

@@ -100,14 +100,20 @@ impl<'a> Staging<'a> {
         self.0.home.node().large_operations.admit_growing().await
     }
 
-    /// Locks the keys of a script, after [`Self::admit_overlay`]. `None` if that fails.
+    /// Locks the keys of a script, or else the whole keyspace, after [`Self::admit_overlay`].
+    /// `None` if that fails.
     #[must_use]
-    pub fn lock<'k>(self, keys: &'k [&'k [u8]]) -> Boxed<'k, Option<ScriptLocks<'a>>>
+    pub fn lock<'k>(self, keys: Option<&'k [&'k [u8]]>) -> Boxed<'k, Option<ScriptLocks<'a>>>
     where
         'a: 'k,
     {
         Box::pin(async move {
-            let taking = Box::pin(async { Ok(KeyLocks::take(&self.0.router, keys).await) });
+            let taking = Box::pin(async {
+                Ok(match keys {
+                    Some(keys) => KeyLocks::take(&self.0.router, keys).await,
+                    None => KeyLocks::take_keyspace(&self.0.router).await,
+                })
+            });
             let locks = until_stopped(self.0, taking).await.ok()??;
             let ((groups, renewal), alive) = (locks.renewal(), watch::Sender::new(()));
             for group in groups {

@@ -65,7 +65,7 @@ impl<'a> Cluster for NodeCluster<'a> {
         keys.retain(|key| kv_commands::arguments::is_key(key));
         let keys: Vec<_> = keys.iter().chain(job.state.contended()).map(|key| &key[..]).collect();
         let memory = Some(staging.admit_overlay().await);
-        let keys = staging.lock(&keys).await?;
+        let keys = staging.lock((!job.state.lists).then_some(&keys[..])).await?;
         Some(Locks { keys, memory })
     }
 

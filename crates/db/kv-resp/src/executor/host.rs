@@ -14,12 +14,13 @@ use kv_commands::{
 };
 use kv_core::eviction::Pressure;
 use kv_core::overlay::{Interrupt, OVERLAY_BYTES_MAX, Overlay, Source};
-use kv_core::{Batch, Reply, ReplyError, SlotSet};
+use kv_core::{Batch, Operand, Reply, ReplyError, SlotSet, TransactionReply};
 use kv_node::api::diagnosis::Flush;
 use kv_node::api::push::{Cluster, Kind, Message};
 use kv_node::api::{Feature, Freshness, LocalReads, Staging, WorkingMemory};
 use kv_script::Abort;
 use resp::{Decoder, Encoder, Request, encode_request};
+use script_core::Listings;
 use tokio::runtime::Runtime;
 
 use super::listing::add_writes;
@@ -96,6 +97,26 @@ impl Node {
         match answer.map_err(CommandError::storage)?.flatten() {
             Some(Reply::Error(_)) | None => self.read_all(command, name),
             Some(reply) => Ok(reply),
+        }
+    }
+
+    /// The same under this job's lock of the keyspace, which only a scan passes by itself.
+    fn read_listing_locked(
+        &mut self,
+        command: &kv_core::Command<'_>,
+        name: &str,
+    ) -> Result<Reply, Stop> {
+        match command {
+            kv_core::Command::Scan { .. } => self.read_listing(command, name),
+            kv_core::Command::Transaction(looks) => {
+                let replies = looks.then.iter().map(|look| self.read(look)).collect::<Option<_>>();
+                let replies = replies.ok_or_else(|| self.stop(Interrupt::Unavailable))?;
+                Ok(Reply::Transaction(Box::new(TransactionReply { succeeded: true, replies })))
+            }
+            _ => {
+                let listing = self.reads.list(self.frontend.handle.database(), command);
+                self.runtime.block_on(listing).ok_or(Stop::Conflict)
+            }
         }
     }
 
@@ -240,6 +261,8 @@ pub(super) struct Host {
     returned_bytes: usize,
     /// The running job has begun a listing.
     pub(super) has_listed: bool,
+    /// Those of the running script or transaction.
+    pub(super) listings: Listings,
     caller: Option<Caller>,
     /// The selected database. A script's `SELECT` does not change its caller's.
     database: u8,
@@ -266,6 +289,7 @@ impl Host {
             memory: None,
             returned_bytes: 0,
             has_listed: false,
+            listings: Listings::default(),
             caller: None,
             database: 0,
             messages: Vec::new(),
@@ -301,6 +325,7 @@ impl Host {
 
     pub(super) fn execute(&mut self, command: &kv_core::Command<'_>) -> Result<Reply, Stop> {
         let node = self.node.as_mut().expect(IN_A_ROUND);
+        self.listings.note_other_command();
         let reply = self.overlay.execute(&mut TimedSource(node, &mut self.timer), command);
         let string_bytes = reply.as_ref().ok().and_then(large_string::length).unwrap_or(0);
         let bytes = self.overlay.memory_bytes() + self.returned_bytes + string_bytes;
@@ -310,6 +335,24 @@ impl Host {
             self.memory.get_or_insert_with(admit).grow_to(bytes);
         }
         reply.map_err(|interrupt| node.stop(interrupt))
+    }
+
+    /// As [`Self::execute`], for a command that may be a transaction which watches missing keys.
+    /// Only their groups know whether those have existed in between.
+    pub(super) fn execute_watched(
+        &mut self,
+        command: &mut kv_core::Command<'_>,
+    ) -> Result<Reply, Stop> {
+        if let kv_core::Command::Transaction(transaction) = command {
+            let compares = transaction.compares.iter_mut();
+            for compare in compares.filter(|it| matches!(it.with, Operand::Missing(_))) {
+                if !self.is_unchanged(compare.key, compare.with)? {
+                    // No key has this version.
+                    compare.with = Operand::Version(u64::MAX);
+                }
+            }
+        }
+        self.execute(command)
     }
 
     /// Runs the reads of one request. It may name a key many times, so each reply counts.
@@ -331,12 +374,9 @@ impl Host {
         Ok(replies)
     }
 
-    pub(super) fn is_unchanged(
-        &mut self,
-        key: &[u8],
-        state: kv_core::Operand<'_>,
-    ) -> Result<bool, Stop> {
+    pub(super) fn is_unchanged(&mut self, key: &[u8], state: Operand<'_>) -> Result<bool, Stop> {
         let node = self.node.as_mut().expect(IN_A_ROUND);
+        self.listings.note_other_command();
         let holds = self.overlay.is_unchanged(node, key, state);
         holds.map_err(|interrupt| node.stop(interrupt))
     }
@@ -449,27 +489,47 @@ impl Host {
         Ok(Ok(()))
     }
 
-    /// Lists the committed keys, with the overlay's changes. The commit does not validate this.
+    /// Ends the listings of a script or transaction, which is in the unit of this number.
+    pub(super) fn validate_listings(&mut self, unit: usize) -> Result<(), Stop> {
+        let listings = core::mem::take(&mut self.listings);
+        listings.validate(&self.overlay, unit, |read| self.node().read_listing(read, "eval"))
+    }
+
+    /// Lists the committed keys, with the overlay's changes: see [`Listings`].
     ///
     /// A group that cannot answer stops the work: its error says that nothing was executed.
     fn list(&mut self, listing: Listing, name: &str, out: &mut Encoder<'_>) -> Ran {
         self.has_listed = true;
-        if self.node().reads.has_locks() {
-            // The listing would wait for them. The next attempt takes none.
+        let Node { reads, frontend, .. } = self.node();
+        let (frontend, is_locked) = (Arc::clone(frontend), reads.has_keyspace_lock());
+        if is_locked {
+            // The commit checks that the lock still holds, but only if it has a key to compare.
+            self.execute(&kv_core::Command::Look { key: b"any key", with_value: false })?;
+        } else if reads.has_locks() {
+            // The listing would wait for them. The next attempt locks the keyspace.
             return Err(Stop::Conflict);
+        } else if frontend.handle.database().supports(Feature::Level11) {
+            self.listings.begin();
         }
         self.overlay.depend_on_writes();
         let changes = self.overlay.changes_of(self.database);
         let listing = listing.in_database(changes.origin);
         let mut walk = listing.walk(SlotSet::all(), Method::Any, random::number());
-        let permissions = self.node().frontend.handle.admission().permissions();
-        let is_visible = permissions.listable(self.caller().user.as_deref(), name);
+        let (permissions, user) =
+            (frontend.handle.admission().permissions(), self.caller().user.clone());
+        let is_visible = permissions.listable(user.as_deref(), name);
+        let node = self.node.as_mut().expect(IN_A_ROUND);
         loop {
             let Some(read) = walk.next_read() else {
                 walk.write(out);
                 return Ok(Ok(()));
             };
-            let mut reply = self.node().read_listing(&read, name)?;
+            let mut reply = match is_locked {
+                true => node.read_listing_locked(&read, name)?,
+                false => {
+                    node.read_listing(&read, name).inspect(|it| self.listings.record(&read, it))?
+                }
+            };
             add_writes(&changes, &walk, &read, &mut reply);
             drop(read);
             if let Err(error) = walk.feed(&reply, &is_visible) {

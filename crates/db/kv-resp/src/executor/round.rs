@@ -14,7 +14,7 @@ use kv_core::overlay::Overlay;
 use kv_node::api::push::Message;
 use kv_node::api::{Database, Feature, Freshness, ReplyBatch, Staging};
 use resp::{Decoder, Encoder, Request};
-use script_core::{Answer, Cluster as _, Needs, Retries, Round, Tokens, distinct_keys};
+use script_core::{Answer, Cluster as _, Listings, Needs, Retries, Round, Tokens, distinct_keys};
 
 use super::cluster::{Locks, NodeCluster};
 use super::declared::{for_each_key, for_each_request};
@@ -260,22 +260,26 @@ impl Rounds {
 
     /// Runs a job as one unit. If it fails, it leaves no trace in the overlay.
     fn run(&mut self, frontend: &Frontend, job: &mut Job) -> Result<Outcome, Stop> {
-        self.host.borrow_mut().overlay.begin_unit();
+        let unit = self.host.borrow_mut().overlay.begin_unit();
         let mut outcome = Outcome::default();
         let result = match &job.work {
-            Work::Pipeline(caller, requests) => {
-                self.pipeline(frontend, caller, (requests, job.state.scripts_max()), &mut outcome)
-            }
-            Work::Transaction(caller, requests, watched) => {
-                self.transaction(frontend, caller, (requests, watched), &mut outcome)
-            }
+            Work::Pipeline(caller, requests) => self.pipeline(
+                frontend,
+                (caller, unit),
+                (requests, job.state.scripts_max()),
+                &mut outcome,
+            ),
+            Work::Transaction(caller, requests, watched) => self
+                .transaction(frontend, caller, (requests, watched), &mut outcome)
+                .and_then(|()| self.host.borrow_mut().validate_listings(unit)),
             Work::Commands(batch) => batch.each().try_for_each(|(mut command, _)| {
-                let reply = self.host.borrow_mut().execute(command.unwrapped())?;
+                let reply = self.host.borrow_mut().execute_watched(command.unwrapped())?;
                 outcome.replies.push(reply);
                 Ok(())
             }),
         };
         let mut host = self.host.borrow_mut();
+        host.listings = Listings::default();
         job.state.lists |= core::mem::take(&mut host.has_listed);
         if let Err(stop) = result {
             job.state.roll_back(&mut host.overlay, &stop);
@@ -297,7 +301,7 @@ impl Rounds {
     fn pipeline(
         &mut self,
         frontend: &Frontend,
-        caller: &Caller,
+        (caller, unit): (&Caller, usize),
         (requests, scripts_max): (&[u8], usize),
         outcome: &mut Outcome,
     ) -> Result<(), Stop> {
@@ -305,7 +309,10 @@ impl Rounds {
         let mut decoder = self.decoder.take().unwrap_or_else(|| Decoder::new(limits::REQUEST));
         for_each_request(frontend, &[requests], &mut decoder, |command, request| {
             self.host.borrow_mut().overlay.save();
-            result = self.request(caller, command, request).map(|reply| {
+            let reply = self.request(caller, command, request);
+            let reply =
+                reply.and_then(|it| self.host.borrow_mut().validate_listings(unit).map(|()| it));
+            result = reply.map(|reply| {
                 bytes += reply.len();
                 outcome.encoded.push(Some(reply));
                 outcome.messages.append(&mut self.host.borrow_mut().messages);

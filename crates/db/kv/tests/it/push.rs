@@ -16,6 +16,7 @@ mod long_commands;
 mod outage;
 mod partitions;
 mod permissions;
+mod phantoms;
 mod pools;
 mod pubsub;
 mod replicas;

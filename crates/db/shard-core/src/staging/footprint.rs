@@ -25,17 +25,24 @@ impl Footprint {
         Self { slots: keys.iter().map(|key| hash_slot(key)).collect(), ..Self::default() }
     }
 
+    /// That of a keyspace-wide command.
+    pub(super) fn of_keyspace() -> Self {
+        Self { slots: SlotSet::all(), is_keyspace_wide: true, ..Self::default() }
+    }
+
     /// All slots of the groups that have some of these.
     pub(super) fn whole_groups(&self, configuration: &Configuration) -> Self {
         let (mut slots, groups) = (SlotSet::default(), configuration.held_by_each());
         groups.values().filter(|it| !it.is_disjoint(&self.slots)).for_each(|it| slots.add(it));
-        Self { slots, ..Self::default() }
+        Self { slots, is_keyspace_wide: self.is_keyspace_wide, ..Self::default() }
     }
 
     /// Whether parts that were opened for these slots can run another transaction.
     pub(super) fn covers(&self, other: &Self) -> bool {
-        let is_plain = other.ties.is_empty() && !other.needs_home && !other.is_keyspace_wide;
-        is_plain && other.slots.is_subset(&self.slots)
+        let is_plain = other.ties.is_empty() && !other.needs_home;
+        is_plain
+            && (self.is_keyspace_wide || !other.is_keyspace_wide)
+            && other.slots.is_subset(&self.slots)
     }
 
     /// `None` if the command cannot be cut into chunks.

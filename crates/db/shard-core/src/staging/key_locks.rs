@@ -1,46 +1,69 @@
 //! Locks for a script that would outlast a reservation: its staged transaction opens before it runs.
 //!
-//! The locks only prevent conflicts. The commit still compares every key, so losing them is safe.
+//! A script that lists keys locks the whole keyspace. If a group drops the locks, the commit fails.
 
 use core::fmt;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kv_core::staging::Tail;
-use kv_core::{Batch, Command, Compare, Reply, ShardRead};
+use kv_core::{Batch, Command, Compare, Reply, ShardRead, SlotSet};
 use stdx::GroupId;
 
 use super::attempt;
 use super::footprint::Footprint;
 use super::session::{Session, Terms};
-use crate::cross_shard::{Coordinator, RETRY, is_moving};
+use crate::cross_shard::{Coordinator, RETRY, is_moving, merge};
+use crate::join::join_all;
 
 /// An open staged transaction that has locked some keys. Internal.
 #[doc(hidden)]
 pub struct KeyLocks<'a, C> {
     session: Session<'a, C>,
     footprint: Footprint,
+    holder: LockHolder,
 }
 
 /// Lets reads pass the [`KeyLocks`] of their own transaction. Internal.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
-pub struct LockHolder(Arc<[u8]>);
+pub struct LockHolder {
+    id: Arc<[u8]>,
+    /// The slots of each group, if the whole keyspace is locked.
+    keyspace: Option<Arc<BTreeMap<GroupId, SlotSet>>>,
+}
 
 impl<'a, C: Coordinator> KeyLocks<'a, C> {
     /// Locks keys; `None` if that fails. The commit may use any other key of their groups.
     pub async fn take(coordinator: &'a C, keys: &[&[u8]]) -> Option<Self> {
-        let (limits, terms) = (coordinator.staging_limits()?, Terms::plain(keys.first()?));
+        Self::acquire(coordinator, keys.first()?, keys, Footprint::of_keys(keys)).await
+    }
+
+    /// Locks all slots; `None` if that fails.
+    pub async fn take_keyspace(coordinator: &'a C) -> Option<Self> {
+        Self::acquire(coordinator, &[], &[], Footprint::of_keyspace()).await
+    }
+
+    /// The slot of `decider` gets the decision.
+    async fn acquire(
+        coordinator: &'a C,
+        decider: &[u8],
+        keys: &[&[u8]],
+        needed: Footprint,
+    ) -> Option<Self> {
+        let (limits, terms) = (coordinator.staging_limits()?, Terms::plain(decider));
         let anchors: Vec<_> = keys.iter().copied().map(Compare::anchor).collect();
-        let (needed, mut backoff, mut attempts) =
-            (Footprint::of_keys(keys), coordinator.patience(), 0);
+        let (mut backoff, mut attempts) = (coordinator.patience(), 0);
         loop {
             let footprint = needed.whole_groups(coordinator.known()?.at(attempts));
             let mut session = Session::new(coordinator, limits, terms, &footprint, attempts)?;
+            let keyspace = needed.is_keyspace_wide.then(|| Arc::new(session.unopened.clone()));
+            let holder = LockHolder { id: session.id[..].into(), keyspace };
             let locked = match session.open().await {
                 Ok(()) => session.compare(&anchors).await,
                 Err(abort) => Err(abort),
             };
-            let Err(abort) = locked else { return Some(Self { session, footprint }) };
+            let Err(abort) = locked else { return Some(Self { session, footprint, holder }) };
             let may_retry = session.abort(abort).await.is_ok_and(|it| is_moving(&it));
             if !may_retry || !coordinator.wait_for_keys(&mut backoff).await {
                 return None;
@@ -52,7 +75,7 @@ impl<'a, C: Coordinator> KeyLocks<'a, C> {
     /// What reads of the locked keys need.
     #[must_use]
     pub fn holder(&self) -> LockHolder {
-        LockHolder(self.session.id[..].into())
+        self.holder.clone()
     }
 
     /// The groups, and the step that each must get within every [`crate::STAGED_IDLE_MAX`].
@@ -87,6 +110,27 @@ impl<C> fmt::Debug for KeyLocks<'_, C> {
 }
 
 impl LockHolder {
+    /// Whether the whole keyspace is locked.
+    #[must_use]
+    pub const fn has_keyspace(&self) -> bool {
+        self.keyspace.is_some()
+    }
+
+    /// Answers a count or `KEYS` under a lock of the keyspace. `None` if a group fails, or has lost
+    /// the lock.
+    pub async fn list<C: Coordinator>(&self, coordinator: &C, read: &Command<'_>) -> Option<Reply> {
+        let mut asked = Vec::new();
+        for (group, slots) in self.keyspace.as_deref()? {
+            let (slots, reads, mut batch) = (slots.clone(), vec![read.clone()], Batch::new());
+            let share = ShardRead { holder: &self.id, slots, reads, validates: None };
+            batch.push(&Command::Read(Box::new(share)));
+            asked.push(coordinator.ask(*group, batch));
+        }
+        let answers = join_all(asked).await.into_iter();
+        let partials = answers.map(|answer| Self::reply(read, answer.ok()?.pop()?));
+        Some(merge(read, partials.collect::<Option<_>>()?))
+    }
+
     /// The request to its key's group for a read of an overlay.
     #[must_use]
     pub fn request<'a>(&'a self, read: &Command<'a>) -> Command<'a> {
@@ -96,7 +140,7 @@ impl LockHolder {
             }
             other => vec![other.clone()],
         };
-        Command::Read(Box::new(ShardRead { holder: &self.0, reads, ..ShardRead::default() }))
+        Command::Read(Box::new(ShardRead { holder: &self.id, reads, ..ShardRead::default() }))
     }
 
     /// The reply to a read, given that to its request. `None` if the group has no such locks.

@@ -106,7 +106,7 @@ pub(super) struct Session<'a, C> {
     placement: (Arc<Known>, usize),
     locks_slots: bool,
     /// The groups that were not asked to open a part yet.
-    unopened: BTreeMap<GroupId, SlotSet>,
+    pub(super) unopened: BTreeMap<GroupId, SlotSet>,
     parts: BTreeMap<GroupId, Upload>,
     scratch: BytesMut,
 }
