@@ -2,12 +2,13 @@
 //!
 //! The work of `SUNION` or `SORT_RO` is not known beforehand. So a command begins under the view,
 //! and is abandoned if it is still reading pages after [`TIME_MAX`]. It then runs again on a
-//! [pin](crate::pin) of its keys.
+//! [pin](crate::pin) of its keys. One that does not name its keys is left to its frontend.
 
 use core::cell::RefCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use kv_core::batch::Rules;
 use kv_core::limits::BATCH_REPLY_BYTES_MAX;
 use kv_core::opcode::{Found, Records};
 use kv_core::{Batch, ClusterTime, Command, Reply, ReplyError, View};
@@ -37,7 +38,7 @@ pub struct ViewTimer {
 }
 
 impl ViewTimer {
-    /// Counts a page that is about to be read. Returns false if the time is over.
+    /// Counts a page or a key that is about to be read. Returns false if the time is over.
     #[inline]
     pub fn admit_page(&mut self) -> bool {
         self.pages += 1;
@@ -83,14 +84,17 @@ struct LongReads {
 impl LongReads {
     /// Runs a collection command, or keeps it for later and returns a placeholder.
     fn run(&mut self, view: &ReadView<'_>, command: &Command<'_>) -> Result<Reply, EngineError> {
-        // A pin has only the keys that its commands name.
-        if command.reads_unnamed_keys() {
+        // A pin has only the keys that its commands name. From feature level 11, the frontend runs
+        // any other command again in its executor.
+        let can_be_pinned = !command.reads_unnamed_keys();
+        if !can_be_pinned && view.machine().rules() < Rules::RecentRemovals {
             return view.call(command);
         }
         let mut records = TimedRecords { view, timer: &mut self.timer };
         match command.read(&mut records).unwrap_or(Ok(Reply::Ok)) {
             Ok(reply) => Ok(reply),
             Err(Stop::Failed(error)) => Err(error),
+            Err(Stop::TimeIsOver) if !can_be_pinned => Ok(Reply::Error(ReplyError::AnswerTooLarge)),
             Err(Stop::TimeIsOver) => {
                 self.commands.push(command);
                 Ok(PLACEHOLDER)
@@ -122,8 +126,8 @@ struct PinnedReads {
 }
 
 impl UnfinishedReads for PinnedReads {
-    /// Runs the commands, and replaces their placeholders. A command whose pin is lost, as by a
-    /// flush, gets [`ReplyError::AnswerTooLarge`], which makes its frontend run it again.
+    /// Runs the commands, and replaces their placeholders. A command whose pin is lost gets
+    /// [`ReplyError::AnswerTooLarge`], which makes its frontend run it again.
     fn finish(&mut self, replies: &mut [Reply]) -> Result<(), EngineError> {
         let mut bytes: usize = replies.iter().map(Reply::payload_bytes).sum();
         let placeholders = placeholders(replies);
@@ -178,6 +182,9 @@ impl Records for TimedRecords<'_, '_> {
     }
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, Stop> {
+        if !self.timer.admit_page() {
+            return Err(Stop::TimeIsOver);
+        }
         View::borrow(self.view, key).map_err(Stop::Failed)
     }
 

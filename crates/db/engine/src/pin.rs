@@ -4,9 +4,9 @@
 //! are numbered, and an image carries the number of the newest pin at its time. So a pin reads the
 //! first image that is not older than itself, and the cost of a write does not grow with the pins.
 //!
-//! The pin of a plain read is lost when its images would take much memory, or when all keys are
-//! flushed: the read can be repeated. A logged command cannot, so its pin is *firm*. Its images go
-//! to a temporary file instead, and a flush or a snapshot first copies all that it still needs.
+//! A flush or a snapshot first copies all that the pins still need. The pin of a plain read is lost
+//! when its images would take much memory, or when that copy would read the disk: the read can be
+//! repeated. A logged command cannot, so its pin is *firm*, and its images go to a temporary file.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -156,8 +156,8 @@ impl Pins {
         }
     }
 
-    /// Copies all records of the firm pins, and drops the others. `evicted` is the disk, if some
-    /// records are only there.
+    /// Copies all pinned records. `evicted` is the disk, if some records are only there; all but
+    /// the firm pins are then dropped.
     pub(crate) fn detach(&mut self, resident: &Slots, evicted: Option<&Disk>) {
         let dir = self.0.lock().spill.dir().to_owned();
         let detached = core::mem::replace(self, Self::new(&dir));
@@ -166,7 +166,8 @@ impl Pins {
         let (names, mut slots) =
             (Vec::from_iter(registry.subjects.keys().cloned()), BTreeSet::new());
         for name in names {
-            if registry.subjects.get(&name).is_none_or(|it| it.firm_pins.is_empty()) {
+            let is_firm = registry.subjects.get(&name).is_some_and(|it| !it.firm_pins.is_empty());
+            if !is_firm && evicted.is_some() {
                 registry.remove(&name);
             } else if let Err(error) = registry.keep_evicted(&name, resident, evicted) {
                 tracing::warn!("a large reply is lost: {error}");

@@ -15,6 +15,7 @@ mod batch;
 mod blocking;
 mod cold;
 mod compat;
+mod copies;
 mod database;
 mod dump;
 mod exec;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use engine::{DeferredReplies, Engine, FjallEngine, Options};
 use kv_core::collections::{Call, Op};
-use kv_core::{Batch, Command, Reply, ReplyError, Transaction};
+use kv_core::{Batch, Command, Reply, Transaction};
 
 use crate::expiry::apply;
 use crate::sweep::batch_of;
@@ -31,7 +31,7 @@ fn begin_long_reads(engine: &Arc<dyn Engine>) -> (DeferredReplies, Vec<Reply>) {
 }
 
 #[test]
-fn a_long_read_sees_no_later_write_and_fails_after_a_flush() {
+fn a_long_read_sees_no_later_write_or_flush() {
     let dir = temporary();
     let engine: Arc<dyn Engine> =
         Arc::new(FjallEngine::open(dir.path(), Options::default()).unwrap());
@@ -43,7 +43,7 @@ fn a_long_read_sees_no_later_write_and_fails_after_a_flush() {
     apply(&*engine, 1, &batch_of(&[call("srem", &removal), call("sadd", "set -1")]));
     assert!(replies.finish().unwrap() == expected);
 
-    let (replies, _) = begin_long_reads(&engine);
+    let (replies, expected) = begin_long_reads(&engine);
     apply(&*engine, 1, &batch_of(&[Command::Clear]));
-    assert_eq!(replies.finish().unwrap().pop(), Some(Reply::Error(ReplyError::AnswerTooLarge)));
+    assert!(replies.finish().unwrap() == expected);
 }

@@ -318,7 +318,7 @@ impl Connection {
                         && (!precedes_write || moved.add(&self.frontend, spec, &request, later))
                     {
                         has_rerun = true;
-                        self.output.stream(Streamed::Read(copy()));
+                        self.output.stream_again(copy(), parts);
                     } else if let Err(error) = result {
                         out.error(error.text());
                     }

@@ -23,7 +23,8 @@ use kv_node::api::shards::Order;
 use kv_node::api::{Database, Feature, Freshness, Pipeline, ReadSet, ReplyStream, Staging};
 use resp::{Request, encode_request};
 
-use super::batch::{may_copy_pages, placement};
+use super::batch::placement;
+use super::copies::Copies;
 use super::long_reads::may_be_long;
 use super::notices::OwnWrites;
 use super::once::KeptTerms;
@@ -34,7 +35,7 @@ use super::watched::Watched;
 use super::{Connection, check, compat};
 use crate::databases::{self, selected_by};
 use crate::error::{CommandError, FromNode as _};
-use crate::executor::{Contender, needs_executor};
+use crate::executor::{Contender, Work, needs_executor};
 use crate::limits;
 use crate::random;
 use crate::session::{Frontend, Session};
@@ -53,7 +54,7 @@ pub(super) struct Plan {
     pub(super) tail: Option<QueueTail>,
     /// The number and the bytes of all commands.
     pub(super) count: usize,
-    bytes: usize,
+    pub(super) bytes: usize,
     pub(super) writes: bool,
     /// It only reads, but runs in the log, which pins its large replies.
     is_logged: bool,
@@ -70,8 +71,9 @@ pub(super) struct Plan {
     database_changes: usize,
     /// It contains a script, so the executor must run all of it.
     has_script: bool,
-    /// It has a `COPY` or `RENAME` whose source may be a large collection.
-    may_copy_pages: bool,
+    pub(super) copies: Copies,
+    /// See [`Copies::include_a_large_one`].
+    has_large_copy: bool,
     /// The number of requests that return stored values.
     pub(super) fetches: usize,
     /// The numbers of the collection writes among those.
@@ -180,20 +182,18 @@ impl Plan {
             && !self.can_be_streamed()
     }
 
-    /// Whether the executor can run it, and does so better: in the log, a scan would delay all
-    /// writes for as long as `KEYS`, and a large copy until it is done. Only the executor asks other
-    /// nodes for accesses.
-    async fn prefers_executor(&self, database: &Database, terms: &KeptTerms) -> bool {
+    /// Whether the executor can run it without tokens, and does so better: in the log, a scan would
+    /// delay all writes for as long as `KEYS`, and a large copy until it is done. Only the executor
+    /// asks other nodes for accesses.
+    fn prefers_executor(&self, database: &Database) -> bool {
         let is_scan = |part: &&Part| matches!(part, Part::Listing(_, it) if it.is_scan());
         let scans = self.parts.iter().filter(is_scan).count();
         let asks = |part: &Part| matches!(part, Part::Read(it, ..) if it.spec.flags.has(Flags::READS_ACCESSES));
-        let is_better = self.writes && scans > 0 || self.parts.iter().any(asks);
-        (is_better || self.may_copy_pages)
-            && terms.is_empty()
-            && self.tail.is_none()
-            && database.supports(Feature::Level11)
-            && self.commands.each().filter(|it| it.0.first_key().is_none()).count() == scans
-            && (is_better || Staging(database).has_large_copy(&self.commands).await)
+        self.has_large_copy
+            || (self.writes && scans > 0 || self.parts.iter().any(asks))
+                && self.tail.is_none()
+                && database.supports(Feature::Level11)
+                && self.commands.each().filter(|it| it.0.first_key().is_none()).count() == scans
     }
 
     /// Registers it if it `is_plain`: the executor knows neither of tokens nor of `NOLOOP`.
@@ -215,14 +215,16 @@ impl Plan {
         Ok(match command.spec.handler {
             Handler::Write(write) => {
                 self.writes = true;
-                self.may_copy_pages |= command.spec.keys.last == 2
-                    && may_copy_pages(frontend.handle.database(), command.spec, request);
                 self.database_changes += usize::from(databases::is_changed_by(command.spec));
                 if command.spec.fetches(request) {
                     self.fetches += 1;
                     self.pops.extend(command.spec.op.map(|op| op.number));
                 }
-                Part::Write(command, write(request, &mut self.commands)?)
+                let shape = write(request, &mut self.commands)?;
+                if command.spec.keys.last == 2 {
+                    self.copies.add(frontend.handle.database(), command.spec, request);
+                }
+                Part::Write(command, shape)
             }
             Handler::Read(read) => {
                 let placement = placement(frontend.handle.database(), command.spec);
@@ -275,10 +277,13 @@ impl Connection {
         let frontend = Arc::clone(&self.frontend);
         let database = frontend.handle.database();
         let mut plan = make_plan(&frontend, self.client.database(), queue).await;
+        if !plan.copies.is_empty() {
+            plan.has_large_copy = Box::pin(Copies::include_a_large_one(&plan, database)).await;
+        }
         let contender =
             plan.contend(&frontend, watched, terms.is_empty() && !self.mode.is_tracking);
         if plan.has_script
-            || plan.prefers_executor(database, terms).await
+            || terms.is_empty() && plan.prefers_executor(database)
             || plan.overflows(database, terms).await?
             || contender.as_ref().is_some_and(|it| it.is_contended)
         {
@@ -309,7 +314,8 @@ impl Connection {
         }
         let mut reply = run(self, queue, &mut plan, watched, terms).await?;
         let is_cut = !writes && is_upgraded && plan.is_cut(reply.as_ref());
-        if is_cut && !compat::is_needed(database) {
+        // The log cannot pin unnamed keys, and their read may have been cut for its duration.
+        if is_cut && !plan.reads_unnamed_keys && !compat::is_needed(database) {
             plan = make_plan(&frontend, self.client.database(), queue).await;
             plan.is_logged = true;
             reply = Box::pin(run(self, queue, &mut plan, watched, terms)).await?;
@@ -553,6 +559,10 @@ async fn run(
     let replies = match terms.is_empty() {
         true => {
             Pipeline(database).execute(batch, Order::PerKey).await.map_err(CommandError::of_execute)
+        }
+        false if plan.has_large_copy => {
+            let running = connection.frontend.run_optimistically(Work::Commands(batch));
+            Box::pin(running).await.map(|outcome| outcome.replies)
         }
         false => connection.frontend.execute_alone(batch).await,
     };

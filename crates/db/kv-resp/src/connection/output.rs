@@ -98,6 +98,8 @@ pub(super) struct Output {
     /// One for each deferred slot.
     jobs: Vec<(Protocol, Job)>,
     streamed_count: usize,
+    /// The pins of reads that run again, which must be released.
+    unused_handles: Vec<Handle>,
     buffer: BytesMut,
     mute: Mute,
 }
@@ -146,6 +148,12 @@ impl Output {
         self.seal();
         self.slots.push_back(Slot::Streamed { requests, is_muted: self.is_muted() });
         self.streamed_count += 1;
+    }
+
+    /// Leaves the next reply to a second run of a read, whose first run has given these replies.
+    pub(super) fn stream_again(&mut self, request: Bytes, unused: &[Reply]) {
+        self.unused_handles.extend(Handle::all_in(unused));
+        self.stream(Streamed::Read(request));
     }
 
     /// The bytes that are in memory.
@@ -244,6 +252,11 @@ impl Output {
             _ => None,
         });
         pinned.flat_map(|it| Handle::all_in(&it.replies)).collect()
+    }
+
+    /// The handles that no stream needs.
+    pub(super) fn take_unused_handles(&mut self) -> Vec<Handle> {
+        core::mem::take(&mut self.unused_handles)
     }
 
     /// The requests of the stream whose turn it is.

@@ -83,7 +83,8 @@ impl Connection {
             }
             let reads = || read_set(spec, request);
             guard.read(reads, |view| {
-                let records = &mut Timed::new(Applied(view), spec, request);
+                let records =
+                    &mut Timed::new(Applied(view), frontend.handle.database(), spec, request);
                 read.answer(spec, request, Source::Local(records), context, encoder)
             })
         });

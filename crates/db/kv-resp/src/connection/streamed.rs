@@ -27,15 +27,24 @@ use crate::{limits, random};
 /// The time in which a client must take one buffer of its reply, which holds a thread and a pin.
 const STALL_MAX: Duration = Duration::from_secs(120);
 
+/// How often a read runs, if it loses its pin or its replica before any of its reply is sent.
+const ATTEMPTS_MAX: usize = 4;
+
 enum Failure {
     Read(CommandError),
+    /// A read outside the log has broken off. Another attempt may succeed.
+    Interrupted(CommandError),
     Client(io::Error),
 }
 
 impl From<String> for Failure {
     fn from(why: String) -> Self {
-        Self::Read(CommandError::new(format!("TRYAGAIN cannot send a large reply: {why}")))
+        Self::Read(try_again(&why))
     }
+}
+
+fn try_again(why: &str) -> CommandError {
+    CommandError::new(format!("TRYAGAIN cannot send a large reply: {why}"))
 }
 
 /// Some requests as commands of the state machine.
@@ -91,8 +100,9 @@ impl Connection {
     /// Sends the streamed replies. The connection must close if one breaks off.
     pub(super) async fn send_streams(&mut self) -> io::Result<()> {
         let frontend = Arc::clone(&self.frontend);
-        let mut pins =
-            PinnedReplies::claim(frontend.handle.database(), self.output.handles()).await;
+        let database = frontend.handle.database();
+        drop(PinnedReplies::claim(database, self.output.take_unused_handles()).await);
+        let mut pins = PinnedReplies::claim(database, self.output.handles()).await;
         while self.output.has_streams() {
             match pins.is_empty() {
                 true => self.flush().await?,
@@ -111,11 +121,13 @@ impl Connection {
             match outcome {
                 Ok(()) => {}
                 Err(Failure::Client(error)) => return Err(error),
-                Err(Failure::Read(error)) if unsent.sent_bytes > 0 => {
+                Err(Failure::Read(error) | Failure::Interrupted(error))
+                    if unsent.sent_bytes > 0 =>
+                {
                     tracing::warn!("closing Redis client {}: {}", self.client.peer, error.text());
                     return Err(io::Error::other(String::from(error)));
                 }
-                Err(Failure::Read(error)) => {
+                Err(Failure::Read(error) | Failure::Interrupted(error)) => {
                     self.frontend.count_error(self.thread, error.text().as_bytes());
                     unsent.bytes.clear();
                     Encoder::new(&mut unsent.bytes, self.protocol).error(error.text());
@@ -199,7 +211,26 @@ async fn send_piece(
     Ok(is_last)
 }
 
+/// Runs reads on new pins, and sends their replies.
 async fn send(
+    connection: &mut Connection,
+    encoded: &[u8],
+    watched: Option<&States>,
+    unsent: &mut Unsent,
+) -> Result<(), Failure> {
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        match send_once(connection, encoded, watched, unsent).await {
+            Err(Failure::Interrupted(_)) if unsent.sent_bytes == 0 && attempts < ATTEMPTS_MAX => {
+                unsent.bytes.clear();
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+async fn send_once(
     connection: &mut Connection,
     encoded: &[u8],
     watched: Option<&States>,
@@ -242,7 +273,8 @@ async fn send(
             &mut Encoder::new(&mut unsent.bytes, protocol),
         );
         while left > 0 {
-            let piece = stream.next_piece().await?;
+            let piece = stream.next_piece().await;
+            let piece = piece.map_err(|why| Failure::Interrupted(try_again(&why)))?;
             left -= usize::from(send_piece(connection, &mut reply, piece, unsent).await?);
         }
         let out = &mut Encoder::new(&mut unsent.bytes, protocol);

@@ -2,6 +2,8 @@
 
 use core::time::Duration;
 
+use kv::api::PinnedReplies;
+
 use super::Site;
 use crate::cluster::n;
 
@@ -129,4 +131,42 @@ async fn a_cross_shard_read_uses_more_keys_than_an_entry_has_room_for() {
     }
     let reply = client.retry("SORT_RO a BY w* LIMIT 0 2").await;
     assert_eq!(reply, "[0 1]");
+}
+
+/// The cross-shard read is cut, and runs again. So must the next read, which the log has pinned.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pinned_read_that_runs_again_releases_its_pin() {
+    let site = Site::sharded().await;
+    crate::staging::enabled(&site.cluster).await;
+    let [a, _, c] = site.key_per_group().await;
+    site.connect(n(1)).await.write(&format!("SETRANGE {c} 39999999 x")).await;
+    // This node has no replica of the third group, so it cannot foresee the large replies.
+    let mut client = site.connect(n(1)).await;
+    client.send(&format!("SET {a} v\nMGET {a} {c}\nGET {c}")).await;
+    assert_eq!(client.next().await, "OK");
+    assert_eq!(client.next().await.len(), "[v ]".len() + 40_000_000);
+    assert_eq!(client.next().await.len(), 40_000_000);
+    for id in [1, 2, 3].map(n) {
+        assert_eq!(PinnedReplies::unclaimed_count(site.cluster.handle(id).database()), 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_with_a_token_is_discarded_if_a_watched_key_came_and_went() {
+    let site = Site::sharded().await;
+    crate::staging::enabled(&site.cluster).await;
+    let [a, b, c] = site.key_per_group().await;
+    let mut client = site.connect(n(2)).await;
+    client.write(&format!("RPUSH {a} job")).await;
+    for (is_written, expected) in [(true, "nil"), (false, "[job]")] {
+        assert_eq!(client.retry(&format!("WATCH {c}")).await, "OK");
+        if is_written {
+            client.write(&format!("SET {c} v")).await;
+            client.write(&format!("DEL {c}")).await;
+        }
+        client
+            .send(&format!("MULTI\nLMOVE {a} {b} LEFT RIGHT\nKONTIKI.ONCE {is_written} EXEC"))
+            .await;
+        client.expect(&["OK", "QUEUED", expected]).await;
+    }
 }

@@ -49,6 +49,57 @@ async fn a_write_does_not_wait_for_a_long_read() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flush_during_a_long_read_leaves_its_result_right() {
+    let site = Site::of(1).await;
+    let (mut reader, mut writer) = (site.connect(n(1)).await, site.connect(n(1)).await);
+    let members: Vec<_> = (0..2_000).map(|it| it.to_string()).collect();
+    for inputs in [64, 256, 1_024] {
+        writer.write(&format!("SADD set {}", members.join(" "))).await;
+        reader.send(&format!("SINTERCARD {inputs}{}", " set".repeat(inputs))).await;
+        // These give the read the time to reach its pin.
+        for _ in 0..20 {
+            writer.write("INCR other").await;
+        }
+        writer.write("FLUSHALL").await;
+        let reply = reader.next().await;
+        assert!(reply == "2000" || reply == "0", "{reply}");
+    }
+}
+
+/// Doubles the list until a whole series of writes is acknowledged during one `SORT_RO` of it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_do_not_wait_for_a_sort_by_other_keys() {
+    const WRITES: usize = 20;
+    let site = Site::of(1).await;
+    crate::staging::enabled(&site.cluster).await;
+    let (mut reader, mut writer) = (site.connect(n(1)).await, site.connect(n(1)).await);
+    writer.write("MSET w1 2 w2 1").await;
+    let (push, sort) =
+        (format!("RPUSH list{}", " 1 2".repeat(5_000)), "SORT_RO list BY w* LIMIT 0 1");
+    for (queued, last, expected) in [(vec![], sort, "[2]"), (vec!["MULTI", sort], "EXEC", "[[2]]")]
+    {
+        for round in 0.. {
+            assert!(round < 8, "the writes have waited for every {last}");
+            for line in &queued {
+                reader.call(line).await;
+            }
+            reader.send(last).await;
+            for _ in 0..WRITES {
+                writer.write("INCR other").await;
+            }
+            // This only polls for a reply that has arrived.
+            if timeout(Duration::ZERO, reader.next()).await.is_err() {
+                assert_eq!(reader.next().await, expected);
+                break;
+            }
+            for _ in 0..1 << round {
+                writer.write(&push).await;
+            }
+        }
+    }
+}
+
 /// A group serves nothing else while it applies an entry, so the work of an entry must follow from
 /// its size: the pages of a large copy must arrive in the log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -72,5 +123,34 @@ async fn a_large_collection_is_copied_outside_its_group() {
         // The count includes an entry only after its reply.
         client.write("SET later 1").await;
         assert_eq!(logged_bytes() - before > 40_000, is_logged, "{command}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_collection_is_copied_outside_its_group_in_unusual_transactions_too() {
+    let site = Site::of(1).await;
+    crate::staging::enabled(&site.cluster).await;
+    let mut client = site.connect(n(1)).await;
+    let element = format!(" {}", "x".repeat(900));
+    client.write(&format!("RPUSH small{}", element.repeat(12))).await;
+    client.write(&format!("RPUSH large{}", element.repeat(5_000))).await;
+    let logged_bytes = || site.cluster.handle(n(1)).monitor().applied_bytes();
+    for (earlier, count, exec) in [
+        ("", 0, "KONTIKI.ONCE token EXEC"),
+        ("COPY small other\n", 64, "EXEC"),
+        ("INCR n\n", 70_000, "EXEC"),
+    ] {
+        client.write("DEL copy").await;
+        let before = logged_bytes();
+        client.call("MULTI").await;
+        for lines in vec![earlier; count].chunks(1_000) {
+            client.send(&lines.concat()).await;
+            client.expect(&vec!["QUEUED"; lines.len()]).await;
+        }
+        client.send(&format!("COPY large copy\nLLEN copy\n{exec}")).await;
+        client.expect(&["QUEUED", "QUEUED"]).await;
+        assert!(client.next().await.ends_with("1 5000]"), "{count}");
+        client.write("SET later 1").await;
+        assert!(logged_bytes() - before > 4_000_000, "{count}");
     }
 }
