@@ -38,8 +38,10 @@ pub fn has_enough_voters(members: &Membership) -> bool {
 }
 
 fn voters_max(members: &Membership) -> usize {
+    // If commits must span zones, each of those needs a voter that outlives two failures.
+    let commit = usize::from(members.zones.commit);
     match is_large(members) {
-        true => VOTERS.max(members.zones.commit.into()),
+        true => ((3 * commit) | 1).clamp(VOTERS, SMALL_NODES_MAX - 1).max(commit),
         false => SMALL_NODES_MAX,
     }
 }

@@ -91,7 +91,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
         .ok_or_else(|| anyhow!("no data directory was given"))?;
     let (node, mut old) = (best.node(), best.dir().to_path_buf());
     let is_here = |node| survivors.iter().any(|it| it.node() == node && it.damage().is_none());
-    let lost = best.members().iter().filter(|it| **it != node && !is_here(**it));
+    let lost = best.voters_and_standbys().into_iter().filter(|it| *it != node && !is_here(*it));
     let lost = lost.map(|node| node.get().to_string());
     let lost = lost.collect::<Vec<_>>().join(", ");
     let node = args.node_id.map_or(if args.in_place { first.0 } else { node }, NodeId::new);
@@ -159,10 +159,9 @@ fn parse_ids(text: &str) -> Result<BTreeSet<u64>, String> {
 /// Makes sure that no survivor is left out by mistake, before anything is changed.
 fn account_for_members(survivors: &[Survivor], lost: Option<&BTreeSet<u64>>) -> Result<()> {
     let newest = survivors.iter().max_by_key(|it| it.rank());
-    let members = newest.into_iter().flat_map(Survivor::members);
-    let unnamed = members.filter(|id| survivors.iter().all(|it| it.node() != **id));
-    let unknown =
-        unnamed.map(|id| id.get()).filter(|id| lost.is_none_or(|lost| !lost.contains(id)));
+    let members = newest.into_iter().flat_map(Survivor::voters_and_standbys);
+    let unnamed = members.filter(|id| survivors.iter().all(|it| it.node() != *id));
+    let unknown = unnamed.map(NodeId::get).filter(|id| lost.is_none_or(|lost| !lost.contains(id)));
     let ids = Vec::from_iter(unknown.map(|id| id.to_string())).join(",");
     if ids.is_empty() {
         return Ok(());

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use engine::{Engine as _, EngineError, FjallEngine, SnapshotSource};
+use group_core::voters::is_large;
 use kv_core::SlotSet;
 use kv_core::system::SHARDS;
 use raft::{LogBase, Membership, Payload};
@@ -47,6 +48,8 @@ pub struct Survivor {
     /// The node id that the new directory gets.
     successor: NodeId,
     members: BTreeSet<NodeId>,
+    /// The learners of a large cluster, which vote in its other groups.
+    standbys: BTreeSet<NodeId>,
     last: Option<(Term, LogIndex)>,
     /// The same for the groups other than the home group.
     others: BTreeMap<GroupId, Option<(Term, LogIndex)>>,
@@ -123,6 +126,7 @@ impl Survivor {
             others,
             before_damage: BTreeMap::new(),
             voters,
+            standbys: membership(&found).filter(is_large).map(|it| it.learners).unwrap_or_default(),
             members: members(&found).unwrap_or_else(|| identity.voters.iter().copied().collect()),
             last: damage.is_none().then(|| last(&found)),
             data,
@@ -171,6 +175,13 @@ impl Survivor {
     #[must_use]
     pub const fn members(&self) -> &BTreeSet<NodeId> {
         &self.members
+    }
+
+    /// The nodes that may have acknowledged a write: the voters, and the standbys. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn voters_and_standbys(&self) -> BTreeSet<NodeId> {
+        &self.members | &self.standbys
     }
 
     /// The term and index of its last entry; `None` if its log is corrupt.
@@ -430,10 +441,13 @@ fn last(found: &Recovered) -> (Term, LogIndex) {
 
 /// The voters according to the log; `None` if it has no membership.
 fn members(found: &Recovered) -> Option<BTreeSet<NodeId>> {
+    membership(found).map(|it| it.voters)
+}
+
+fn membership(found: &Recovered) -> Option<Membership> {
     let newest = found.special.last().map(|entry| &entry.payload);
     let mut encoded = newest.unwrap_or(&found.base.data).clone();
-    let membership = raft::wire::decode_membership(&mut encoded).ok()?;
-    Some(membership.voters)
+    raft::wire::decode_membership(&mut encoded).ok()
 }
 
 fn open_engine(dir: &Path, group: GroupId) -> Result<FjallEngine, EngineError> {

@@ -195,6 +195,10 @@ fn grow(
 ) -> Option<Configuration> {
     let (group, nodes) = next_group(present, node_zones, ready)?;
     let mut next = present.join(group, nodes).ok()?;
+    if active_count(&next) <= active_count(present) {
+        // In a large cluster, the new group has taken the place of the first one.
+        return Some(next);
+    }
     next.wanted.clone_from(&present.wanted);
     let fair = weights.iter().sum::<u64>() / u64::from(active_count(&next));
     even_out(&present.wanted, &mut weights, fair);

@@ -94,6 +94,18 @@ fn the_voters_end_up_live_and_in_as_many_zones_as_possible() {
 }
 
 #[test]
+fn commits_span_their_zones_without_any_two_voters() {
+    for (commit, zones) in [(2, 2), (2, 3), (3, 3), (3, 5), (5, 5)] {
+        let mut members = cluster(5, 40, zones);
+        members.zones.commit = commit;
+        let Membership { voters, zones, .. } = settle_healthy(members);
+        for failed in voters.iter().flat_map(|one| voters.iter().map(|it| [*one, *it].into())) {
+            assert!(zones.span(&voters - &failed) >= commit.into(), "{voters:?} {failed:?}");
+        }
+    }
+}
+
+#[test]
 fn the_preferred_zone_gets_a_voter_among_many_zones() {
     let mut members = cluster(5, 20, 10);
     members.zones.preferred = vec!["9".parse().unwrap()];

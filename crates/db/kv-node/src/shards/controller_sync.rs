@@ -104,8 +104,12 @@ async fn step(
         let _alone = home.node().shards.members.lock().await;
         // Otherwise this node's own state may be the stale one.
         home.read_barrier().await?;
-        if let Some(change) = change() {
-            controller.change(change).await?;
+        if let Some(change) = change()
+            && let Err(error) = controller.change(change).await
+        {
+            // The group's commit rule may still demand a lost zone.
+            adopt_rules(controller, home).await?;
+            return Err(error.into());
         }
         return Ok(Next::More);
     }

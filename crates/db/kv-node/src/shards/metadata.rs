@@ -43,15 +43,23 @@ impl ReplicaHandle {
         let node = self.node();
         // After a restart, the copy may be in the part of group 0's log that is not applied yet.
         let may_have_copy =
-            node.metadata.is_complete() || node.features.has_enabled(Feature::Level12);
-        if let Some(controller) = may_have_copy.then(|| self.of_group(CONTROLLER)).flatten() {
+            || node.metadata.is_complete() || node.features.has_enabled(Feature::Level12);
+        let mut controller = may_have_copy().then(|| self.of_group(CONTROLLER)).flatten();
+        if controller.is_none() {
+            self.barrier_of(scope).await?;
+            // A new node is about to replay group 0's log, and with it the old copies.
+            if may_have_copy() && self.replica.system_records().get(INITIAL_VOTERS).is_some() {
+                controller = Some(Box::pin(Controller::new(self).wait_for_controller()).await?);
+            }
+        }
+        if let Some(controller) = controller {
             controller.read_barrier().await?;
             if let Some(copy) = node.metadata.applied(&controller.replica.system_records()) {
                 node.permissions.applied(&copy);
                 return Ok(());
             }
+            self.barrier_of(scope).await?;
         }
-        self.barrier_of(scope).await?;
         // The thread that applies does this too, but perhaps a moment later.
         node.permissions.applied(&self.replica.system_records());
         Ok(())

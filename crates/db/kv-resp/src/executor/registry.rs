@@ -37,6 +37,14 @@ impl Node {
         self.frontend.handle.database().reads(Freshness::Any).metadata()
     }
 
+    /// Makes [`Self::system`] include the changes whose outcome was unknown to their writers. A later
+    /// change must be decided on those too, or they would overtake it.
+    pub(super) fn catch_up(&self) -> Result<(), CommandError> {
+        let published = self.runtime.block_on(self.frontend.handle.database().publish_metadata());
+        let text = "CLUSTERDOWN the stored scripts and libraries cannot be read";
+        published.map_err(|_| CommandError::fixed(text))
+    }
+
     /// Changes system records, and waits until every node will find that. Returns false if one of
     /// the expected versions was wrong.
     pub(super) fn change(&self, change: SystemChange<'_>) -> Result<bool, CommandError> {

@@ -90,7 +90,10 @@ impl Scripts {
                 return Err(Stop::Preempted);
             }
             self.recent.clear();
-            return Ok(self.manage(&self.node(), role, request, out));
+            let node = self.node();
+            let adds_only = role == Role::Script(ScriptAction::Load);
+            let caught_up = if changes_code && !adds_only { node.catch_up() } else { Ok(()) };
+            return Ok(caught_up.and_then(|()| self.manage(&node, role, request, out)));
         }
         let code = match self.code(role, request) {
             Ok(code) => code,

@@ -221,6 +221,16 @@ fn a_group_begins_only_where_all_of_its_nodes_are_there() {
     assert_eq!(grow(&ended, ready(1..=5)).unwrap().1, 3);
 }
 
+#[test]
+fn a_large_cluster_grows_from_its_first_group_alone() {
+    let (world, mut present) = (World::even(90_000), on_nodes(20).size_by_load(sizing(1, 4)));
+    while let Some(next) = present.resize(&world.exact(&present), &NodeZones::new(), &ready(1..=20))
+    {
+        present = settled(next);
+    }
+    assert_eq!(taking_part(&present), [2, 3, 4, 5]);
+}
+
 /// If two slots carry all the load, a third group would be idle.
 #[test]
 fn no_group_comes_that_would_be_no_help() {

@@ -1,5 +1,6 @@
 //! A cluster that grows from three nodes to more than 16 under load, and then loses a standby, its
-//! leader and a zone. Its histories must be linearizable and strictly serializable.
+//! leader and a zone. Its histories must be linearizable and strictly serializable. At last, it is
+//! recovered from one zone.
 //!
 //! `cargo xtask chaos --nodes 48 --groups 96` runs it at a larger size.
 
@@ -20,7 +21,7 @@ use tokio::task::{JoinSet, block_in_place};
 use super::clients::{self, Load, Pairs, UNWATCHED};
 use super::frontends::{self, Answer, Frontend, Redis};
 use super::{appends, check_logs, setting};
-use crate::cluster::{Cluster, DEADLINE, client_of};
+use crate::cluster::{Cluster, DEADLINE, client_of, run};
 use crate::shards::shard;
 
 const FOUNDERS: u16 = 3;
@@ -73,6 +74,7 @@ async fn a_cluster_grows_beyond_sixteen_nodes_and_survives_the_loss_of_a_zone() 
     summary += &appends::check(&load, redis, transactions.concat(), &file).await;
     assert!(matches!(load.history.check(), Verdict::Linearizable));
     check_logs(directory, site.cluster.len(), site.cluster.len());
+    site.recover_without_a_quorum(&directory.join("recovered")).await;
     println!("{summary}");
     std::fs::write(directory.join("summary.md"), summary + "\n").unwrap();
 }
@@ -154,6 +156,27 @@ impl Site {
              the leader of groups 0 and 1, and {all:.1?} after its whole zone. The zone's voters were \
              replaced after {replaced} s. "
         )
+    }
+
+    /// Recovers without the voters of two zones, which are a majority. Every group has a replica in
+    /// the third zone.
+    async fn recover_without_a_quorum(&mut self, into: &Path) {
+        let voters = self.until_voters(ZONES).await;
+        (0..self.cluster.len()).for_each(|at| self.cluster.kill_node(at));
+        let (kept, lost): (Vec<_>, Vec<_>) =
+            (0..self.cluster.len()).partition(|at| at % ZONES == 0);
+        let recover = |lost: Vec<&usize>| {
+            let ids = Vec::from_iter(lost.into_iter().map(|at| (at + 1).to_string())).join(",");
+            let dirs = Vec::from_iter(kept.iter().map(|at| self.cluster.data_dir(*at)));
+            let mut args = vec!["recover", "--lost", &ids, "--into", into.to_str().unwrap()];
+            args.extend(dirs.iter().map(|it| it.to_str().unwrap()));
+            let output = block_in_place(|| run(&args));
+            (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+        };
+        let (is_done, errors) = recover(lost.iter().filter(|at| voters.contains(at)).collect());
+        assert!(!is_done && errors.contains("no directory is named"), "standbys: {errors}");
+        let (is_done, errors) = recover(lost.iter().collect());
+        assert!(is_done && errors.contains(" keys as of revision"), "{errors}");
     }
 
     /// Kills nodes, and returns the time until every group has accepted a write at a surviving one.
