@@ -5,28 +5,39 @@
 //! | --- | --- |
 //! | [`mailbox`] | one connection's bounded queue of notices |
 //! | [`broker`] | this node's subscriptions and invalidation table |
-//! | [`hub`] | the state that all of these share, and waking blocked clients |
+//! | [`hub`] | the state that all of these share |
 //! | [`link`], [`bus`] | requests to peers, outside the log |
-//! | [`waiting`] | one blocked client |
+//! | [`layout`], [`upkeep`] | which nodes need a request, and following the changes of that |
+//! | [`registration`], [`directory`] | this node's entries in the directories, and lookups in them |
+//! | [`publisher`] | sends messages to the nodes that have subscribers, in order |
+//! | [`blocked`], [`waiting`] | the wait queues, and one blocked client |
 //! | [`feed`] | follows all groups, for keyspace events and invalidations |
 //! | [`outage`] | disconnects waiting clients while the node cannot serve them |
 //!
 //! Nothing here connects to a peer until a client uses it. `docs/internals/push.md` has the design.
 
 mod api;
+mod blocked;
 mod broker;
 pub(crate) mod bus;
+mod directory;
 pub(crate) mod feed;
 pub(crate) mod hub;
+mod layout;
 mod link;
 pub(crate) mod mailbox;
 pub(crate) mod outage;
+mod publisher;
+mod registration;
+pub(crate) mod upkeep;
 mod waiting;
 
 pub use crate::node::push::Notice;
 #[doc(hidden)]
 pub use api::Cluster;
 pub use broker::Broker;
+#[doc(hidden)]
+pub use link::BusTraffic;
 pub use mailbox::Mailbox;
 #[doc(hidden)]
 pub use outage::Outages;

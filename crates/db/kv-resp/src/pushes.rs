@@ -62,8 +62,9 @@ pub(super) enum Job {
     Names(Kind, Bytes),
     PatternCount,
     SubscriberCounts(Kind, Vec<Bytes>),
-    /// Hides the events of earlier writes from new subscriptions. It has no reply.
-    SkipOldEvents(Kind, Vec<Bytes>),
+    /// Holds back the confirmation of new subscriptions until all publishers find them, and hides
+    /// the events of earlier writes from the named ones. It has no reply.
+    Subscribe(Kind, Vec<Bytes>),
     /// Writes the system records of cluster-wide settings.
     Configure(Vec<(&'static [u8], String)>),
     /// Adds the other nodes' lines for this request to those of this node.

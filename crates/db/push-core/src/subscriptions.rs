@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kv_core::glob_match;
 
 /// The three namespaces of pub/sub.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Kind {
     /// `SUBSCRIBE` and `PUBLISH`.
     Channel,
@@ -25,13 +25,29 @@ impl Kind {
     #[must_use]
     pub fn may_hear_events(self, name: &[u8]) -> bool {
         const PREFIX: &[u8] = b"__key";
-        let literal = name.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
+        let literal = literal_prefix(name);
         match self {
             Self::Channel => name.starts_with(PREFIX),
             Self::Pattern => literal.starts_with(PREFIX) || PREFIX.starts_with(literal),
             Self::Shard => false,
         }
     }
+
+    /// The only key whose events a subscription can receive, if there is one. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn event_key(self, name: &[u8]) -> Option<&[u8]> {
+        let rest = name.strip_prefix(b"__keyspace@").filter(|_| self == Self::Channel)?;
+        rest.splitn(2, |byte| *byte == b':').nth(1)
+    }
+}
+
+/// A channel or a pattern.
+pub type Name = (Kind, Bytes);
+
+/// The bytes with which every channel that matches a pattern begins.
+pub(crate) fn literal_prefix(pattern: &[u8]) -> &[u8] {
+    pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default()
 }
 
 /// A published message.

@@ -1,13 +1,21 @@
 //! The order of blocked clients, across all nodes.
 //!
-//! Every node mirrors the queues of the whole cluster. A waiter is never handed an element: it is
-//! woken when it heads the queue of a changed key, and then runs an ordinary, atomic pop. So these
-//! queues decide only fairness. If the mirrors disagree, no element is lost or duplicated.
+//! The replicas of a key mirror its queues; in a small cluster, all nodes do. Any other node queues
+//! only its own clients, and asks a replica for their [`Rivals`].
+//!
+//! A waiter is never handed an element: it is woken when it heads the queue of a changed key, and
+//! then runs an ordinary, atomic pop. So these queues decide only fairness. If the mirrors disagree,
+//! no element is lost or duplicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use stdx::NodeId;
+
+use crate::wire::Response;
+
+/// The most rivals that one response names, so that it stays far below the limit of an item.
+const RIVALS_MAX: usize = 1 << 20;
 
 /// A waiter's identity and its position in the arrival order.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -62,7 +70,41 @@ pub struct Waiter {
     pub keys: Vec<Bytes>,
 }
 
-/// One node's mirror of all wait queues. Methods that remove waiters return the waiters to wake.
+/// The waiters of other nodes that are ahead of one, at the keys that its node does not mirror.
+#[derive(Debug, Default)]
+pub struct Rivals {
+    /// No set is empty.
+    ahead: BTreeMap<Bytes, BTreeSet<Ticket>>,
+    /// The highest stamp of another node's waiter at those keys.
+    latest: u64,
+}
+
+impl Rivals {
+    /// Takes a mirror's response to a [`crate::wire::Request::Rivals`] for these keys.
+    pub fn add(&mut self, keys: &[Bytes], response: &Response) {
+        let mut counts = &response.counts[..];
+        self.latest = self.latest.max(counts.split_off_first().copied().unwrap_or(0));
+        for key in keys {
+            let length = counts.split_off_first().and_then(|it| usize::try_from(*it).ok());
+            let Some(numbers) = length.and_then(|it| counts.split_off(..it.saturating_mul(2)))
+            else {
+                return;
+            };
+            for &[stamp, node] in numbers.as_chunks::<2>().0 {
+                let ticket = Ticket { stamp, node: NodeId::new(node) };
+                self.ahead.entry(key.clone()).or_default().insert(ticket);
+            }
+        }
+    }
+
+    /// Whether no such waiter is known.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.ahead.is_empty()
+    }
+}
+
+/// One node's mirror of wait queues. Methods that remove waiters return the waiters to wake.
 #[derive(Debug)]
 pub struct WaitQueues {
     node: NodeId,
@@ -86,6 +128,34 @@ impl WaitQueues {
         let ticket = Ticket { stamp: now_us.max(self.clock.saturating_add(1)), node: self.node };
         self.join(Waiter { ticket, wanted, keys });
         ticket
+    }
+
+    /// Moves a new client of this node behind its rivals, whose nodes may have faster clocks. Returns
+    /// its ticket, and the waiters to wake. No other node may know of it yet.
+    pub fn requeue(&mut self, ticket: Ticket, rivals: &Rivals) -> (Ticket, BTreeSet<Ticket>) {
+        let waiter = self.waiters.get(&ticket).filter(|_| ticket.stamp <= rivals.latest);
+        let Some(Waiter { wanted, keys, .. }) = waiter.cloned() else {
+            return (ticket, BTreeSet::new());
+        };
+        let woken = self.leave(ticket);
+        (self.arrive(rivals.latest.saturating_add(1), wanted, keys), woken)
+    }
+
+    /// Answers a [`crate::wire::Request::Rivals`]. The waiter's node knows its own clients better.
+    #[must_use]
+    pub fn rivals(&self, limit: u64, waiter: &Waiter) -> Response {
+        let Waiter { ticket, wanted, keys } = waiter;
+        let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+        let (mut counts, mut left) = (vec![0], RIVALS_MAX);
+        for key in keys {
+            let ahead = || self.ahead(*ticket, wanted, key).filter(|it| it.node != ticket.node);
+            counts[0] = counts[0].max(ahead().next_back().map_or(0, |it| it.stamp));
+            let named = Vec::from_iter(ahead().take(limit.min(left)));
+            left -= named.len();
+            counts.push(named.len() as u64);
+            counts.extend(named.iter().flat_map(|it| [it.stamp, it.node.get()]));
+        }
+        Response { counts, names: Vec::new() }
     }
 
     /// Queues a waiter that another node announced. A repeated announcement changes nothing.
@@ -154,9 +224,21 @@ impl WaitQueues {
     /// time, for as long as anyone is queued.
     #[must_use]
     pub fn choose(&self, ticket: Ticket, available: &[u64], is_new: bool) -> Option<usize> {
+        self.choose_among(ticket, available, is_new, &Rivals::default())
+    }
+
+    /// As [`Self::choose`], with waiters that this mirror lacks.
+    #[must_use]
+    pub fn choose_among(
+        &self,
+        ticket: Ticket,
+        available: &[u64],
+        is_new: bool,
+        rivals: &Rivals,
+    ) -> Option<usize> {
         let waiter = self.waiters.get(&ticket)?;
         let may_take = |(key, &available): (&Bytes, &u64)| {
-            let mut ahead = self.ahead(ticket, &waiter.wanted, key);
+            let mut ahead = self.all_ahead(waiter, key, rivals);
             let surplus = match (available, &waiter.wanted) {
                 (0, _) => return false,
                 (_, Wanted::Entries) => return true,
@@ -182,26 +264,43 @@ impl WaitQueues {
     /// Predicts whether an element will remain for a waiter, given each key's element count.
     #[must_use]
     pub fn prospect(&self, ticket: Ticket, available: &[u64]) -> Prospect {
+        self.prospect_among(ticket, available, &Rivals::default())
+    }
+
+    /// As [`Self::prospect`], with waiters that this mirror lacks.
+    #[must_use]
+    pub fn prospect_among(&self, ticket: Ticket, available: &[u64], rivals: &Rivals) -> Prospect {
         let total = available.iter().copied().fold(0, u64::saturating_add);
         let waiter = self.waiters.get(&ticket);
-        let Some(Waiter { wanted, keys, .. }) =
-            waiter.filter(|it| it.wanted.is_counted() && total > 0)
-        else {
+        let Some(waiter) = waiter.filter(|it| it.wanted.is_counted() && total > 0) else {
             return Prospect::Nothing;
         };
-        let filled = keys.iter().zip(available).filter(|(_, count)| **count > 0);
-        let mut rivals = BTreeSet::new();
-        for rival in filled.flat_map(|(key, _)| self.ahead(ticket, wanted, key)) {
-            rivals.insert(rival);
-            if rivals.len() as u64 >= total {
+        let filled = waiter.keys.iter().zip(available).filter(|(_, count)| **count > 0);
+        let mut ahead = BTreeSet::new();
+        for rival in filled.flat_map(|(key, _)| self.all_ahead(waiter, key, rivals)) {
+            ahead.insert(rival);
+            if ahead.len() as u64 >= total {
                 return Prospect::Outnumbered;
             }
         }
         Prospect::Element
     }
 
+    /// The mirrored waiters and the rivals that are ahead of one at a key, each once.
+    fn all_ahead(&self, of: &Waiter, key: &[u8], rivals: &Rivals) -> impl Iterator<Item = Ticket> {
+        let rivals = rivals.ahead.get(key);
+        let mirrored = self.ahead(of.ticket, &of.wanted, key);
+        let others = mirrored.filter(move |it| rivals.is_none_or(|rivals| !rivals.contains(it)));
+        others.chain(rivals.into_iter().flatten().copied())
+    }
+
     /// The waiters that are ahead of a ticket in one queue.
-    fn ahead(&self, ticket: Ticket, wanted: &Wanted, key: &[u8]) -> impl Iterator<Item = Ticket> {
+    fn ahead(
+        &self,
+        ticket: Ticket,
+        wanted: &Wanted,
+        key: &[u8],
+    ) -> impl DoubleEndedIterator<Item = Ticket> {
         let queue = self.queues.get(key).and_then(|it| it.get(wanted));
         queue.into_iter().flat_map(move |queue| queue.range(..ticket).copied())
     }
@@ -216,6 +315,12 @@ impl WaitQueues {
     pub fn of_node(&self, node: NodeId) -> impl Iterator<Item = &Waiter> {
         let waiters = self.waiters.values();
         waiters.filter(move |waiter| waiter.ticket.node == node)
+    }
+
+    /// The nodes that have waiters.
+    #[must_use]
+    pub fn nodes(&self) -> BTreeSet<NodeId> {
+        self.waiters.keys().map(|it| it.node).collect()
     }
 
     /// Whether no client of any node waits.

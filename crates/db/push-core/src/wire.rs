@@ -17,8 +17,23 @@
 //! expiring  14 | group u64 | deadline u64 | key
 //! flushed   15 | JSON
 //! diagnose  16
+//! update    17 | view u64 | version u64 | is first u8 | is last u8 | (kind u8 | name | is subscribed u8) ..
+//! lookup    18 | view u64 | (kind u8 | channel) ..
+//! reload    19
+//! rivals    20 | limit u64 | the fields of a join
+//! measure   21
+//! report    22
 //! response   number of counts u32 | count u64 .. | name ..
 //! ticket     stamp u64 | node u64
+//! ```
+//!
+//! The counts in the response to
+//!
+//! ```text
+//! update     1 if it was accepted | the version that the directory has
+//! lookup     none, or: 1 while it loads | unknown nodes | subscribed nodes of each channel ..
+//! rivals     the latest stamp | for each key: number of tickets | ticket ..
+//! nodes      their number | node ..
 //! ```
 //!
 //! Integers are little-endian, and a string follows its length, a `u32`.
@@ -26,7 +41,7 @@
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use stdx::{GroupId, NodeId};
 
-use crate::subscriptions::{Kind, Message};
+use crate::subscriptions::{Kind, Message, Name};
 use crate::waiters::{Ticket, Waiter, Wanted};
 
 /// A request to a peer.
@@ -74,6 +89,39 @@ pub enum Request {
     /// Response: one name, which is the receiver's report of hot keys, errors and events.
     #[doc(hidden)]
     Diagnose,
+    /// Changes the sender's subscriptions in the receiver's directory.
+    #[doc(hidden)]
+    Update(Update),
+    /// Response: the nodes that may have subscribers of these channels, in the view with this id.
+    #[doc(hidden)]
+    Lookup(u64, Vec<Name>),
+    /// The sender's directory lacks the receiver's subscriptions.
+    #[doc(hidden)]
+    Reload,
+    /// Response: up to this many waiters of other nodes that are ahead of one, at each of its keys.
+    #[doc(hidden)]
+    Rivals(u64, Waiter),
+    /// The sender's data has changed, so the evicting node must measure again.
+    #[doc(hidden)]
+    Measure,
+    /// Response: one name, which is the receiver's report for the console.
+    #[doc(hidden)]
+    Report,
+}
+
+/// Changes of one node's subscriptions.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Update {
+    /// The id of the sender's view.
+    pub view: u64,
+    /// One more than that of the sender's previous update.
+    pub version: u64,
+    /// It replaces the node's subscriptions, so its version need only be higher.
+    pub is_first: bool,
+    /// With it, the directory has all subscriptions of the node.
+    pub is_last: bool,
+    /// Names, and whether the node has a subscriber of each.
+    pub changes: Vec<(Name, bool)>,
 }
 
 /// A peer's response.
@@ -85,7 +133,24 @@ pub struct Response {
     pub names: Vec<Bytes>,
 }
 
+impl Update {
+    /// Whether a directory's response says that it has applied the update.
+    #[must_use]
+    pub fn is_accepted(response: &Response) -> bool {
+        matches!(response.counts[..], [1, _])
+    }
+}
+
 impl Request {
+    /// Whether the response may wait for a group to apply its log, or the request must stay in order
+    /// with such ones. They have a connection of their own.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_control(&self) -> bool {
+        use Request::{Expiring, Pressure, Sizes, Sync, Usage};
+        matches!(self, Sync | Sizes(_) | Usage(_) | Pressure(_) | Expiring(..))
+    }
+
     /// Appends the encoded request.
     pub fn encode(&self, out: &mut BytesMut) {
         match self {
@@ -105,15 +170,8 @@ impl Request {
                 put_strings(out, names);
             }
             Self::Join(waiter) => {
-                put_ticket(out, 4, waiter.ticket);
-                let (tag, group) = match &waiter.wanted {
-                    Wanted::List => (0, None),
-                    Wanted::SortedSet => (1, None),
-                    Wanted::Group(name) => (2, Some(name)),
-                    Wanted::Entries => (3, None),
-                };
-                out.put_u8(tag);
-                put_strings(out, group.into_iter().chain(&waiter.keys));
+                out.put_u8(4);
+                put_waiter(out, waiter);
             }
             Self::Leave(ticket) => put_ticket(out, 5, *ticket),
             Self::Wake(ticket) => put_ticket(out, 6, *ticket),
@@ -136,6 +194,18 @@ impl Request {
             Self::Sizes(step) => put_numbers(out, 9, &[*step]),
             Self::Usage(hashes) => put_numbers(out, 10, hashes),
             Self::Pressure(numbers) => put_numbers(out, 11, numbers),
+            Self::Update(update) => put_update(out, update),
+            Self::Lookup(view, channels) => {
+                put_numbers(out, 18, &[*view]);
+                channels.iter().for_each(|it| put_name(out, it));
+            }
+            Self::Reload => out.put_u8(19),
+            Self::Rivals(limit, waiter) => {
+                put_numbers(out, 20, &[*limit]);
+                put_waiter(out, waiter);
+            }
+            Self::Measure => out.put_u8(21),
+            Self::Report => out.put_u8(22),
         }
     }
 
@@ -147,17 +217,7 @@ impl Request {
             1 => Self::Publish(take_all(input, take_message)?),
             2 => Self::Names(take_kind(input)?, take_string(input)?),
             3 => Self::Count(take_kind(input)?, take_all(input, take_string)?),
-            4 => Self::Join(Waiter {
-                ticket: take_ticket(input)?,
-                wanted: match input.try_get_u8().ok()? {
-                    0 => Wanted::List,
-                    1 => Wanted::SortedSet,
-                    2 => Wanted::Group(take_string(input)?),
-                    3 => Wanted::Entries,
-                    _ => return None,
-                },
-                keys: take_all(input, take_string)?,
-            }),
+            4 => Self::Join(take_waiter(input)?),
             5 => Self::Leave(take_ticket(input)?),
             6 => Self::Wake(take_ticket(input)?),
             7 => Self::Ping,
@@ -173,6 +233,18 @@ impl Request {
             ),
             15 => Self::Flushed(take_string(input)?),
             16 => Self::Diagnose,
+            17 => Self::Update(Update {
+                view: take_number(input)?,
+                version: take_number(input)?,
+                is_first: take_flag(input)?,
+                is_last: take_flag(input)?,
+                changes: take_all(input, |it| Some((take_name(it)?, take_flag(it)?)))?,
+            }),
+            18 => Self::Lookup(take_number(input)?, take_all(input, take_name)?),
+            19 => Self::Reload,
+            20 => Self::Rivals(take_number(input)?, take_waiter(input)?),
+            21 => Self::Measure,
+            22 => Self::Report,
             _ => return None,
         };
         input.is_empty().then_some(request)
@@ -209,6 +281,33 @@ fn put_strings<'a>(out: &mut BytesMut, strings: impl IntoIterator<Item = &'a Byt
     }
 }
 
+fn put_name(out: &mut BytesMut, (kind, name): &Name) {
+    out.put_u8(*kind as u8);
+    put_strings(out, [name]);
+}
+
+fn put_update(out: &mut BytesMut, update: &Update) {
+    put_numbers(out, 17, &[update.view, update.version]);
+    out.put_slice(&[update.is_first.into(), update.is_last.into()]);
+    for (name, is_subscribed) in &update.changes {
+        put_name(out, name);
+        out.put_u8((*is_subscribed).into());
+    }
+}
+
+fn put_waiter(out: &mut BytesMut, waiter: &Waiter) {
+    out.put_u64_le(waiter.ticket.stamp);
+    out.put_u64_le(waiter.ticket.node.get());
+    let (tag, group) = match &waiter.wanted {
+        Wanted::List => (0, None),
+        Wanted::SortedSet => (1, None),
+        Wanted::Group(name) => (2, Some(name)),
+        Wanted::Entries => (3, None),
+    };
+    out.put_u8(tag);
+    put_strings(out, group.into_iter().chain(&waiter.keys));
+}
+
 fn put_ticket(out: &mut BytesMut, tag: u8, ticket: Ticket) {
     put_numbers(out, tag, &[ticket.stamp, ticket.node.get()]);
 }
@@ -239,6 +338,28 @@ fn take_string(input: &mut &[u8]) -> Option<Bytes> {
 fn take_kind(input: &mut &[u8]) -> Option<Kind> {
     let number = input.try_get_u8().ok()?;
     Kind::ALL.get(usize::from(number)).copied()
+}
+
+fn take_flag(input: &mut &[u8]) -> Option<bool> {
+    input.try_get_u8().ok().filter(|it| *it <= 1).map(|it| it == 1)
+}
+
+fn take_name(input: &mut &[u8]) -> Option<Name> {
+    Some((take_kind(input)?, take_string(input)?))
+}
+
+fn take_waiter(input: &mut &[u8]) -> Option<Waiter> {
+    Some(Waiter {
+        ticket: take_ticket(input)?,
+        wanted: match input.try_get_u8().ok()? {
+            0 => Wanted::List,
+            1 => Wanted::SortedSet,
+            2 => Wanted::Group(take_string(input)?),
+            3 => Wanted::Entries,
+            _ => return None,
+        },
+        keys: take_all(input, take_string)?,
+    })
 }
 
 fn take_message(input: &mut &[u8]) -> Option<Message> {

@@ -70,7 +70,22 @@ impl Monitor {
     /// the first calls lack them, for up to two seconds.
     #[must_use]
     pub fn reports(&self) -> BTreeMap<NodeId, NodeReport> {
-        let mut reports = self.home.node().reports.read(clock::now());
+        if self.home.node().push.is_large() {
+            crate::node::reports::fetch(&self.home);
+        }
+        self.reports_at_hand()
+    }
+
+    /// As [`Self::reports`], for a caller that samples all the time. In a large cluster it asks no
+    /// peer, so it has their reports only while another caller does. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reports_at_hand(&self) -> BTreeMap<NodeId, NodeReport> {
+        let (node, now) = (self.home.node(), clock::now());
+        if !node.push.is_large() {
+            node.reports.want(now);
+        }
+        let mut reports = node.reports.read(now);
         reports.insert(self.node_id(), self.own_report());
         reports
     }
@@ -84,7 +99,7 @@ impl Monitor {
         node.reports.encode(now, node.full_disk.is_full(), || self.own_report())
     }
 
-    fn own_report(&self) -> NodeReport {
+    pub(crate) fn own_report(&self) -> NodeReport {
         let (status, mut led_groups) = (self.status(), self.groups());
         led_groups.retain(|it| self.leader_of(it.group) == Some(status.node_id));
         NodeReport {

@@ -9,7 +9,7 @@ use kv_core::{Batch, Command, Reply};
 use push_core::wire::{Request, Response};
 use shard_core::eviction::{EvictionHost, Evictor, GroupSize, IDLE_PERIOD};
 use stdx::{GroupId, Instant};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{expiring, sizes};
 use crate::api::{Database, Freshness, QueryError};
@@ -26,19 +26,68 @@ pub(crate) async fn run(home: ReplicaHandle) {
     loop {
         let limit = *limits.borrow_and_update();
         state.fit_table();
-        let host = Host { home: home.clone(), database: Database::from(&home) };
-        let mut evictor = Evictor::new(host, limit, stdx::random_id());
-        while limit.bytes > 0 && state.limit() == limit {
-            let pause = evictor.round().await.unwrap_or_else(|error| {
-                tracing::debug!("cannot evict keys: {error}");
-                Some(IDLE_PERIOD)
-            });
-            if let Some(pause) = pause {
-                sleep(pause).await;
+        if limit.bytes > 0 {
+            tokio::select! {
+                () = evict(&home, limit) => {}
+                () = report_changes(&home) => {}
             }
         }
         // The node owns the sender.
         drop(limits.changed().await);
+    }
+}
+
+/// Returns when the settings have changed.
+async fn evict(home: &ReplicaHandle, limit: Limit) {
+    let (hub, state) = (&home.node().push, &home.node().push.eviction);
+    let host = Host { home: home.clone(), database: Database::from(home) };
+    let mut evictor = Evictor::new(host, limit, stdx::random_id());
+    // Each measurement asks all nodes, so a large cluster whose data fits stops until it changes.
+    let may_quiesce = || {
+        hub.is_large()
+            && home.replica.published.is_leading()
+            && state.limit() == limit
+            && state.pressure() == Pressure::Admit
+            && state.used_bytes().is_some_and(|it| limit.excess(it) == 0)
+    };
+    while state.limit() == limit {
+        let was_leading = home.replica.published.is_leading();
+        let round = evictor.round().await;
+        let is_idle = was_leading && matches!(round, Ok(Some(IDLE_PERIOD)));
+        let pause = round.unwrap_or_else(|error| {
+            tracing::debug!("cannot evict keys: {error}");
+            Some(IDLE_PERIOD)
+        });
+        if let Some(pause) = pause {
+            sleep(pause).await;
+        }
+        while is_idle
+            && may_quiesce()
+            && timeout(IDLE_PERIOD, state.measure.notified()).await.is_err()
+        {}
+    }
+}
+
+/// Wakes a quiescent evictor while this node's last report is outdated, or its writes wait for a
+/// decision. Never returns.
+async fn report_changes(home: &ReplicaHandle) {
+    let node = home.node();
+    let state = &node.push.eviction;
+    loop {
+        sleep(IDLE_PERIOD).await;
+        if !node.push.is_large() {
+            continue;
+        }
+        let (positions, is_waiting) = (sizes::positions(node), state.pressure() != Pressure::Admit);
+        let is_due = state.reported.lock().as_ref().is_none_or(|(at, reported)| {
+            clock::now().since(*at) >= IDLE_PERIOD && (is_waiting || *reported != positions)
+        });
+        match home.replica.published.leadership().leader.filter(|_| is_due) {
+            Some(leader) if leader == node.identity.node => state.request_measurement(),
+            // If it is lost, the report is still outdated at the next check.
+            Some(leader) => drop(node.push.send(leader, &Request::Measure).await),
+            None => {}
+        }
     }
 }
 

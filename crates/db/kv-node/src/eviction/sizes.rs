@@ -13,10 +13,15 @@ use kv_core::slot::CURSOR_ORDER_BITS;
 use shard_core::eviction::{CURSORS, GroupSize};
 use stdx::{GroupId, Prng};
 
+use super::state::Positions;
+use crate::clock;
 use crate::node::shared::Shared;
 
 /// Reports the groups that a node leads. The cursors are for scans of `step` keys; 0 asks for none.
 pub(crate) async fn report(node: &Shared, step: u64) -> Vec<u64> {
+    if step == 0 {
+        *node.push.eviction.reported.lock() = Some((clock::now(), positions(node)));
+    }
     let mut numbers = Vec::new();
     let led = node.led_groups().into_iter().filter_map(|it| node.replicas.get(it));
     for replica in Vec::from_iter(led) {
@@ -41,6 +46,12 @@ pub(crate) async fn report(node: &Shared, step: u64) -> Vec<u64> {
         }
     }
     numbers
+}
+
+/// How far the groups that a node leads have applied. Their sizes change only together with this.
+pub(super) fn positions(node: &Shared) -> Positions {
+    let led = node.led_groups().into_iter().filter_map(|it| node.replicas.get(it));
+    led.map(|it| (it.group, it.engine.applied())).collect()
 }
 
 /// The size of a node's replicas, except those that cannot be read now.

@@ -5,7 +5,8 @@ use core::time::Duration;
 
 use kv_core::Batch;
 use kv_core::eviction::{AccessTable, Limit, Pressure, Usage, hash_key, is_limited};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
+use stdx::{GroupId, Instant, LogIndex};
 use thiserror::Error;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -44,7 +45,14 @@ pub struct Eviction {
     credit: AtomicU64,
     used_bytes: AtomicU64,
     pub(super) evicted_keys: AtomicU64,
+    /// When this node last reported its sizes, and how far the groups that it led had applied.
+    pub(super) reported: Mutex<Option<(Instant, Positions)>>,
+    /// Ends the evictor's quiescence.
+    pub(super) measure: Notify,
 }
+
+/// Groups, and the index of the last entry that each has applied.
+pub(super) type Positions = Vec<(GroupId, LogIndex)>;
 
 impl Eviction {
     /// The cluster's settings.
@@ -245,6 +253,11 @@ impl Eviction {
             self.renew_credit(*limit, used_bytes);
             self.set_pressure(Pressure::from_number(pressure));
         }
+    }
+
+    /// Some node's data has changed since the last measurement.
+    pub(crate) fn request_measurement(&self) {
+        self.measure.notify_one();
     }
 
     fn set_pressure(&self, pressure: Pressure) {

@@ -219,7 +219,7 @@ impl Owner for PeerEndpoint {
                 (Kind::Fetch, body) => answer_fetch(&home, body, (reader, writer)).await,
                 (Kind::Read, body) => answer_read(&home, body, (reader, writer)).await,
                 (Kind::Claim, body) => answer_claim(&home, body, (reader, writer)).await,
-                (Kind::Push, body) => bus::serve(&home, body, &mut reader, writer).await,
+                (Kind::Push | Kind::Control, _) => bus::serve(&home, first, reader, writer).await,
                 (Kind::Archive, body) => answer_archiver(&home, body, (reader, writer)).await,
                 (Kind::Verify, body) => answer_verify(&home, body, (reader, writer)).await,
                 (_, body) => answer_follow(&home, body, &mut reader, writer).await,

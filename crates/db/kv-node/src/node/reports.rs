@@ -1,8 +1,10 @@
 //! Status reports between nodes, so that any node's console shows the whole cluster.
 //!
-//! Reports travel with the heartbeat that nodes exchange every second, but only while some node
-//! reads them, as its HTTP frontend does for the charts. A node also says there that its disk is
-//! full.
+//! In a small cluster, reports travel with the heartbeat that nodes exchange every second, but only
+//! while some node reads them, as its HTTP frontend does for the charts. In a large one, heartbeats
+//! do not reach all nodes, so a node whose console is open fetches the reports over the push bus.
+//!
+//! A node also says in its heartbeat that its disk is full, which the members of its groups need.
 //!
 //! ```text
 //! section  flags u8 | report, or nothing                 flags: 1 reports are wanted, 2 the disk is full
@@ -15,14 +17,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use parking_lot::Mutex;
+use push_core::wire::Request;
 use stdx::{GroupId, Instant, LogIndex, NodeId, Term};
 
-use crate::api::{GroupStatus, NodeReport};
+use crate::api::{GroupStatus, Monitor, NodeReport};
+use crate::clock;
+use crate::node::handle::ReplicaHandle;
 use crate::transport::FrameError;
 use crate::transport::frame::{take_u8, take_u64};
 
 /// How long a request for reports, and a report, stay valid.
 const LIFETIME: Duration = Duration::from_secs(4);
+
+/// The least time between two fetches. A console polls once a second.
+const FETCH_PERIOD: Duration = Duration::from_millis(900);
 
 const WANTS_REPORTS: u8 = 1;
 /// Earlier releases take this for [`WANTS_REPORTS`], which is harmless.
@@ -35,6 +43,7 @@ pub(crate) struct Reports(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     read_at: Option<Instant>,
+    fetched_at: Option<Instant>,
     wanted_by_peer_at: Option<Instant>,
     received: BTreeMap<NodeId, (Instant, NodeReport)>,
     /// When each peer last said that its disk is full.
@@ -49,10 +58,14 @@ fn is_recent(at: Option<Instant>, now: Instant) -> bool {
 }
 
 impl Reports {
-    /// The peers' recent reports. Asks for more.
+    /// Asks for reports in the next heartbeats.
+    pub(crate) fn want(&self, now: Instant) {
+        self.0.lock().read_at = Some(now);
+    }
+
+    /// The peers' recent reports.
     pub(crate) fn read(&self, now: Instant) -> BTreeMap<NodeId, NodeReport> {
         let mut state = self.0.lock();
-        state.read_at = Some(now);
         state.received.retain(|_, it| is_recent(Some(it.0), now));
         let received = state.received.iter();
         received.map(|(node, it)| (*node, it.1.clone())).collect()
@@ -123,6 +136,38 @@ impl Reports {
         }
         Ok(())
     }
+}
+
+/// Asks all peers for their reports, unless that was just done. Each is kept when it arrives.
+pub(crate) fn fetch(home: &ReplicaHandle) {
+    let (node, now) = (home.node(), clock::now());
+    {
+        let mut state = node.reports.0.lock();
+        if state.fetched_at.is_some_and(|at| now.since(at) < FETCH_PERIOD) {
+            return;
+        }
+        state.fetched_at = Some(now);
+    }
+    let members = home.replica.published.snapshot().membership.members();
+    for peer in members.into_iter().filter(|it| *it != node.identity.node) {
+        let (response, own) = (node.push.send(peer, &Request::Report), home.clone());
+        home.transport.spawn(async move {
+            let Some(body) = response.await.unwrap_or_default().names.pop() else { return };
+            match take_report(body) {
+                Ok(report) => {
+                    own.node().reports.0.lock().received.insert(peer, (clock::now(), report));
+                }
+                Err(error) => tracing::warn!("the report of {peer} is malformed: {error}"),
+            }
+        });
+    }
+}
+
+/// Answers [`Request::Report`].
+pub(crate) fn answer(home: &ReplicaHandle) -> Bytes {
+    let mut body = BytesMut::new();
+    put_report(&mut body, &Monitor { home: home.clone() }.own_report());
+    body.freeze()
 }
 
 fn put_report(out: &mut BytesMut, report: &NodeReport) {
@@ -201,7 +246,7 @@ mod tests {
     fn reports_are_sent_only_while_a_node_is_observed() {
         let (a, b) = (Reports::default(), Reports::default());
         assert!(a.encode(at(1), false, report).is_empty());
-        assert!(a.read(at(1)).is_empty());
+        a.want(at(1));
         b.receive(at(2), A, a.encode(at(2), false, report)).unwrap();
         a.receive(at(3), B, b.encode(at(3), false, report)).unwrap();
         assert_eq!(a.read(at(3)), [(B, report())].into());

@@ -61,7 +61,7 @@ use crate::node::working_memory::LargeOperations;
 use crate::node::zones::declare_home;
 use crate::node::{Node, abandon, fetcher, repair};
 use crate::push::hub::Hub;
-use crate::push::{bus, feed, outage};
+use crate::push::{feed, outage, upkeep};
 use crate::shards::maintenance::tend_groups;
 use crate::shards::state::Shards;
 use crate::snapshot::{self, SnapshotThread};
@@ -543,7 +543,7 @@ fn spawn_tasks(
     tasks.push(tokio::spawn(finish_upgrade(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(tell_watches(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(tend_groups(handle.clone())).abort_handle());
-    tasks.push(tokio::spawn(bus::maintain_links(handle.clone())).abort_handle());
+    tasks.push(tokio::spawn(upkeep::run(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(feed::run(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(evictor::run(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(outage::run(handle.clone())).abort_handle());

@@ -1,10 +1,10 @@
 //! The part of [`Database`] that publishes, counts subscribers and queues blocked clients.
 //!
-//! Requests go to every member, and need feature level 4. A member that is down is skipped. One
-//! that does not respond delays a request by at most `leader_wait`, and is skipped until it does.
+//! Requests to peers need feature level 4. A member that is down is skipped. One that does not
+//! respond delays a request by at most `leader_wait`, and is skipped until it does.
 
 use core::time::Duration;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,9 +13,9 @@ use kv_core::system::KEYSPACE_EVENTS;
 use kv_core::{Batch, Command, EventFilter, Reply, SystemChange};
 use push_core::wire::{Request, Response};
 use push_core::{Kind, Message, Wanted};
-use stdx::GroupId;
+use stdx::{GroupId, NodeId};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::api::database::Database;
 use crate::error::{ExecuteError, ReadError};
@@ -24,8 +24,11 @@ use crate::eviction::state::Eviction;
 use crate::features::level::Feature;
 use crate::node::handle::{ReplicaHandle, execute_error};
 use crate::push::broker::Broker;
-use crate::push::feed;
+use crate::push::link::BusTraffic;
+use crate::push::outage::grace;
+use crate::push::publisher::{self, Sent, sum};
 use crate::push::waiting::Waiting;
+use crate::push::{directory, feed};
 use crate::shards::follow::{FollowError, Places};
 
 /// Messages are sent to a peer in pieces of about this size.
@@ -90,8 +93,7 @@ impl<'a> Cluster<'a> {
     pub async fn select_clients(self, request: Bytes) -> (u64, Vec<u8>) {
         let (mut count, mut lines) = (0, Vec::new());
         if self.0.supports(Feature::Level11) {
-            for response in self.ask_peers(&Request::Clients(request)) {
-                let response = response.await.unwrap_or_default();
+            for response in self.survey(&Request::Clients(request)).await {
                 count += response.counts.iter().sum::<u64>();
                 lines.extend(response.names.concat());
             }
@@ -137,6 +139,41 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
+    /// The next revisions of the groups whose keyspace events these subscriptions can receive.
+    ///
+    /// # Errors
+    ///
+    /// When such a group cannot be reached.
+    pub async fn next_revisions_for(
+        self,
+        kind: Kind,
+        names: &[Bytes],
+    ) -> Result<Places, FollowError> {
+        let groups = names.iter().map(|name| self.0.group_of(kind.event_key(name)?));
+        let groups: Option<_> = groups.collect();
+        match groups {
+            Some(groups) => feed::next_revisions(&self.0.home, groups).await,
+            None => self.0.next_revisions().await,
+        }
+    }
+
+    /// This node's use of the bus to each peer.
+    #[must_use]
+    pub fn bus_traffic(self) -> BTreeMap<NodeId, BusTraffic> {
+        let links = self.0.home.node().push.links.read();
+        links.iter().map(|(peer, links)| (*peer, links.traffic())).collect()
+    }
+
+    /// Asks all peers at once. Those that are frozen cost less than `leader_wait` together.
+    async fn survey(self, request: &Request) -> Vec<Response> {
+        let deadline = Instant::now() + self.0.home.node().config.leader_wait * 3 / 4;
+        let mut responses = Vec::new();
+        for response in self.ask_peers(request) {
+            responses.extend(timeout_at(deadline, response).await.ok().and_then(Result::ok));
+        }
+        responses
+    }
+
     fn ask_peers(self, request: &Request) -> Vec<oneshot::Receiver<Response>> {
         if !self.0.supports(Feature::Collections) {
             return Vec::new();
@@ -168,33 +205,54 @@ impl Database {
         counts
     }
 
-    /// As [`Self::publish`] for at most about a megabyte, which is sent before this returns.
+    /// As [`Self::publish`] for at most about a megabyte, whose place among this node's messages is
+    /// fixed before this returns.
     pub fn publish_now(&self, piece: Vec<Message>) -> impl Future<Output = Vec<u64>> + use<> {
-        let responses = Cluster(self).ask_peers(&Request::Publish(piece.clone()));
+        let sent = match self.supports(Feature::Collections) {
+            true => publisher::send(&self.home, piece.clone()),
+            false => Sent::Broadcast(Vec::new()),
+        };
         let local = piece.into_iter().map(|it| self.broker().deliver(it, None));
-        sum(local.collect(), responses)
+        sent.count(local.collect())
+    }
+
+    /// Waits until every publisher finds this node's present subscriptions.
+    ///
+    /// # Errors
+    ///
+    /// When most voters of the home group cannot be reached. The subscribers may then miss messages.
+    pub async fn until_subscribed(&self) -> Result<(), ReadError> {
+        let registered = self.broker().registrations.until_registered();
+        let limit = grace(&self.home.node().config);
+        timeout(limit, registered).await.map_err(|_| ReadError::TimedOut)
     }
 
     /// The channels or patterns that match a pattern and have a subscriber on any node.
     pub async fn subscribed_names(&self, kind: Kind, pattern: Bytes) -> BTreeSet<Bytes> {
         let mut names = BTreeSet::from_iter(self.broker().names(kind, &pattern));
-        for response in Cluster(self).ask_peers(&Request::Names(kind, pattern)) {
-            names.extend(response.await.unwrap_or_default().names);
+        for response in Cluster(self).survey(&Request::Names(kind, pattern)).await {
+            names.extend(response.names);
         }
         names
     }
 
     /// The subscribers of each name, on all nodes. The names must fit a batch.
     pub async fn subscriber_counts(&self, kind: Kind, names: Vec<Bytes>) -> Vec<u64> {
-        let local = self.broker().counts(kind, &names);
-        sum(local, Cluster(self).ask_peers(&Request::Count(kind, names))).await
+        let (hub, local) = (&self.home.node().push, self.broker().counts(kind, &names));
+        if kind == Kind::Pattern || !hub.is_large() {
+            return sum(local, Cluster(self).ask_peers(&Request::Count(kind, names))).await;
+        }
+        let channels = Vec::from_iter(names.iter().map(|it| (kind, it.clone())));
+        let nodes = directory::receivers(&self.home, &channels).await.into_iter().flatten();
+        sum(local, hub.multicast(&nodes.collect(), &Request::Count(kind, names))).await
     }
 
     /// Queues a client behind those that wait for the same keys. Call it before reading the keys:
     /// any later change wakes the client when it is its turn.
     #[must_use]
     pub fn wait_for(&self, wanted: Wanted, keys: Vec<Bytes>) -> Waiting {
-        Waiting::new(Arc::clone(&self.home.node().push), wanted, keys)
+        let node = self.home.node();
+        Waiting::new(Arc::clone(&node.push), wanted, keys, node.config.leader_wait / 8)
     }
 
     /// The keyspace events that are published, as far as this node knows.
@@ -223,7 +281,7 @@ impl Database {
     }
 
     /// Waits until this node's change feed covers all groups. The feed runs while a client tracks
-    /// keys or keyspace events are enabled.
+    /// keys, or wants keyspace events that are enabled.
     ///
     /// # Errors
     ///
@@ -239,15 +297,4 @@ async fn catch_up(home: &ReplicaHandle, groups: BTreeSet<GroupId>) {
             feed::catch_up(&handle).await;
         }
     }
-}
-
-/// Adds the counts of the peers that respond.
-async fn sum(mut totals: Vec<u64>, responses: Vec<oneshot::Receiver<Response>>) -> Vec<u64> {
-    for response in responses {
-        let counts = response.await.unwrap_or_default().counts;
-        for (total, count) in totals.iter_mut().zip(counts) {
-            *total = total.saturating_add(count);
-        }
-    }
-    totals
 }

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use crate::node::push::Notice;
 use crate::push::mailbox::Mailbox;
+use crate::push::registration::Registrations;
 
 /// Memory of the invalidation table. Beyond it, keys are invalidated although they did not change.
 const TRACKING_BYTES_MAX: usize = 64 << 20;
@@ -31,7 +32,11 @@ const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
 /// The subscriptions and tracked keys of this node's clients, which it knows by their ids.
 #[derive(Debug)]
 pub struct Broker {
-    subscriptions: RwLock<Subscriptions<Arc<Mailbox>>>,
+    pub(super) subscriptions: RwLock<Subscriptions<Arc<Mailbox>>>,
+    pub(super) registrations: Registrations,
+    /// Whether a client may want keyspace events, and whether one has said so since the last review.
+    pub(super) wants_events: watch::Sender<bool>,
+    has_new_interest: AtomicBool,
     caches: Mutex<Caches>,
     /// Whether any client tracks keys.
     pub(super) is_tracking: watch::Sender<bool>,
@@ -59,6 +64,9 @@ impl Broker {
     pub(super) fn new() -> Self {
         Self {
             subscriptions: RwLock::default(),
+            registrations: Registrations::new(),
+            wants_events: watch::Sender::new(false),
+            has_new_interest: AtomicBool::new(false),
             caches: Mutex::new(Caches {
                 table: Tracking::new(TRACKING_BYTES_MAX),
                 clients: BTreeMap::new(),
@@ -71,14 +79,51 @@ impl Broker {
         }
     }
 
-    /// Subscribes a client. It receives whatever is published after this returns, at any node.
+    /// Subscribes a client. It receives whatever is published after this returns, at any node. In a
+    /// cluster of more than five nodes, that holds once
+    /// [`until_subscribed`](crate::api::Database::until_subscribed) has returned.
     pub fn subscribe(&self, kind: Kind, name: Bytes, client: u64, mailbox: Arc<Mailbox>) {
+        let own = name.clone();
         self.subscriptions.write().add(kind, name, client, mailbox);
+        self.registrations.changed(kind, &own);
+        if kind.may_hear_events(&own) {
+            self.want_events();
+        }
     }
 
     /// Ends a subscription.
     pub fn unsubscribe(&self, kind: Kind, name: &[u8], client: u64) {
-        self.subscriptions.write().remove(kind, name, client);
+        let was_last = {
+            let mut subscriptions = self.subscriptions.write();
+            subscriptions.remove(kind, name, client);
+            subscriptions.count(kind, name) == 0
+        };
+        if was_last {
+            self.registrations.changed(kind, name);
+        }
+    }
+
+    /// Whether some publisher may not find the latest subscriptions yet. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_registering(&self) -> bool {
+        self.registrations.is_pending()
+    }
+
+    /// Lets the feed deliver keyspace events, at least until the review after the next.
+    pub(super) fn want_events(&self) {
+        self.has_new_interest.store(true, Ordering::Relaxed);
+        self.wants_events.send_if_modified(|it| !core::mem::replace(it, true));
+    }
+
+    /// Ends that, unless a client has wanted events since the last review.
+    pub(super) fn review_interest(&self) {
+        self.wants_events.send_if_modified(|wants_events| {
+            let subscriptions = self.subscriptions.read();
+            let is_wanted = self.has_new_interest.swap(false, Ordering::Relaxed)
+                || subscriptions.all().any(|(kind, name, _)| kind.may_hear_events(name));
+            !is_wanted && core::mem::replace(wants_events, false)
+        });
     }
 
     /// The number of deliveries that a message would have at this node.

@@ -1,10 +1,12 @@
 //! The connections that carry [`push_core::wire`] between nodes.
 //!
-//! A node dials a peer when it first has a request for it. Raft's connection is not used, because
-//! it drops messages under load, and because a large message must not delay an election timer.
+//! A node dials a peer when it has a request for it, and closes an idle connection. Raft's connection
+//! is not used, because it drops messages under load, and because a large message must not delay an
+//! election timer.
 //!
 //! ```text
 //! push     hello's body          the first item, confirmed by an empty piece
+//! control  hello's body          the same, on the connection for `Request::is_control`
 //! push     request               any number, each answered by a piece with its response
 //! fragment of a long request     answered likewise; the last one has the response
 //! missed   age in ms u64         the sender had to drop a message then; answered likewise
@@ -13,7 +15,6 @@
 use core::convert::Infallible;
 use core::future::pending;
 use core::time::Duration;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -23,7 +24,6 @@ use push_core::wire::{Request, Response};
 use stdx::NodeId;
 use tokio::io::{AsyncWriteExt as _, BufWriter};
 use tokio::sync::watch;
-use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::clock;
@@ -31,9 +31,10 @@ use crate::diagnosis::survey;
 use crate::eviction::{expiring, sizes};
 use crate::features::level::Feature;
 use crate::node::handle::ReplicaHandle;
-use crate::push::feed;
+use crate::node::reports;
 use crate::push::hub::Hub;
 use crate::push::link::{Link, encode};
+use crate::push::{directory, feed};
 use crate::transport::Transport;
 use crate::transport::fragments::reassemble;
 use crate::transport::frame::{
@@ -41,64 +42,25 @@ use crate::transport::frame::{
 };
 use crate::transport::stream::open;
 
-/// How often a peer that has waiters is pinged, and the pause before a failed one is dialled again.
-const PROBE_PERIOD: Duration = Duration::from_millis(500);
+/// How often a peer's waiters are checked, and the pause before a failed peer is dialled again.
+pub(super) const PROBE_PERIOD: Duration = Duration::from_millis(500);
+
+/// An idle connection is closed after this many times `leader_wait`.
+const IDLE_WAITS_MAX: u32 = 10;
 
 /// The longest message, and those that are published together with it.
 const REQUEST_BYTES_MAX: usize = STRING_BYTES_MAX + ITEM_BYTES_MAX;
 
 const MALFORMED: FrameError = FrameError::Malformed { what: "an item of the push protocol" };
 
-/// Keeps one link to every other member. Never returns.
-///
-/// The first links exist when this returns its future, so that no early message misses a peer.
-pub(crate) fn maintain_links(home: ReplicaHandle) -> impl Future<Output = ()> {
-    let mut changes = home.replica.published.watch_members();
-    let (mut tasks, mut dialers) = (JoinSet::new(), BTreeMap::new());
-    update_links(&home, &mut tasks, &mut dialers);
-    async move {
-        while changes.changed().await.is_ok() {
-            update_links(&home, &mut tasks, &mut dialers);
-            while tasks.try_join_next().is_some() {}
-        }
-    }
-}
-
-fn update_links(
-    home: &ReplicaHandle,
-    tasks: &mut JoinSet<()>,
-    dialers: &mut BTreeMap<NodeId, AbortHandle>,
-) {
-    let node = home.node();
-    let mut peers = home.replica.published.snapshot().membership.members();
-    peers.remove(&node.identity.node);
-    for (peer, task) in dialers.extract_if(.., |peer, _| !peers.contains(peer)) {
-        task.abort();
-        node.push.links.write().remove(&peer);
-        node.push.forget(peer, None);
-    }
-    for peer in peers {
-        dialers.entry(peer).or_insert_with(|| {
-            let dialer = Dialer {
-                hub: Arc::clone(&node.push),
-                transport: home.transport.clone(),
-                link: Arc::default(),
-                peer,
-                limit: node.config.leader_wait,
-            };
-            let link = Arc::clone(&dialer.link);
-            node.push.links.write().insert(peer, link);
-            tasks.spawn(dialer.run())
-        });
-    }
-}
-
-/// Owns the connection to one peer.
-struct Dialer {
+/// Owns one connection to one peer.
+pub(super) struct Dialer {
     hub: Arc<Hub>,
     transport: Transport,
     link: Arc<Link>,
     peer: NodeId,
+    /// [`Kind::Push`], or [`Kind::Control`] for the connection that carries no waiters.
+    kind: Kind,
     /// The longest wait for a connection or a response.
     limit: Duration,
 }
@@ -111,9 +73,21 @@ impl Drop for Dialer {
 }
 
 impl Dialer {
-    async fn run(self) {
+    pub(super) fn new(home: &ReplicaHandle, peer: NodeId, kind: Kind, link: &Arc<Link>) -> Self {
+        Self {
+            hub: Arc::clone(&home.node().push),
+            transport: home.transport.clone(),
+            link: Arc::clone(link),
+            peer,
+            kind,
+            limit: home.node().config.leader_wait,
+        }
+    }
+
+    /// Never returns.
+    pub(super) async fn run(self) {
         loop {
-            while self.link.is_idle() && !self.link.has_dropped() && !self.hub.has_waiters() {
+            while !self.needs_connection() {
                 self.link.writer.notified().await;
             }
             let began = Instant::now();
@@ -121,7 +95,10 @@ impl Dialer {
                 Ok(Ok((reader, writer))) => tokio::select! {
                     is_stalled = self.converse(reader, writer) => (is_stalled, is_stalled),
                     // A request that arrives now is unsent, and waits for the next connection.
-                    () = self.until_tunnel_is_needless() => continue,
+                    () = self.until_needless() => {
+                        self.link.close();
+                        continue;
+                    }
                 },
                 // A refusal is quick, so every request may try again: the peer may be back.
                 Ok(Err(error)) => {
@@ -132,14 +109,32 @@ impl Dialer {
             };
             self.link.fail(is_stalled);
             if is_gone {
-                self.hub.forget(self.peer, None);
+                if self.carries_waiters() {
+                    self.hub.forget(self.peer, None);
+                }
                 drop(timeout(PROBE_PERIOD, self.link.writer.notified()).await);
             }
         }
     }
 
+    fn carries_waiters(&self) -> bool {
+        self.kind == Kind::Push
+    }
+
+    /// Whether the peer mirrors waiters of this node, for as long as this connection lasts.
+    fn holds_waiters(&self) -> bool {
+        self.carries_waiters() && self.hub.has_waiters_at(self.peer)
+    }
+
+    fn needs_connection(&self) -> bool {
+        let may_owe_wake = || {
+            self.carries_waiters() && self.link.has_failed() && self.hub.has_waiters_of(self.peer)
+        };
+        !self.link.is_idle() || self.link.has_dropped() || self.holds_waiters() || may_owe_wake()
+    }
+
     async fn connect(&self) -> Result<(ItemReader<ReadHalf>, WriteHalf), FrameError> {
-        let mut first = ItemBuilder::new(Kind::Push);
+        let mut first = ItemBuilder::new(self.kind);
         let hello = self.transport.hello(self.peer);
         first.body().put_slice(&hello[HEADER_BYTES..]);
         let (mut reader, writer) = open(&self.transport, self.peer, first.finish()).await?;
@@ -152,12 +147,16 @@ impl Dialer {
     /// Runs until the connection fails. Returns true if the peer stopped responding.
     async fn converse(&self, reader: ItemReader<ReadHalf>, writer: WriteHalf) -> bool {
         self.link.connected(self.transport.owner().features().has_enabled(Feature::Level11));
-        self.hub.announce_all(&self.link);
-        let announced = self.link.send(encode(&Request::Ping));
+        let announced = self.carries_waiters().then(|| {
+            self.hub.announce_all(self.peer, &self.link);
+            self.link.send(encode(&Request::Ping))
+        });
         let catch_up = async {
             // While there was no connection, neither side woke the other's waiters.
-            if announced.await.is_ok() {
-                self.hub.wake_all();
+            if let Some(announced) = announced
+                && announced.await.is_ok()
+            {
+                self.hub.wake_shared(self.peer);
             }
             pending().await
         };
@@ -170,6 +169,19 @@ impl Dialer {
             tracing::debug!("the push connection to {} ended: {error}", self.peer);
             false
         })
+    }
+
+    /// Returns when the connection should be closed. No request is in flight then.
+    async fn until_needless(&self) {
+        let unused = async {
+            while self.link.idle_time() < self.limit * IDLE_WAITS_MAX || self.holds_waiters() {
+                sleep(self.limit).await;
+            }
+        };
+        tokio::select! {
+            () = unused => {}
+            () = self.until_tunnel_is_needless() => {}
+        }
     }
 
     /// Returns when the direct link is back after it was relayed, and no request is in flight.
@@ -204,13 +216,7 @@ impl Dialer {
                 writer.write_all(&item).await?;
             }
             writer.flush().await?;
-            tokio::select! {
-                () = self.link.writer.notified() => {}
-                // A waiter of a frozen node must not hold up the queue.
-                () = sleep(PROBE_PERIOD), if self.hub.has_waiters_of(self.peer) => {
-                    drop(self.link.send(encode(&Request::Ping)));
-                }
-            }
+            self.link.writer.notified().await;
         }
     }
 }
@@ -218,14 +224,19 @@ impl Dialer {
 /// Serves a peer's connection until it ends.
 pub(crate) async fn serve(
     home: &ReplicaHandle,
-    hello: Bytes,
-    reader: &mut ItemReader<ReadHalf>,
+    (kind, hello): (Kind, Bytes),
+    mut reader: ItemReader<ReadHalf>,
     mut writer: WriteHalf,
 ) -> Result<(), FrameError> {
     let peer = home.transport.check_hello(Kind::Hello, hello, None)?;
     let hub = &home.node().push;
-    let connection = hub.accept(peer);
-    let mut replaced = connection.clone();
+    let connection = (kind == Kind::Push).then(|| hub.accept(peer));
+    let replaced = async {
+        match connection.clone() {
+            Some(mut connection) => drop(connection.changed().await),
+            None => pending().await,
+        }
+    };
     let requests = async {
         let (mut response, mut fragments) = (Response::default(), BytesMut::new());
         loop {
@@ -243,7 +254,8 @@ pub(crate) async fn serve(
                 Kind::Fragment => reassemble(&mut fragments, body, REQUEST_BYTES_MAX)?,
                 _ => Some(body),
             } {
-                respond(home, Request::decode(&body).ok_or(MALFORMED)?, &connection).await
+                let request = Request::decode(&body).ok_or(MALFORMED)?;
+                respond(home, peer, request, connection.as_ref()).await
             } else {
                 Response::default()
             };
@@ -251,16 +263,19 @@ pub(crate) async fn serve(
     };
     let ended = tokio::select! {
         failed = requests => failed,
-        _ = replaced.changed() => Ok(()),
+        () = replaced => Ok(()),
     };
-    hub.forget(peer, Some(&connection));
+    if connection.is_some() {
+        hub.forget(peer, connection.as_ref());
+    }
     ended
 }
 
 async fn respond(
     home: &ReplicaHandle,
+    peer: NodeId,
     request: Request,
-    connection: &watch::Receiver<()>,
+    connection: Option<&watch::Receiver<()>>,
 ) -> Response {
     let (hub, mut response) = (&home.node().push, Response::default());
     match request {
@@ -272,7 +287,15 @@ async fn respond(
         Request::Count(kind, names) => response.counts = hub.broker.counts(kind, &names),
         Request::Join(waiter) => hub.join(waiter, connection),
         Request::Leave(ticket) => drop(hub.leave(ticket)),
-        Request::Wake(ticket) => hub.wake_one(ticket),
+        Request::Wake(ticket) => hub.wake_each([ticket]),
+        Request::Rivals(limit, waiter) => {
+            response = hub.blocked.lock().queues.rivals(limit, &waiter);
+        }
+        Request::Update(update) => response = hub.directory.lock().update(peer, update),
+        Request::Lookup(view, channels) => response = directory::answer(home, view, &channels),
+        Request::Reload => hub.broker.registrations.reload(peer),
+        Request::Measure => hub.eviction.request_measurement(),
+        Request::Report => response.names.push(reports::answer(home)),
         Request::Ping => {}
         Request::Clients(request) => {
             for reporter in home.node().activity.reporters() {

@@ -3,8 +3,11 @@
 //! Every node follows for itself, as a watch does, and delivers only to its own clients. So an
 //! event fires once per subscriber, whichever node leads, and a replayed log fires none. If
 //! the feed misses changes, it flushes the clients' caches and disconnects the subscribers of events.
+//!
+//! In a large cluster, only the nodes that have such clients run it.
 
 use core::time::Duration;
+use std::collections::BTreeSet;
 
 use kv_core::{Event, Revision};
 use push_core::{Awaited, Kind, Message};
@@ -16,7 +19,8 @@ use crate::node::handle::ReplicaHandle;
 use crate::node::watches::{Subject, WatchError};
 use crate::push::hub::Hub;
 use crate::push::outage::{grace, is_behind};
-use crate::shards::follow::{FollowError, Following};
+use crate::shards::follow::remote::{self, Question};
+use crate::shards::follow::{FollowError, Following, Places, begin_here};
 
 /// The pause before a failed feed starts again.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
@@ -24,7 +28,11 @@ const RESTART_PAUSE: Duration = Duration::from_millis(100);
 /// How often caches are flushed while the feed may miss changes.
 const FLUSH_PERIOD: Duration = Duration::from_secs(1);
 
-/// Runs the feed whenever events are enabled or a client tracks keys. Never returns.
+/// The feed outlives the last subscriber of events by at least this time, so that short
+/// subscriptions do not each start it.
+const LINGER: Duration = Duration::from_secs(30);
+
+/// Runs the feed whenever enabled events are wanted, or a client tracks keys. Never returns.
 pub(crate) async fn run(home: ReplicaHandle) {
     let hub = &home.node().push;
     loop {
@@ -33,6 +41,7 @@ pub(crate) async fn run(home: ReplicaHandle) {
             () = until_unused(hub) => {}
             () = follow_forever(&home) => {}
             () = flush_while_blind(&home) => {}
+            () = review_interest(hub) => {}
         }
     }
 }
@@ -45,11 +54,28 @@ async fn until_unused(hub: &Hub) {
     loop {
         until_needed(hub, false).await;
         let was_following = hub.is_following.send_replace(false);
-        let has_events = hub.events.borrow().is_on();
-        if !has_events && !*hub.broker.is_tracking.borrow() {
+        if !is_needed(hub) {
             return;
         }
         hub.is_following.send_replace(was_following);
+    }
+}
+
+fn delivers_events(hub: &Hub) -> bool {
+    let is_on = hub.events.borrow().is_on();
+    is_on && *hub.broker.wants_events.borrow()
+}
+
+fn is_needed(hub: &Hub) -> bool {
+    delivers_events(hub) || *hub.broker.is_tracking.borrow()
+}
+
+async fn review_interest(hub: &Hub) {
+    loop {
+        sleep(LINGER).await;
+        if hub.is_large() {
+            hub.broker.review_interest();
+        }
     }
 }
 
@@ -59,13 +85,14 @@ pub(super) async fn sync(home: &ReplicaHandle) -> Result<(), ReadError> {
     let hub = &home.node().push;
     hub.settings_applied(&home.replica.system_records());
     hub.eviction.fit_table();
-    if hub.events.borrow().is_on() {
+    if delivers_events(hub) {
         until_following(home).await?;
     }
     Ok(())
 }
 
 pub(super) async fn until_following(home: &ReplicaHandle) -> Result<(), ReadError> {
+    home.node().push.broker.want_events();
     let mut is_following = home.node().push.is_following.subscribe();
     let started = is_following.wait_for(|is_following| *is_following);
     let started = tokio::time::timeout(home.node().config.read_timeout, started).await;
@@ -100,13 +127,32 @@ pub(super) async fn begin(home: &ReplicaHandle) -> Result<Following, FollowError
     Following::begin(home.clone(), Subject::Keys, None).await
 }
 
+/// The next revision of each of these groups.
+pub(super) async fn next_revisions(
+    home: &ReplicaHandle,
+    groups: BTreeSet<GroupId>,
+) -> Result<Places, FollowError> {
+    let (question, mut places) =
+        (Question::Follow { from: None, subject: Subject::Keys }, Places::new());
+    for group in groups {
+        let next = match home.of_group(group) {
+            Some(here) => begin_here(here, Subject::Keys, None).await?.place(),
+            None => remote::ask(home, group, &question).await?.0,
+        };
+        places.insert(group, next);
+    }
+    Ok(places)
+}
+
 async fn until_needed(hub: &Hub, wanted: bool) {
     let (mut events, mut tracking) = (hub.events.subscribe(), hub.broker.is_tracking.subscribe());
-    while (events.borrow_and_update().is_on() | *tracking.borrow_and_update()) != wanted {
-        // The hub owns both senders, so neither fails.
+    let mut interest = hub.broker.wants_events.subscribe();
+    while is_needed(hub) != wanted {
+        // The hub owns all senders, so none fails.
         tokio::select! {
             _ = events.changed() => {}
             _ = tracking.changed() => {}
+            _ = interest.changed() => {}
         }
     }
 }

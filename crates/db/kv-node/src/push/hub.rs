@@ -1,37 +1,44 @@
-//! The node-wide push state: the broker, the mirror of all wait queues, the links to peers, and the
-//! settings of keyspace events and eviction.
+//! The node-wide push state: the broker, the wait queues, the links to peers, and the settings of
+//! keyspace events and eviction.
 
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use kv_core::eviction::Limit;
 use kv_core::system::KEYSPACE_EVENTS;
-use kv_core::{Effect, Effects, EventFilter, SystemRecords};
+use kv_core::{EventFilter, SystemRecords};
 use parking_lot::{Mutex, RwLock};
 use push_core::wire::{Request, Response};
-use push_core::{Outage, Prospect, Ticket, WaitQueues, Waiter, Wanted};
+use push_core::{Directory, Outage};
 use stdx::{GroupId, LogIndex, NodeId};
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
-use crate::clock;
 use crate::eviction::state::Eviction;
+use crate::push::blocked::Blocked;
 use crate::push::broker::Broker;
-use crate::push::link::{Link, encode};
+use crate::push::layout::Layout;
+use crate::push::link::{Link, Links, encode};
+use crate::push::publisher::Outbox;
 
 /// Shared by the Raft thread, the bus and all connections.
 #[derive(Debug)]
 pub(crate) struct Hub {
-    node: NodeId,
+    pub(super) node: NodeId,
     pub(super) broker: Broker,
     pub(crate) eviction: Eviction,
-    pub(super) links: RwLock<BTreeMap<NodeId, Arc<Link>>>,
-    blocked: Mutex<Blocked>,
+    pub(super) links: RwLock<BTreeMap<NodeId, Links>>,
+    pub(super) layout: RwLock<Arc<Layout>>,
+    /// Empty unless this node is a voter of a large cluster's home group.
+    pub(super) directory: Mutex<Directory>,
+    /// The last lookup ended without a quorum of complete answers.
+    pub(super) has_lookup_failed: AtomicBool,
+    pub(super) outbox: Outbox,
+    pub(super) blocked: Mutex<Blocked>,
     /// Whether `blocked` has any waiter, so that apply takes no lock otherwise.
-    has_waiters: AtomicBool,
+    pub(super) has_waiters: AtomicBool,
     /// The bits of the [`EventFilter`], which every engine reads once per entry.
     pub(crate) event_bits: Arc<AtomicU32>,
     /// The same for the feed.
@@ -45,17 +52,6 @@ pub(crate) struct Hub {
     pub(super) outage: watch::Sender<Outage>,
 }
 
-#[derive(Debug)]
-struct Blocked {
-    queues: WaitQueues,
-    /// Wakes each waiter of this node.
-    local: BTreeMap<Ticket, Arc<Notify>>,
-    /// The waiters that were announced to the peers.
-    announced: BTreeSet<Ticket>,
-    /// Dropping a sender closes the connection on which that peer announces its waiters.
-    inbound: BTreeMap<NodeId, watch::Sender<()>>,
-}
-
 impl Hub {
     pub(crate) fn new(node: NodeId) -> Arc<Self> {
         Arc::new(Self {
@@ -63,12 +59,11 @@ impl Hub {
             broker: Broker::new(),
             eviction: Eviction::default(),
             links: RwLock::default(),
-            blocked: Mutex::new(Blocked {
-                queues: WaitQueues::new(node),
-                local: BTreeMap::new(),
-                announced: BTreeSet::new(),
-                inbound: BTreeMap::new(),
-            }),
+            layout: RwLock::default(),
+            directory: Mutex::default(),
+            has_lookup_failed: AtomicBool::new(false),
+            outbox: Outbox::default(),
+            blocked: Mutex::new(Blocked::new(node)),
             has_waiters: AtomicBool::new(false),
             event_bits: Arc::default(),
             events: watch::Sender::default(),
@@ -77,28 +72,6 @@ impl Hub {
             undelivered: watch::Sender::default(),
             outage: watch::Sender::default(),
         })
-    }
-
-    /// Wakes the waiters of the keys that an entry changed. Runs on the Raft thread.
-    ///
-    /// Every replica does this, also for the waiters of other nodes: those may have no replica.
-    #[inline]
-    pub(crate) fn applied(&self, effects: &Effects) {
-        if !self.has_waiters() {
-            return;
-        }
-        let (blocked, mut woken) = (self.blocked.lock(), BTreeSet::new());
-        for effect in effects.iter() {
-            match effect {
-                Effect::Changed(change) => match change.key() {
-                    Some(key) => woken.extend(blocked.queues.changed(key)),
-                    None => woken.extend(blocked.queues.all_changed()),
-                },
-                Effect::Reset => woken.extend(blocked.queues.all_changed()),
-                _ => {}
-            }
-        }
-        self.wake(&blocked, woken);
     }
 
     /// Takes the settings from the home group's records, unless newer ones were seen.
@@ -128,14 +101,66 @@ impl Hub {
         }
     }
 
-    /// Sends a request to every peer. A channel closes if its peer fails.
+    pub(super) fn layout(&self) -> Arc<Layout> {
+        Arc::clone(&self.layout.read())
+    }
+
+    /// Whether the cluster has too many nodes to broadcast to, or to poll.
+    pub(crate) fn is_large(&self) -> bool {
+        self.layout.read().view.is_large()
+    }
+
+    /// Sends a request to one peer. The channel closes if the peer fails.
+    pub(crate) fn send(&self, peer: NodeId, request: &Request) -> oneshot::Receiver<Response> {
+        let sent = self.send_to(|links| links.get(&peer).into_iter().collect(), request).pop();
+        sent.unwrap_or_else(|| oneshot::channel().1)
+    }
+
+    /// As [`Self::send`] for those of these nodes that are peers.
+    pub(super) fn multicast(
+        &self,
+        nodes: &BTreeSet<NodeId>,
+        request: &Request,
+    ) -> Vec<oneshot::Receiver<Response>> {
+        if nodes.is_empty() {
+            return Vec::new();
+        }
+        self.send_to(|links| nodes.iter().filter_map(|it| links.get(it)).collect(), request)
+    }
+
+    /// As [`Self::send`] for every peer.
     pub(crate) fn broadcast(&self, request: &Request) -> Vec<oneshot::Receiver<Response>> {
+        self.send_to(|links| links.values().collect(), request)
+    }
+
+    fn send_to(
+        &self,
+        select: impl FnOnce(&BTreeMap<NodeId, Links>) -> Vec<&Links>,
+        request: &Request,
+    ) -> Vec<oneshot::Receiver<Response>> {
+        let (is_control, is_publish) =
+            (self.is_control(request), matches!(request, Request::Publish(_)));
         let (links, mut item) = (self.links.read(), None);
-        let is_publish = matches!(request, Request::Publish(_));
-        let send = |link: &Arc<Link>| {
-            link.queue(item.get_or_insert_with(|| encode(request)).clone(), is_publish)
+        let send = |links: &Links| {
+            let items = item.get_or_insert_with(|| encode(request)).clone();
+            links.select(is_control).queue(items, is_publish)
         };
-        links.values().map(send).collect()
+        select(&links).into_iter().map(send).collect()
+    }
+
+    /// Earlier releases accept only one connection.
+    fn is_control(&self, request: &Request) -> bool {
+        request.is_control() && self.layout.read().view.is_routable()
+    }
+
+    /// Orders nodes of which any can answer: those that have failed or are slow come last, and
+    /// different nodes prefer different ones.
+    pub(super) fn by_preference(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
+        let turn = self.node.get().checked_rem(nodes.len() as u64);
+        nodes.rotate_left(turn.and_then(|it| usize::try_from(it).ok()).unwrap_or(0));
+        let links = self.links.read();
+        nodes.sort_by_cached_key(|it| links.get(it).map(|it| it.main.is_suspect()));
+        nodes
     }
 
     /// Asks every peer, and returns the responses of those that do not fail or stay silent for
@@ -145,7 +170,9 @@ impl Hub {
         request: &Request,
         silence_max: Duration,
     ) -> Vec<Response> {
-        let mut links: Vec<_> = self.links.read().values().cloned().collect();
+        let is_control = self.is_control(request);
+        let select = |it: &Links| Arc::clone(it.select(is_control));
+        let mut links: Vec<Arc<Link>> = self.links.read().values().map(select).collect();
         links.retain(|link| link.silence() < silence_max);
         let (items, mut responses) = (encode(request), Vec::new());
         let awaited: Vec<_> = links.iter().map(|link| link.send(items.clone())).collect();
@@ -158,126 +185,5 @@ impl Hub {
             }
         }
         responses
-    }
-
-    pub(super) fn has_waiters(&self) -> bool {
-        self.has_waiters.load(Ordering::SeqCst)
-    }
-
-    pub(super) fn has_waiters_of(&self, peer: NodeId) -> bool {
-        self.has_waiters() && self.blocked.lock().queues.of_node(peer).next().is_some()
-    }
-
-    /// Queues a client of this node. The peers do not know of it yet.
-    pub(super) fn arrive(&self, wanted: Wanted, keys: Vec<Bytes>, wake: Arc<Notify>) -> Ticket {
-        let now_us = clock::wall_nanos() / 1_000;
-        let mut blocked = self.blocked.lock();
-        let ticket = blocked.queues.arrive(now_us, wanted, keys);
-        blocked.local.insert(ticket, wake);
-        self.has_waiters.store(true, Ordering::SeqCst);
-        ticket
-    }
-
-    /// Announces a waiter to the peers. The lock keeps its `Join` before its `Leave` on every link.
-    pub(super) fn announce(&self, ticket: Ticket) -> Vec<oneshot::Receiver<Response>> {
-        let mut blocked = self.blocked.lock();
-        blocked.announced.insert(ticket);
-        let join = blocked.queues.get(ticket).cloned().map(Request::Join);
-        join.map_or_else(Vec::new, |join| self.broadcast(&join))
-    }
-
-    /// Repeats the announcements on a new connection.
-    pub(super) fn announce_all(&self, link: &Link) {
-        let blocked = self.blocked.lock();
-        let announced = blocked.announced.iter();
-        for waiter in announced.filter_map(|ticket| blocked.queues.get(*ticket)) {
-            drop(link.send(encode(&Request::Join(waiter.clone()))));
-        }
-    }
-
-    pub(super) fn choose(&self, ticket: Ticket, available: &[u64], is_new: bool) -> Option<usize> {
-        self.blocked.lock().queues.choose(ticket, available, is_new)
-    }
-
-    pub(super) fn is_behind(&self, ticket: Ticket) -> bool {
-        self.blocked.lock().queues.is_behind(ticket)
-    }
-
-    pub(super) fn prospect(&self, ticket: Ticket, available: &[u64]) -> Prospect {
-        self.blocked.lock().queues.prospect(ticket, available)
-    }
-
-    /// Removes a waiter of any node, and wakes its successors.
-    pub(super) fn leave(&self, ticket: Ticket) -> Vec<oneshot::Receiver<Response>> {
-        let mut blocked = self.blocked.lock();
-        blocked.local.remove(&ticket);
-        let responses = match blocked.announced.remove(&ticket) {
-            true => self.broadcast(&Request::Leave(ticket)),
-            false => Vec::new(),
-        };
-        let woken = blocked.queues.leave(ticket);
-        self.removed(&blocked, woken);
-        responses
-    }
-
-    /// Registers a peer's new connection, which replaces its old one and the waiters from that.
-    /// The result closes when the connection must.
-    pub(super) fn accept(&self, peer: NodeId) -> watch::Receiver<()> {
-        let (sender, receiver) = watch::channel(());
-        let mut blocked = self.blocked.lock();
-        blocked.inbound.insert(peer, sender);
-        let woken = blocked.queues.forget(peer);
-        self.removed(&blocked, woken);
-        receiver
-    }
-
-    /// Queues a peer's waiter, unless the connection that announced it is no longer current.
-    pub(super) fn join(&self, waiter: Waiter, connection: &watch::Receiver<()>) {
-        let (mut blocked, peer) = (self.blocked.lock(), waiter.ticket.node);
-        if connection.has_changed().is_ok() {
-            blocked.queues.join(waiter);
-            self.has_waiters.store(true, Ordering::SeqCst);
-        }
-        // The link now checks that the peer is alive.
-        if let Some(link) = self.links.read().get(&peer) {
-            link.writer.notify_one();
-        }
-    }
-
-    /// Drops a peer's waiters and closes its connection, so that it announces them again if it
-    /// recovers. If a `connection` is given, only while that one is current.
-    pub(super) fn forget(&self, peer: NodeId, connection: Option<&watch::Receiver<()>>) {
-        let mut blocked = self.blocked.lock();
-        if connection.is_none_or(|connection| connection.has_changed().is_ok()) {
-            blocked.inbound.remove(&peer);
-            let woken = blocked.queues.forget(peer);
-            self.removed(&blocked, woken);
-        }
-    }
-
-    pub(super) fn wake_one(&self, ticket: Ticket) {
-        self.wake(&self.blocked.lock(), [ticket]);
-    }
-
-    /// Wakes the head of every queue, because a wake-up may have been lost.
-    pub(super) fn wake_all(&self) {
-        let blocked = self.blocked.lock();
-        self.wake(&blocked, blocked.queues.all_changed());
-    }
-
-    fn removed(&self, blocked: &Blocked, woken: BTreeSet<Ticket>) {
-        let has_waiters = !blocked.queues.is_empty();
-        self.has_waiters.store(has_waiters, Ordering::SeqCst);
-        self.wake(blocked, woken);
-    }
-
-    fn wake(&self, blocked: &Blocked, tickets: impl IntoIterator<Item = Ticket>) {
-        for ticket in tickets {
-            if ticket.node == self.node {
-                blocked.local.get(&ticket).inspect(|it| it.notify_one());
-            } else if let Some(link) = self.links.read().get(&ticket.node) {
-                drop(link.send(encode(&Request::Wake(ticket))));
-            }
-        }
     }
 }

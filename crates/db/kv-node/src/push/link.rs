@@ -5,9 +5,11 @@
 
 use core::time::Duration;
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes};
 use parking_lot::Mutex;
+use push_core::Ticket;
 use push_core::wire::{Request, Response};
 use stdx::Instant;
 use tokio::sync::{Notify, oneshot};
@@ -15,6 +17,41 @@ use tokio::sync::{Notify, oneshot};
 use crate::clock;
 use crate::transport::fragments::Fragments;
 use crate::transport::frame::{HEADER_BYTES, ItemBuilder, Kind};
+
+/// A peer that owes a response for this long is slow, so another one is asked if possible.
+pub(super) const SLOW_RESPONSE: Duration = Duration::from_millis(50);
+
+/// The two queues to one peer, each with its own connection.
+#[derive(Debug, Default)]
+pub(super) struct Links {
+    /// For the requests that the peer answers from memory.
+    pub(super) main: Arc<Link>,
+    /// See [`Request::is_control`].
+    pub(super) control: Arc<Link>,
+}
+
+/// This node's use of the bus to one peer. Internal.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct BusTraffic {
+    /// The requests that it has queued.
+    pub requests: u64,
+    /// Whether it has a connection open.
+    pub is_connected: bool,
+}
+
+impl Links {
+    pub(super) const fn select(&self, is_control: bool) -> &Arc<Link> {
+        if is_control { &self.control } else { &self.main }
+    }
+
+    pub(super) fn traffic(&self) -> BusTraffic {
+        let (main, control) = (self.main.state.lock(), self.control.state.lock());
+        BusTraffic {
+            requests: main.requests + control.requests,
+            is_connected: [main.phase, control.phase].contains(&Phase::Connected),
+        }
+    }
+}
 
 /// The requests to one peer that have no response yet.
 #[derive(Debug, Default)]
@@ -35,8 +72,22 @@ struct State {
     progressed: Option<Instant>,
     /// When a message was last dropped, until the peer has been told.
     dropped: Option<Instant>,
+    /// When a client of the peer was last woken.
+    woken: Option<Instant>,
+    requests: u64,
+    phase: Phase,
+}
+
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+enum Phase {
+    /// No connection was needed yet, or the last one was closed in order.
+    #[default]
+    Closed,
+    Connected,
+    /// The last connection has broken, or was refused.
+    Failed,
     /// The peer has timed out. Requests are dropped until it responds again.
-    is_stalled: bool,
+    Stalled,
 }
 
 /// A longer request is sent in fragments. None that is valid below feature level 12 is.
@@ -66,7 +117,8 @@ impl Link {
     pub(super) fn queue(&self, items: Items, is_publish: bool) -> oneshot::Receiver<Response> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
-        if !state.is_stalled {
+        state.requests += 1;
+        if state.phase != Phase::Stalled {
             if state.awaited.is_empty() {
                 state.progressed = Some(clock::now());
             }
@@ -79,6 +131,16 @@ impl Link {
             state.dropped = Some(clock::now());
         }
         receiver
+    }
+
+    /// Wakes a client of the peer.
+    pub(super) fn wake(&self, ticket: Ticket) {
+        self.state.lock().woken = Some(clock::now());
+        drop(self.send(encode(&Request::Wake(ticket))));
+    }
+
+    pub(super) fn has_woken_within(&self, period: Duration) -> bool {
+        self.state.lock().woken.is_some_and(|at| clock::now().since(at) <= period)
     }
 
     pub(super) fn take_unsent(&self) -> Vec<Bytes> {
@@ -105,7 +167,24 @@ impl Link {
 
     pub(super) fn is_idle(&self) -> bool {
         let state = self.state.lock();
-        state.awaited.is_empty() && !state.is_stalled
+        state.awaited.is_empty() && state.phase != Phase::Stalled
+    }
+
+    /// For how long the link has been idle.
+    pub(super) fn idle_time(&self) -> Duration {
+        let state = self.state.lock();
+        let since = state.progressed.filter(|_| state.awaited.is_empty());
+        since.map_or(Duration::ZERO, |at| clock::now().since(at))
+    }
+
+    /// Whether requests may have been lost since the last connection began.
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(self.state.lock().phase, Phase::Failed | Phase::Stalled)
+    }
+
+    /// Whether a request would probably fail, or be slow.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.has_failed() || self.silence() >= SLOW_RESPONSE
     }
 
     /// Whether the peer has missed a message, and does not know yet.
@@ -116,7 +195,7 @@ impl Link {
     /// Starts a connection, with the notice of dropped messages if the peer understands it.
     pub(super) fn connected(&self, may_tell: bool) {
         let mut state = self.state.lock();
-        state.is_stalled = false;
+        state.phase = Phase::Connected;
         state.progressed.get_or_insert_with(clock::now);
         if let Some(dropped) = state.dropped.take().filter(|_| may_tell) {
             let age = clock::now().since(dropped).as_millis();
@@ -128,11 +207,17 @@ impl Link {
         }
     }
 
+    /// Ends a connection on which no request is in flight.
+    pub(super) fn close(&self) {
+        self.state.lock().phase = Phase::Closed;
+    }
+
     /// Fails all requests.
     pub(super) fn fail(&self, is_stalled: bool) {
         let mut state = self.state.lock();
         let drops = state.awaited.iter().any(|(_, is_publish)| *is_publish);
         let dropped = drops.then(clock::now).or(state.dropped);
-        *state = State { dropped, is_stalled, ..State::default() };
+        let phase = if is_stalled { Phase::Stalled } else { Phase::Failed };
+        *state = State { dropped, phase, requests: state.requests, ..State::default() };
     }
 }

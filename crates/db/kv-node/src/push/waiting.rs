@@ -1,12 +1,23 @@
 //! One client's place in the wait queues of its keys.
 
+use core::time::Duration;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use push_core::{Prospect, Ticket, Wanted};
+use push_core::wire::Request;
+use push_core::{Prospect, Rivals, Ticket, Waiter, Wanted};
+use stdx::NodeId;
 use tokio::sync::Notify;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::push::hub::Hub;
+
+/// A client that has yielded to waiters of other nodes checks again after this time. The mirror that
+/// named them wakes it when they have left, but that mirror may fail.
+const RECHECK_PAUSE: Duration = Duration::from_secs(1);
+
+/// The nodes that mirror some keys, in the order in which they are asked, and those keys.
+type RemoteKeys = (Vec<NodeId>, Vec<Bytes>);
 
 /// A client that runs a blocking command. Dropping it passes the turn to the next client.
 #[derive(Debug)]
@@ -15,42 +26,111 @@ pub struct Waiting {
     ticket: Ticket,
     wake: Arc<Notify>,
     takes_surplus: bool,
+    /// According to the last survey.
+    rivals: Rivals,
+    /// Its ticket is behind those of all clients that had blocked before it.
+    is_placed: bool,
+    /// The longest wait for one mirror.
+    survey_timeout: Duration,
 }
 
 impl Waiting {
-    pub(super) fn new(hub: Arc<Hub>, wanted: Wanted, keys: Vec<Bytes>) -> Self {
+    pub(super) fn new(
+        hub: Arc<Hub>,
+        wanted: Wanted,
+        keys: Vec<Bytes>,
+        survey_timeout: Duration,
+    ) -> Self {
         let wake = Arc::new(Notify::new());
-        Self { ticket: hub.arrive(wanted, keys, Arc::clone(&wake)), hub, wake, takes_surplus: true }
+        let (ticket, rivals) = (hub.arrive(wanted, keys, Arc::clone(&wake)), Rivals::default());
+        Self { hub, ticket, wake, takes_surplus: true, rivals, is_placed: false, survey_timeout }
+    }
+
+    /// Asks for the clients that are ahead of this one at the keys that its node does not mirror.
+    /// Call it with each probe's result, before [`Self::choose`] and [`Self::prospect`]. Internal.
+    #[doc(hidden)]
+    pub async fn survey(&mut self, available: &[u64]) {
+        let total = available.iter().copied().fold(0, u64::saturating_add);
+        self.rivals = Rivals::default();
+        if (total > 0 || !self.is_placed)
+            && let Some((wanted, remote)) = self.remote_keys()
+        {
+            Box::pin(self.ask_mirrors(wanted, remote, total)).await;
+            if !self.is_placed {
+                self.ticket = self.hub.requeue(self.ticket, &self.rivals);
+            }
+        }
+        self.is_placed = true;
+    }
+
+    /// The keys for which the client competes and that its node does not mirror, with their mirrors.
+    fn remote_keys(&self) -> Option<(Wanted, Vec<RemoteKeys>)> {
+        if !self.hub.is_large() {
+            return None;
+        }
+        let waiter = self.hub.blocked.lock().queues.get(self.ticket).cloned();
+        let Waiter { wanted, keys, .. } = waiter.filter(|it| it.wanted.is_counted())?;
+        let remote = self.hub.layout().remote_keys(self.hub.node, &keys).into_iter();
+        let remote = remote.map(|(mirrors, keys)| (self.hub.by_preference(mirrors), keys));
+        Some((wanted, Vec::from_iter(remote))).filter(|it| !it.1.is_empty())
+    }
+
+    /// Asks one mirror of each key at a time. If none responds, only fairness suffers.
+    async fn ask_mirrors(&mut self, wanted: Wanted, mut remote: Vec<RemoteKeys>, limit: u64) {
+        let stamp = if self.is_placed { self.ticket.stamp } else { u64::MAX };
+        let ticket = Ticket { stamp, ..self.ticket };
+        while !remote.is_empty() {
+            let (deadline, mut asked) = (Instant::now() + self.survey_timeout, Vec::new());
+            for (mut mirrors, keys) in remote.drain(..).filter(|it| !it.0.is_empty()) {
+                let waiter = Waiter { ticket, wanted: wanted.clone(), keys: keys.clone() };
+                let response = self.hub.send(mirrors.remove(0), &Request::Rivals(limit, waiter));
+                asked.push((response, mirrors, keys));
+            }
+            for (response, mirrors, keys) in asked {
+                match timeout_at(deadline, response).await {
+                    Ok(Ok(response)) => self.rivals.add(&keys, &response),
+                    _ => remote.push((mirrors, keys)),
+                }
+            }
+        }
     }
 
     /// The index of the key that the client may take from, given the elements that each key has.
     #[must_use]
     pub fn choose(&self, available: &[u64]) -> Option<usize> {
-        self.hub.choose(self.ticket, available, self.takes_surplus)
+        let queues = &self.hub.blocked.lock().queues;
+        queues.choose_among(self.ticket, available, self.takes_surplus, &self.rivals)
     }
 
-    /// Whether another client is queued ahead of this one. If so, a key may have changed without
+    /// Whether another client may be queued ahead of this one. If so, a key may have changed without
     /// waking this one.
     #[must_use]
     pub fn is_behind(&self) -> bool {
-        self.hub.is_behind(self.ticket)
+        self.remote_keys().is_some() || self.hub.blocked.lock().queues.is_behind(self.ticket)
     }
 
     /// Predicts whether an element will remain for this client once those ahead of it are served.
     /// `available` is the number of elements in each key.
     #[must_use]
     pub fn prospect(&self, available: &[u64]) -> Prospect {
-        self.hub.prospect(self.ticket, available)
+        self.hub.blocked.lock().queues.prospect_among(self.ticket, available, &self.rivals)
     }
 
-    /// Announces to all nodes that the client has blocked. Later clients queue behind it. Returns
-    /// true if a peer acknowledged: that peer may have seen an earlier change without waking the
-    /// client.
+    /// Announces to the mirrors of its keys that the client has blocked. Later clients queue behind
+    /// it. Returns true if a peer acknowledged: that peer may have seen an earlier change without
+    /// waking the client.
     pub async fn block(&mut self) -> bool {
+        if !self.is_placed {
+            self.survey(&[]).await;
+        }
         self.takes_surplus = false;
         let mut is_acknowledged = false;
-        for response in self.hub.announce(self.ticket) {
+        for response in self.hub.announce(self.ticket).into_iter().flat_map(|it| it.1) {
             is_acknowledged |= response.await.is_ok();
+        }
+        // They may have left before their mirror knew of this client.
+        if !self.rivals.is_empty() {
+            self.wake();
         }
         is_acknowledged
     }
@@ -75,7 +155,10 @@ impl Waiting {
 
     /// Returns once the client should check its keys again.
     pub async fn woken(&self) {
-        self.wake.notified().await;
+        match self.rivals.is_empty() {
+            true => self.wake.notified().await,
+            false => drop(timeout(RECHECK_PAUSE, self.wake.notified()).await),
+        }
     }
 }
 

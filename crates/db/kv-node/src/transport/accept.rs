@@ -147,6 +147,7 @@ async fn converse(
         Kind::Fetch
             | Kind::Follow
             | Kind::Push
+            | Kind::Control
             | Kind::Read
             | Kind::Verify
             | Kind::Archive

@@ -21,6 +21,7 @@
 //! follow       watch request | hello                             instead of a hello;
 //!                                                                see shards/follow/remote.rs
 //! push         hello, then requests                              instead of a hello; see push/bus.rs
+//! control      hello, then requests                              instead of a hello; see push/bus.rs
 //! probe        hello                                             instead of a hello; see probe.rs
 //! relay        target u64 | hello                                instead of a hello; see relay.rs
 //! verify       group u64 | id u64 | hello                        instead of a hello; see verify/remote.rs
@@ -103,6 +104,7 @@ pub(crate) enum Kind {
     Read = 31,
     Fragment = 32,
     Claim = 33,
+    Control = 40,
 }
 
 impl Kind {
@@ -130,6 +132,7 @@ impl Kind {
             31 => Self::Read,
             32 => Self::Fragment,
             33 => Self::Claim,
+            40 => Self::Control,
             _ => return None,
         })
     }

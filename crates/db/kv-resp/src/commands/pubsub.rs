@@ -71,8 +71,11 @@ fn subscribe(
         let count = pushes.subscription_count(kind);
         confirm(out, SUBSCRIBED[kind as usize], Some(name), count);
     }
-    if !hear_events.is_empty() && database.event_filter().is_on() {
-        return Ok(Job::SkipOldEvents(kind, hear_events).into());
+    if !hear_events.is_empty() && !database.event_filter().is_on() {
+        hear_events.clear();
+    }
+    if !hear_events.is_empty() || database.broker().is_registering() {
+        return Ok(Job::Subscribe(kind, hear_events).into());
     }
     Ok(Flow::Continue)
 }

@@ -323,6 +323,7 @@ impl Wait {
             Ok(available) => available,
             Err(reply) => return Ok(Step::Reply(reply)),
         };
+        self.waiting.survey(&available).await;
         if count == self.blocking.keys().len() {
             self.overtime.probed(self.waiting.prospect(&available));
         }
@@ -331,11 +332,15 @@ impl Wait {
         };
         while !is_atomic && let Some(reads) = self.blocking.recheck(chosen) {
             let (replies, _) = self.read(reads).await?;
-            match self.blocking.probed(replies).map(|it| self.waiting.choose(&it)) {
-                Ok(Some(earlier)) => chosen = earlier,
-                Ok(None) => break,
+            let available = match self.blocking.probed(replies) {
+                Ok(available) => available,
                 Err(reply) => return Ok(Step::Reply(reply)),
+            };
+            if available.iter().any(|count| *count > 0) {
+                self.waiting.survey(&available).await;
             }
+            let Some(earlier) = self.waiting.choose(&available) else { break };
+            chosen = earlier;
         }
         Ok(Step::Take(Some(chosen)))
     }

@@ -258,20 +258,7 @@ pub(crate) async fn run_job(
                 out.integer(count.cast_signed());
             }
         }
-        Job::SkipOldEvents(kind, names) => {
-            if database.until_following().await.is_err() {
-                // The feed will start after events that the subscription is entitled to.
-                client.mailbox.get().inspect(|it| it.close());
-                return Ok(());
-            }
-            // Without a leader the subscription remains, and may get events of slightly earlier
-            // writes.
-            let first = database.next_revisions().await.ok().map(Arc::new);
-            let subscriptions = &mut client.pushes.lock().subscriptions[kind as usize];
-            for name in names {
-                subscriptions.entry(name).and_modify(|since| since.clone_from(&first));
-            }
-        }
+        Job::Subscribe(kind, names) => complete_subscription(frontend, client, kind, names).await,
         Job::Configure(records) => {
             let set = Cluster(database).configure(&records).await;
             set.map_err(CommandError::of_execute)?;
@@ -295,6 +282,30 @@ pub(crate) async fn run_job(
         }
     }
     Ok(())
+}
+
+/// `hear_events` are the new subscriptions that may receive keyspace events.
+async fn complete_subscription(
+    frontend: &Frontend,
+    client: &Client,
+    kind: Kind,
+    hear_events: Vec<Bytes>,
+) {
+    let database = frontend.handle.database();
+    if database.until_subscribed().await.is_err()
+        || !hear_events.is_empty() && database.until_following().await.is_err()
+    {
+        // The subscription will miss messages or events that it is entitled to.
+        client.mailbox.get().inspect(|it| it.close());
+    } else if !hear_events.is_empty() {
+        // Without a leader the subscription remains, and may get events of slightly earlier writes.
+        let first = Cluster(database).next_revisions_for(kind, &hear_events).await;
+        let first = first.ok().map(Arc::new);
+        let subscriptions = &mut client.pushes.lock().subscriptions[kind as usize];
+        for name in hear_events {
+            subscriptions.entry(name).and_modify(|since| since.clone_from(&first));
+        }
+    }
 }
 
 /// The key that an invalidation or a keyspace event names.

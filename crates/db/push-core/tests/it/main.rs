@@ -4,8 +4,10 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod blocking;
+mod directory;
 mod outage;
 mod own_writes;
+mod rivals;
 mod subscriptions;
 mod tracking;
 mod waiters;

@@ -1,7 +1,7 @@
 //! The protocol between nodes.
 
 use bytes::BytesMut;
-use push_core::wire::{Request, Response};
+use push_core::wire::{Request, Response, Update};
 use push_core::{Kind, Message, Ticket, Waiter, Wanted};
 use stdx::{NodeId, Prng};
 
@@ -27,6 +27,18 @@ fn requests() -> Vec<Request> {
         Request::Expiring(stdx::GroupId::new(2), (9, "key".into())),
         Request::Usage(vec![1, u64::MAX]),
         Request::Pressure([1, 2, 3, 4]),
+        Request::Update(Update {
+            view: 1,
+            version: 2,
+            is_first: true,
+            is_last: false,
+            changes: vec![((Kind::Pattern, "a*".into()), true), ((Kind::Shard, "".into()), false)],
+        }),
+        Request::Lookup(1, vec![(Kind::Channel, "a".into()), (Kind::Shard, "b".into())]),
+        Request::Reload,
+        Request::Rivals(3, Waiter { ticket, wanted: Wanted::List, keys: vec!["a".into()] }),
+        Request::Measure,
+        Request::Report,
     ];
     joins.into_iter().chain(others).collect()
 }

@@ -1,0 +1,164 @@
+//! Adapts the bus to the members and the shard configuration, and checks the nodes that have waiters.
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use push_core::View;
+use push_core::wire::Request;
+use stdx::NodeId;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::features::level::Feature;
+use crate::node::handle::ReplicaHandle;
+use crate::push::bus::{Dialer, PROBE_PERIOD};
+use crate::push::layout::Layout;
+use crate::push::link::Links;
+use crate::push::{publisher, registration};
+use crate::transport::frame::Kind;
+
+/// For how long a node is pinged after one of its clients was woken.
+const WOKEN_PROBE_TIME: Duration = Duration::from_secs(5);
+
+/// The tasks of the bus, which end with it.
+struct Upkeep {
+    home: ReplicaHandle,
+    tasks: JoinSet<()>,
+    /// Of each peer.
+    dialers: BTreeMap<NodeId, AbortHandle>,
+    /// Of each directory.
+    registrations: BTreeMap<NodeId, AbortHandle>,
+}
+
+/// Never returns.
+///
+/// The first links exist when this returns its future, so that no early message misses a peer.
+pub(crate) fn run(home: ReplicaHandle) -> impl Future<Output = ()> {
+    let (mut members, mut shards) =
+        (home.replica.published.watch_members(), home.node().shards.watch());
+    let mut tasks = JoinSet::new();
+    tasks.spawn(publisher::run(home.clone()));
+    let mut upkeep =
+        Upkeep { home, tasks, dialers: BTreeMap::new(), registrations: BTreeMap::new() };
+    upkeep.update();
+    async move {
+        let mut ticks = interval(PROBE_PERIOD);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                Ok(()) = members.changed() => upkeep.update(),
+                Ok(()) = shards.changed() => upkeep.update(),
+                _ = ticks.tick() => upkeep.tick(),
+            }
+            while upkeep.tasks.try_join_next().is_some() {}
+        }
+    }
+}
+
+impl Upkeep {
+    fn is_routable(&self) -> bool {
+        self.home.node().features.has_enabled(Feature::Level12)
+    }
+
+    fn tick(&mut self) {
+        if self.is_routable() != self.home.node().push.layout().view.is_routable() {
+            self.update();
+        }
+        self.probe_waiters();
+    }
+
+    fn update(&mut self) {
+        let (hub, shards) = (Arc::clone(&self.home.node().push), self.home.node().shards.known());
+        let membership = self.home.replica.published.snapshot().membership;
+        let voters = [membership.voters.clone(), membership.outgoing.clone()];
+        let view = View::new(membership.members(), voters, self.is_routable());
+        let may_move_waiters = view.is_large() || view != hub.layout().view;
+        self.update_links(view.members());
+        hub.directory.lock().set_view(&view);
+        hub.broker.registrations.set_view(&view);
+        self.update_registrations(&view);
+        if !view.is_large() {
+            hub.broker.want_events();
+        }
+        *hub.layout.write() = Arc::new(Layout { view, shards });
+        if may_move_waiters {
+            self.move_waiters();
+        }
+    }
+
+    fn update_links(&mut self, members: &BTreeSet<NodeId>) {
+        let hub = &self.home.node().push;
+        for (peer, task) in self.dialers.extract_if(.., |peer, _| !members.contains(peer)) {
+            task.abort();
+            hub.links.write().remove(&peer);
+            hub.forget(peer, None);
+        }
+        for &peer in members.iter().filter(|it| **it != hub.node) {
+            self.dialers.entry(peer).or_insert_with(|| {
+                let links = Links::default();
+                let main = Dialer::new(&self.home, peer, Kind::Push, &links.main);
+                let control = Dialer::new(&self.home, peer, Kind::Control, &links.control);
+                hub.links.write().insert(peer, links);
+                self.tasks.spawn(async move {
+                    tokio::join!(main.run(), control.run());
+                })
+            });
+        }
+    }
+
+    fn update_registrations(&mut self, view: &View) {
+        let directories = if view.is_large() { view.directories() } else { BTreeSet::new() };
+        let former = self.registrations.extract_if(.., |it, _| !directories.contains(it));
+        former.for_each(|(_, task)| task.abort());
+        for directory in directories {
+            let start = || self.tasks.spawn(registration::run(self.home.clone(), directory));
+            self.registrations.entry(directory).or_insert_with(start);
+        }
+    }
+
+    /// Announces the waiters to their new mirrors. It takes the lock for one at a time, because
+    /// apply needs it too.
+    fn move_waiters(&mut self) {
+        let hub = &self.home.node().push;
+        let tickets = Vec::from_iter(hub.blocked.lock().announced.all());
+        let mut joined = BTreeMap::<_, Vec<_>>::new();
+        for ticket in tickets {
+            let Some((placement, _)) = hub.announce(ticket) else { continue };
+            placement.joined.iter().for_each(|it| joined.entry(*it).or_default().push(ticket));
+            if placement.has_changed() && placement.joined.is_empty() {
+                hub.wake_each([ticket]);
+            }
+        }
+        for (peer, tickets) in joined {
+            let (hub, acknowledged) = (Arc::clone(hub), hub.send(peer, &Request::Ping));
+            self.tasks.spawn(async move {
+                // If the peer fails, the next connection to it wakes them again.
+                drop(acknowledged.await);
+                hub.wake_each(tickets);
+            });
+        }
+    }
+
+    /// A waiter of a frozen node must not hold up its queue, so a peer that fails a ping loses its
+    /// waiters. A large cluster pings only those that seem down, or whose turn has just come.
+    fn probe_waiters(&self) {
+        let hub = &self.home.node().push;
+        if !hub.has_waiters() {
+            return;
+        }
+        let (mut peers, live) =
+            (hub.blocked.lock().queues.nodes(), self.home.transport.live_nodes());
+        let is_large = hub.is_large();
+        peers.retain(|peer| {
+            hub.links.read().get(peer).is_some_and(|Links { main, .. }| {
+                let is_due = !is_large
+                    || !live.contains(peer)
+                    || main.has_failed()
+                    || main.has_woken_within(WOKEN_PROBE_TIME);
+                is_due && main.is_idle()
+            })
+        });
+        drop(hub.multicast(&peers, &Request::Ping));
+    }
+}

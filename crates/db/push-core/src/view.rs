@@ -1,0 +1,83 @@
+//! The members of the cluster as one node knows them, and the routing that follows from their number.
+
+use std::collections::BTreeSet;
+
+use kv_core::eviction::hash_key;
+use stdx::NodeId;
+
+/// Up to this many members, a broadcast costs no more than finding out which nodes need a request.
+const SMALL_MEMBERS_MAX: usize = 5;
+
+/// One membership of the home group. Its voters are the *directories* of subscriptions.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct View {
+    /// A hash of the members and voters.
+    id: u64,
+    members: BTreeSet<NodeId>,
+    /// The voters, and the outgoing voters of a joint configuration.
+    voters: [BTreeSet<NodeId>; 2],
+    is_routable: bool,
+}
+
+impl View {
+    /// `is_routable` says whether all members understand the requests that replace broadcasts.
+    #[must_use]
+    pub fn new(
+        members: BTreeSet<NodeId>,
+        voters: [BTreeSet<NodeId>; 2],
+        is_routable: bool,
+    ) -> Self {
+        let sets = [&members, &voters[0], &voters[1]].into_iter();
+        let numbers = sets.flat_map(|set| set.iter().map(|it| it.get()).chain([u64::MAX]));
+        let id = hash_key(&Vec::from_iter(numbers.flat_map(u64::to_le_bytes)));
+        Self { id, members, voters, is_routable }
+    }
+
+    /// The same at all nodes that know the same members and voters.
+    #[must_use]
+    pub const fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// All nodes.
+    #[must_use]
+    pub const fn members(&self) -> &BTreeSet<NodeId> {
+        &self.members
+    }
+
+    /// Whether all members understand the requests that replace broadcasts.
+    #[must_use]
+    pub const fn is_routable(&self) -> bool {
+        self.is_routable
+    }
+
+    /// Whether subscriptions are registered at the directories, and waiters announced only to the
+    /// replicas of their keys.
+    #[must_use]
+    pub fn is_large(&self) -> bool {
+        self.is_routable && self.members.len() > SMALL_MEMBERS_MAX
+    }
+
+    /// Whether publishers consult the directories. That takes one member more than registering: a
+    /// subscriber's node may already know of a removal that the directories have yet to learn.
+    #[must_use]
+    pub fn has_lookups(&self) -> bool {
+        self.is_routable && self.members.len() > SMALL_MEMBERS_MAX + 1
+    }
+
+    /// The voters, in ascending order.
+    #[must_use]
+    pub fn directories(&self) -> BTreeSet<NodeId> {
+        &self.voters[0] | &self.voters[1]
+    }
+
+    /// Whether the directories with this property are a quorum, as Raft counts it. So the quorums of
+    /// consecutive views intersect.
+    pub fn is_quorum(&self, has_property: impl Fn(NodeId) -> bool) -> bool {
+        let [voters, outgoing] = &self.voters;
+        let is_majority = |all: &BTreeSet<NodeId>| {
+            2 * all.iter().filter(|it| has_property(**it)).count() > all.len()
+        };
+        is_majority(voters) && (outgoing.is_empty() || is_majority(outgoing))
+    }
+}
