@@ -435,12 +435,12 @@ pub(crate) struct ShownController {
 }
 
 /// A group: its nodes and slots.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct ShownGroup {
     pub(crate) id: u64,
-    nodes: Vec<u64>,
+    pub(crate) nodes: Vec<u64>,
     /// Its previous nodes, while its replicas are being moved.
-    before: Vec<u64>,
+    pub(crate) before: Vec<u64>,
     pub(crate) leader: Option<u64>,
     takes_part: bool,
     pub(crate) count: usize,

@@ -2,6 +2,7 @@
 
 mod foreign;
 mod health;
+mod overview;
 mod survey;
 mod table;
 pub(crate) mod top;
@@ -10,15 +11,17 @@ mod wait;
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use kv::api::health::Severity;
+use kv::api::health::{Facts, Severity};
 use kv::client::{Consistency, Failed, StatusResponse};
 use kv::node::Feature;
 use kv_proto::admin::v1::{Door, Member, Role};
 use serde::Serialize;
 use tokio::task::LocalSet;
+use tokio::time::timeout;
 use tonic::Code;
 
 use self::survey::{Answers, Survey};
@@ -29,7 +32,12 @@ use crate::{cluster, shard};
 /// Beyond this many, groups are counted instead of listed.
 const GROUPS_SHOWN_MAX: usize = 8;
 
+/// The longest wait for the groups, in the summary of a cluster that has a failure.
+const GROUPS_WAIT_MAX: Duration = Duration::from_millis(750);
+
 /// Show every node: role, term, indexes, lag, disk.
+///
+/// A cluster of more than 16 nodes is shown as a summary that begins with its problems.
 ///
 /// Exit code 1: the cluster has no leader, a group is unavailable, or a node does not answer or has
 /// lost its data.
@@ -38,6 +46,9 @@ pub(crate) struct StatusArgs {
     /// Print JSON, for programs
     #[arg(long)]
     json: bool,
+    /// List every node and every problem, also in a cluster of more than 16 nodes
+    #[arg(long)]
+    all: bool,
     /// Also exit with 1 on a warning, such as a node that is catching up or an archive that fails
     #[arg(long)]
     strict: bool,
@@ -91,6 +102,9 @@ struct Cluster {
     /// The members in each zone, also those that do not answer.
     #[serde(skip)]
     zones: BTreeMap<String, Vec<u64>>,
+    /// The members that vote in group 1.
+    #[serde(skip)]
+    voters: Vec<u64>,
     /// An import has postponed all expiry times.
     is_expiry_held: bool,
     /// How far the replicas have come.
@@ -111,6 +125,8 @@ struct Node {
     /// The newest feature level that it supports.
     feature_level_supported: u32,
     role: &'static str,
+    /// It is a learner that hosts groups, and replaces a voter that fails.
+    standby: bool,
     term: u64,
     first_index: u64,
     last_index: u64,
@@ -163,7 +179,7 @@ pub(crate) async fn run(args: StatusArgs) -> Result<ExitCode> {
     let (cluster, is_good) = if let Some(Span(timeout)) = args.wait {
         tasks.run_until(wait::until_safe(&args.client, timeout)).await?
     } else {
-        let cluster = tasks.run_until(collect(&args.client)).await?;
+        let cluster = tasks.run_until(collect(&args.client, args.json || args.all)).await?;
         let is_good = if args.strict { cluster.is_flawless() } else { cluster.is_healthy() };
         (cluster, is_good)
     };
@@ -171,6 +187,8 @@ pub(crate) async fn run(args: StatusArgs) -> Result<ExitCode> {
     if args.json {
         serde_json::to_writer_pretty(&mut out, &cluster)?;
         writeln!(out)?;
+    } else if cluster.is_large() && !args.all {
+        out.write_all(cluster.overview().as_bytes())?;
     } else {
         out.write_all(cluster.table().as_bytes())?;
     }
@@ -179,21 +197,25 @@ pub(crate) async fn run(args: StatusArgs) -> Result<ExitCode> {
 
 /// The id of a cluster whose answering nodes have no keys; otherwise `None`.
 pub(crate) async fn id_if_empty(args: &ClientArgs) -> Option<String> {
-    let cluster = LocalSet::new().run_until(collect(args)).await.ok()?;
+    let cluster = LocalSet::new().run_until(collect(args, true)).await.ok()?;
     let is_empty = cluster.nodes.iter().all(|it| it.keys == 0);
     is_empty.then_some(cluster.cluster_id)
 }
 
-/// The nodes' answers, and the groups if there is a leader to ask.
-async fn collect(args: &ClientArgs) -> Result<Cluster> {
+/// The nodes' answers, and the groups if there is a leader to ask. Unless the report `is_full`,
+/// a large cluster's failure is shown without waiting for an election in group 0.
+async fn collect(args: &ClientArgs, is_full: bool) -> Result<Cluster> {
     let Answers { statuses, failures } = Survey::new(args.clone()).ask().await?;
     let mut cluster = summarise(&statuses, &failures);
     if let Some((leader, _)) = statuses.get(&cluster.leader) {
         // The leader may have failed since, or run a release without sharding. The rest is still
         // worth showing.
         let client = args.connect_to(leader)?;
-        let groups = committed(client.shards(None).await);
-        if let Ok(groups) = groups {
+        let groups = match is_full || !cluster.is_large() || cluster.is_healthy() {
+            true => Some(client.shards(None).await),
+            false => timeout(GROUPS_WAIT_MAX, client.shards(None)).await.ok(),
+        };
+        if let Some(Ok(groups)) = groups.map(committed) {
             let shown = shard::Shown::new(&groups);
             cluster = Cluster {
                 spread: shard::spread(&groups),
@@ -246,10 +268,12 @@ fn summarise(
         trouble: leader.map(|status| status.trouble.clone()).unwrap_or_default(),
         health: source.map(health::Health::of).unwrap_or_default(),
         progress: wait::Progress::of(statuses.values().map(|(_, status)| status)),
+        voters: members.iter().filter(|it| it.voter).map(|it| it.node_id).collect(),
         ..Cluster::default()
     };
+    let by_id: BTreeMap<_, _> = members.iter().map(|it| (it.node_id, it)).collect();
     for (id, (address, status)) in statuses {
-        let member = members.iter().find(|member| member.node_id == *id);
+        let member = by_id.get(id).copied();
         let node = Node::new(address, status, &member.cloned().unwrap_or_default());
         // An older release reports only the lag in group 1.
         cluster.nodes.push(Node { lag: node.lag.max(cluster.progress.lag_of(*id)), ..node });
@@ -283,6 +307,7 @@ impl Node {
             version: status.version.clone(),
             feature_level_supported: status.feature_level_supported.max(Feature::LEVEL_MIN),
             role: role_name(status.role()),
+            standby: is_standby(status),
             term: status.term,
             first_index: status.first_index,
             last_index: status.last_index,
@@ -327,6 +352,11 @@ fn role_name(role: Role) -> &'static str {
         Role::Leader => "leader",
         Role::Learner => "learner",
     }
+}
+
+fn is_standby(status: &StatusResponse) -> bool {
+    let is_own_entry = |it: &Member| it.node_id == status.node_id && it.state.ends_with("standby");
+    status.role() == Role::Learner && status.members.iter().any(is_own_entry)
 }
 
 /// Whether a node runs, but does not admit this client.
@@ -376,6 +406,10 @@ impl Cluster {
         }
     }
 
+    fn is_large(&self) -> bool {
+        self.nodes.len() + self.unreachable.len() > Facts::DETAILED_NODES_MAX
+    }
+
     fn is_healthy(&self) -> bool {
         self.find_problems().iter().all(|it| it.severity() == Severity::Warning)
     }
@@ -388,5 +422,7 @@ impl Cluster {
 
 #[cfg(test)]
 mod identity_tests;
+#[cfg(test)]
+mod overview_tests;
 #[cfg(test)]
 mod tests;

@@ -207,7 +207,7 @@ fn describe(handle: &Handle) -> pb::StatusResponse {
         committed: status.committed.get(),
         applied: status.applied.get(),
         first_index: status.first_index.get(),
-        members: status.members.into_iter().map(|it| member(it, handle)).collect(),
+        members: members(status.members, handle),
         disk: Some(pb::Disk {
             wal_bytes: status.disk.wal_bytes,
             wal_segments: status.disk.wal_segments,
@@ -284,14 +284,25 @@ fn degraded(group: &DegradedGroup) -> pb::DegradedGroup {
     }
 }
 
-fn member(member: MemberStatus, handle: &Handle) -> pb::Member {
+fn members(members: Vec<MemberStatus>, handle: &Handle) -> Vec<pb::Member> {
+    let standbys = handle.monitor().standbys();
+    let convert = |it: MemberStatus| member(standbys.contains(&it.node_id), it, handle);
+    members.into_iter().map(convert).collect()
+}
+
+/// The state of a standby ends with that word, because the message cannot gain a field.
+fn member(is_standby: bool, member: MemberStatus, handle: &Handle) -> pb::Member {
     pb::Member {
         node_id: member.node_id.get(),
         address: member.address.map(|address| address.to_string()).unwrap_or_default(),
         voter: member.voter,
         matched: member.matched.get(),
         lag: member.lag,
-        state: member.state.to_owned(),
+        state: match (member.state, is_standby) {
+            (state, false) => state.to_owned(),
+            ("", true) => "standby".to_owned(),
+            (state, true) => format!("{state}, standby"),
+        },
         zone: member.zone.map(|zone| zone.to_string()).unwrap_or_default(),
         clock_ahead_ms: member.clock_ahead_ms,
         lost_data: handle.monitor().has_lost_data(member.node_id),

@@ -8,6 +8,13 @@ import {
 const DATABASES = 16;
 const INDENT_MAX = 32;
 
+// A large cluster lists this many rows unless all are wanted, and asks its nodes for causes this often.
+const ROWS_MAX = 8;
+const MIGRATIONS_MAX = 3;
+const LARGE_CAUSES_PERIOD_MS = 5000;
+// Beyond this many, tiles are too small for their ids.
+const LABELLED_TILES_MAX = 128;
+
 const colour = (group) => `oklch(0.52 0.12 ${(group * 137.5 + 112) % 360})`;
 
 // The cluster.
@@ -24,28 +31,33 @@ const CHARTS = {
 
 let [charts, causes] = [null, null];
 
-async function showCharts() {
+async function showCharts(state) {
   const [seconds, at] = [+byId("period").value, performance.now()];
   if (charts?.seconds != seconds || at - charts.at > Math.min(charts.step, 10) * 1000) {
     charts = { ...(await query("charts", { seconds })), seconds, at };
   }
   for (const [id, [format, names]] of Object.entries(CHARTS)) {
-    const found = charts.lines.filter((it) => it.chart == id);
-    const line = (name, number) => ({
-      name, points: found.find((it) => it.line == number)?.values.map((it, nth) => [nth * charts.step, it]) ?? [],
+    const line = (chart, name, number) => ({
+      name,
+      points: charts.lines.find((it) => it.chart == chart && it.line == number)?.values.map((it, nth) => [nth * charts.step, it]) ?? [],
     });
-    plot(id, names?.map(line) ?? found.map((it) => line(`node ${it.line}`, it.line)), format, charts.seconds);
+    const ofNodes = () => (state.is_large
+      ? [line(id, "this node", state.node), line(`all ${id}`, "highest", 1), line(`all ${id}`, "mean", 0)]
+      : charts.lines.filter((it) => it.chart == id).map((it) => line(id, `node ${it.line}`, it.line)));
+    plot(id, names?.map((name, number) => line(id, name, number)) ?? ofNodes(), format, charts.seconds);
   }
 }
 
-function showSlots({ groups, migrations }) {
+function showSlots({ groups, migrations, is_large }) {
   const runs = groups.flatMap(({ id, ranges }) => ranges.map(([first, last]) => ({ id, first, last })));
   runs.sort((a, b) => a.first - b.first);
   show("slots", ...runs.map(({ id, first, last }) =>
     element("div", { title: `group ${id}: slots ${first}-${last}`, style: { flexGrow: last - first + 1, background: colour(id) } },
       last - first > 3000 ? `group ${id}` : last - first > 600 ? `${id}` : "")));
-  const note = element("p", { className: "muted" }, "Until a copy is complete, its keys count in both groups.");
-  show("migrations", ...migrations.map((it) => {
+  const listed = is_large ? migrations.slice(0, MIGRATIONS_MAX) : migrations;
+  const others = migrations.length > listed.length ? `Slots are leaving ${count(migrations.length)} groups in all. ` : "";
+  const note = element("p", { className: "muted" }, others, "Until a copy is complete, its keys count in both groups.");
+  show("migrations", ...listed.map((it) => {
     const total = it.slots_moved + it.slots_left;
     const left = it.seconds_left == null ? "" : `, about ${duration(it.seconds_left)} left`;
     const bytes = it.bytes_moved + it.bytes_left;
@@ -55,10 +67,41 @@ function showSlots({ groups, migrations }) {
   }), migrations.length ? note : "");
 }
 
-function showGroups(state) {
+// The condition of each node and group: 2 is a failure, 1 a warning, and 0 is healthy.
+function assess(state) {
+  const down = new Set(state.members.filter((it) => !it.live).map((it) => it.id));
+  const reported = new Map(causes?.nodes.map((it) => [it.id, it]));
+  return {
+    down,
+    reported,
+    ofNode: (node) => (down.has(node.id) ? 2 : reported.get(node.id)?.trouble ? 1 : 0),
+    ofGroup: (group) => (group.leader == null ? 2 : group.nodes.some((it) => down.has(it)) ? 1 : 0),
+  };
+}
+
+// One tile for each node or group of a large cluster, and the number in each condition.
+function showTiles(kind, items, condition, names) {
+  const conditions = items.map(condition);
+  const counts = names.map((name, level) => [conditions.filter((it) => it == level).length, name]);
+  show(`${kind}-counts`, counts.filter(([number]) => number).map(([number, name]) => `${count(number)} ${name}`).join(", "));
+  const isLabelled = items.length <= LABELLED_TILES_MAX;
+  byId(`${kind}-tiles`).classList.toggle("dense", !isLabelled);
+  show(`${kind}-tiles`, ...items.map(({ id }, nth) =>
+    element("span", { className: `level-${conditions[nth]}`, title: `${kind} ${id}: ${names[conditions[nth]]}` }, isLabelled ? `${id}` : "")));
+}
+
+// The rows of a table. A large cluster begins with the worst, and lists all only on request.
+function listed(state, id, items, compare) {
+  const all = byId(`all-${id}`);
+  all.parentElement.hidden = !state.is_large;
+  return state.is_large ? items.toSorted(compare).slice(0, all.checked ? Infinity : ROWS_MAX) : items;
+}
+
+function showGroups(state, { down, ofGroup }) {
   // A new leader knows nothing of the log of a node that is down.
-  const isDown = (node) => state.members.some((it) => it.id === node && !it.live);
-  const rows = state.groups.map((group) => {
+  const isDown = (node) => down.has(node);
+  const lag = (group) => Math.max(0, ...group.lags.map((it) => it[1]));
+  const rows = listed(state, "groups", state.groups, (a, b) => ofGroup(b) - ofGroup(a) || lag(b) - lag(a)).map((group) => {
     const swatch = element("span", { className: "swatch", style: { background: colour(group.id) } });
     return [
       element("span", {}, swatch, `${group.id}`),
@@ -75,16 +118,19 @@ function showGroups(state) {
   show("groups", table(["Group", "Slots", "Keys", "Leader", "Replicas", "Term", "Applied", "Lease", "Lag in entries"], rows));
 }
 
-function showNodes(state) {
-  const resources = (id) => causes?.nodes.find((it) => it.id == id);
-  const rows = state.members.map((node) => [
+function showNodes(state, { reported, ofNode }) {
+  const resources = (id) => reported.get(id);
+  const tally = (ids) => ids.reduce((counts, id) => counts.set(id, (counts.get(id) ?? 0) + 1), new Map());
+  const [replicas, led] = [tally(state.groups.flatMap((it) => it.nodes)), tally(state.groups.map((it) => it.leader))];
+  const compare = (a, b) => ofNode(b) - ofNode(a) || (b.requests_per_second ?? 0) - (a.requests_per_second ?? 0);
+  const rows = listed(state, "nodes", state.members, compare).map((node) => [
     `${node.id}${node.id == state.node ? " (this node)" : ""}`,
     element("span", { className: node.live ? "good" : "bad" }, node.live ? "up" : "down"),
     node.address ?? "–",
-    node.voter ? "voter" : "learner",
+    node.voter ? "voter" : node.standby ? "standby" : "learner",
     node.zone ?? "–",
-    count(state.groups.filter((it) => it.nodes.includes(node.id)).length),
-    count(state.groups.filter((it) => it.leader == node.id).length),
+    count(replicas.get(node.id) ?? 0),
+    count(led.get(node.id) ?? 0),
     count(node.requests_per_second),
     size(node.memory_bytes),
     size(node.disk_bytes),
@@ -114,10 +160,21 @@ function showCluster(state) {
   // A node's state has only its own trouble. The others report theirs with the causes.
   const troubled = causes?.nodes.filter((it) => it.trouble && it.id != state.node) ?? [];
   const troubles = troubled.map((it) => ({ severe: true, text: `On node ${it.id}, ${it.trouble}.`, command: "kontiki status" }));
+  if (state.is_large && troubles.length > 1) {
+    troubles.splice(1);
+    troubles[0].text = `${count(troubled.length)} other nodes report a problem. For example: ${troubles[0].text}`;
+  }
   showProblems([...state.problems, ...troubles], "Healthy: every node answers, and every slot is served.");
+  const assessed = assess(state);
+  byId("overview").hidden = !state.is_large;
+  if (state.is_large) {
+    showTiles("node", state.members, assessed.ofNode, ["healthy", "with a problem", "down"]);
+    showTiles("group", state.groups, assessed.ofGroup, ["healthy", "with a replica down", "without a leader"]);
+  }
   showSlots(state);
-  showGroups(state);
-  showNodes(state);
+  showGroups(state, assessed);
+  showNodes(state, assessed);
+  byId("all-groups").onchange = byId("all-nodes").onchange = () => showCluster(state);
 }
 
 // Slow commands, clients and the log. Each needs its own permission.
@@ -170,11 +227,11 @@ function showCauses() {
 }
 
 // The query may wait for other nodes, so the rest of the page does not wait for it.
-let isAsking = false;
+let [isAsking, askedAt] = [false, -Infinity];
 
-async function askForCauses() {
-  if (isAsking) return;
-  isAsking = true;
+async function askForCauses({ is_large, at }) {
+  if (isAsking || (is_large && at - askedAt < LARGE_CAUSES_PERIOD_MS)) return;
+  [isAsking, askedAt] = [true, at];
   try {
     causes = await query("causes");
     showCauses();
@@ -328,8 +385,8 @@ async function showActivity() {
 
 poll(async (state) => {
   showCluster(state);
-  askForCauses();
-  if (view().name == "cluster") await showCharts();
+  askForCauses(state);
+  if (view().name == "cluster") await showCharts(state);
   if (view().name == "activity") await showActivity();
   if (view().name == "keys" && !listing) search.requestSubmit();
 }, "kontiki status");

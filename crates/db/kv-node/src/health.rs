@@ -12,7 +12,8 @@ use kv_core::timekeeper::ASTRAY_MS;
 pub struct Facts {
     /// Whether group 1 has a leader.
     pub has_leader: bool,
-    /// The members, and other nodes that answer, in the order of their ids.
+    /// The members, and other nodes that answer, in the order of their ids. It is no problem that a
+    /// member has no vote, as most of a large cluster do.
     pub nodes: Vec<NodeFacts>,
     /// The groups that have fewer live replicas than they should.
     pub degraded: Vec<GroupFacts>,
@@ -20,6 +21,24 @@ pub struct Facts {
     pub commit_zones: usize,
     /// An import has postponed all expiry times.
     pub is_expiry_held: bool,
+}
+
+impl Facts {
+    /// A cluster with more members is shown as a summary, so that it fits one screen. Internal.
+    #[doc(hidden)]
+    pub const DETAILED_NODES_MAX: usize = 16;
+
+    /// Lists the first ids, and counts the others. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn abridge(ids: &[u64]) -> String {
+        const LISTED_MAX: usize = 8;
+        let listed = Vec::from_iter(ids.iter().take(LISTED_MAX).map(u64::to_string)).join(", ");
+        match ids.len().saturating_sub(LISTED_MAX) {
+            0 => listed,
+            more => format!("{listed} and {more} more"),
+        }
+    }
 }
 
 /// What an observer knows of one node.
@@ -158,6 +177,38 @@ impl Problem {
         }
     }
 
+    /// The node that it concerns, and what is said of several such nodes. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn subject(&self) -> Option<(u64, &'static str)> {
+        Some(match *self {
+            Self::Trouble(id, _) => (id, "report a problem"),
+            Self::DiskFull(id) => (id, "have a full disk"),
+            Self::ClockWrong(id, _) => (id, "have a wrong clock"),
+            Self::LostData(id) => (id, "have lost their data"),
+            Self::Partitioned(id) => (id, "are partitioned from the leader"),
+            Self::NotMember(id) => (id, "are not members of the cluster"),
+            Self::Silent(id) => (id, "do not answer"),
+            _ => return None,
+        })
+    }
+
+    /// Condenses the result of [`problems`] for a large cluster, the most severe first. A problem
+    /// of several nodes appears once, after a sentence that names them. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn condense<'a>(problems: &[&'a Self]) -> Vec<(Option<String>, &'a Self)> {
+        let runs = problems.chunk_by(|a, b| a.subject().is_some() && a.kind() == b.kind());
+        let mut condensed = Vec::from_iter(runs.map(|run| {
+            let nodes = Vec::from_iter(run.iter().filter_map(|it| Some(it.subject()?.0)));
+            let subject = run[0].subject().filter(|_| run.len() > 1);
+            let names = Facts::abridge(&nodes);
+            (subject.map(|(_, what)| format!("{} nodes {what}: {names}", run.len())), run[0])
+        }));
+        condensed.sort_by_key(|it| it.1.severity());
+        condensed
+    }
+
     /// The slots that it makes unavailable.
     #[must_use]
     pub const fn unavailable_slots(&self) -> u64 {
@@ -247,6 +298,18 @@ mod tests {
                 Vec::from_iter(problems(&facts).iter().map(|it| (it.kind(), it.severity())));
             assert_eq!(found, expected);
         }
+    }
+
+    #[test]
+    fn a_problem_of_many_nodes_is_condensed_and_the_most_severe_comes_first() {
+        let mut facts = healthy();
+        let silent = |id| NodeFacts { id, presence: Presence::Silent, ..NodeFacts::default() };
+        facts.nodes.extend((4..=14).map(silent));
+        facts.nodes[0].is_disk_full = true;
+        let found = problems(&facts);
+        let heading = "11 nodes do not answer: 4, 5, 6, 7, 8, 9, 10, 11 and 3 more".to_owned();
+        let expected = [(Some(heading), &Problem::Silent(4)), (None, &Problem::DiskFull(1))];
+        assert_eq!(Problem::condense(&Vec::from_iter(&found)), expected);
     }
 
     #[test]

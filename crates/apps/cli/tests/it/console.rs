@@ -138,6 +138,39 @@ fn the_charts_have_a_history_of_every_node() {
 }
 
 #[test]
+fn a_large_cluster_fits_the_first_screen_and_its_tables_begin_with_the_failures() {
+    let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(9));
+    let Some(mut browser) = Chromium::start(directory.path()) else {
+        return;
+    };
+    let args = command(directory.path(), port, &["--nodes=1"]);
+    let mut up = Process::start(&args, &directory.path().join("log"));
+    up.wait_for_line("ready").expect("it gets ready");
+    for nodes in [48, 500] {
+        let tab = browser.person("about:blank");
+        let source = format!("{{ const NODES = {nodes}; {} }}", include_str!("console_large.js"));
+        let screen = json!({"width": 1280, "height": 720, "deviceScaleFactor": 1, "mobile": false});
+        browser.send(&tab, "Page.enable", &json!({}));
+        browser.send(&tab, "Page.addScriptToEvaluateOnNewDocument", &json!({"source": source}));
+        browser.send(&tab, "Emulation.setDeviceMetricsOverride", &screen);
+        browser.go(&tab, &format!("http://127.0.0.1:{}/", port + 6));
+        let down = nodes / 12;
+        browser.see(&tab, &format!("{} healthy, 3 with a problem, {down} down", nodes - down - 3));
+        browser.see(&tab, "3 other nodes report a problem");
+        browser.expect(&tab, "overview.getBoundingClientRect().bottom <= innerHeight");
+        for (table, first, all) in [("nodes", "12down", nodes), ("groups", "31", 2 * nodes)] {
+            let rows = format!("[...document.querySelectorAll('#{table} tr')].slice(1)");
+            browser.expect(&tab, &format!("{rows}[0].textContent.startsWith('{first}')"));
+            assert_eq!(browser.ask(&tab, &format!("{rows}.length")), 8);
+            browser.ask(&tab, &format!("document.getElementById('all-{table}').click()"));
+            assert_eq!(browser.ask(&tab, &format!("{rows}.length")), all);
+        }
+        browser.see(&tab, "standby");
+        check_layout(&mut browser, &tab);
+    }
+}
+
+#[test]
 fn it_browses_keys_as_text_and_outlives_the_majority() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(9));
     let Some(mut browser) = Chromium::start(directory.path()) else {

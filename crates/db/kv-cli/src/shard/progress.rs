@@ -59,8 +59,12 @@ impl Leaving {
 
     /// The total over all groups, which migrate concurrently.
     fn all(configuration: &Configuration) -> Self {
+        Self::total(&Self::of(configuration))
+    }
+
+    fn total(each: &[Self]) -> Self {
         let mut all = Self { left_ms: Some(0), ..Self::default() };
-        for one in Self::of(configuration) {
+        for one in each {
             all.slots += one.slots;
             all.slots_left += one.slots_left;
             all.bytes += one.bytes;
@@ -90,6 +94,13 @@ impl Leaving {
             words += &format!(", {:#} left", HumanDuration(left));
         }
         words
+    }
+
+    /// One progress line for all groups; `None` if none has slots left to migrate.
+    pub(crate) fn total_line(each: &[Self]) -> Option<String> {
+        let sources = each.iter().filter(|it| it.slots_left > 0).count() as u64;
+        let line = || format!("from {}: {}", counted(sources, "group"), Self::total(each).words());
+        (sources > 0).then(line)
     }
 
     /// The progress line of one group; `None` if it has no slots left to migrate.

@@ -1,6 +1,6 @@
 //! Tells the nodes of the cluster that was asked for from those of other clusters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kv::client::{Failed, StatusResponse};
 use tonic::Code;
@@ -12,7 +12,7 @@ pub(super) type ByAddress = BTreeMap<String, StatusResponse>;
 /// of the `named` addresses, and then the one with the most nodes on its side.
 pub(super) fn reference<'a>(
     answers: &'a ByAddress,
-    named: &[String],
+    named: &BTreeSet<String>,
 ) -> Option<&'a StatusResponse> {
     answers.values().max_by_key(|status| {
         let covered = status.members.iter().filter(|it| named.contains(&it.address)).count();

@@ -5,7 +5,7 @@ use kv::client::StatusResponse;
 use kv::node::describe_error;
 use serde::Serialize;
 
-use super::{Cluster, GROUPS_SHOWN_MAX};
+use super::Cluster;
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Health {
@@ -88,6 +88,16 @@ impl Cluster {
         })
     }
 
+    /// Describes a large cluster's problems in a few lines, the most severe first.
+    pub(super) fn describe_briefly(&self, problems: &[Problem]) -> Vec<String> {
+        let condensed = Problem::condense(&Vec::from_iter(problems)).into_iter();
+        let lines = condensed.flat_map(|(nodes, first)| match nodes {
+            Some(nodes) => vec![nodes, format!("  for example, {}", self.describe(first))],
+            None => vec![self.describe(first)],
+        });
+        lines.collect()
+    }
+
     pub(super) fn describe(&self, problem: &Problem) -> String {
         match problem {
             Problem::NoLeader => "the cluster has no leader".to_owned(),
@@ -130,10 +140,6 @@ impl Cluster {
 }
 
 fn names(groups: &[u64]) -> String {
-    let ids = Vec::from_iter(groups.iter().take(GROUPS_SHOWN_MAX).map(u64::to_string));
-    match (ids.join(", "), groups.len()) {
-        (id, 1) => format!("group {id}"),
-        (ids, ..=GROUPS_SHOWN_MAX) => format!("groups {ids}"),
-        (ids, count) => format!("groups {ids} and {} more", count - GROUPS_SHOWN_MAX),
-    }
+    let plural = if groups.len() == 1 { "" } else { "s" };
+    format!("group{plural} {}", Facts::abridge(groups))
 }

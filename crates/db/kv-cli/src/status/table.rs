@@ -29,10 +29,9 @@ impl Cluster {
         for node in &self.nodes {
             let role = if self.not_members.contains(&node.id) {
                 "not a member".to_owned()
-            } else if node.has_lease {
-                format!("{}*", node.role)
             } else {
-                node.role.to_owned()
+                let role = if node.standby { "standby" } else { node.role };
+                format!("{role}{}", if node.has_lease { "*" } else { "" })
             };
             rows.push([
                 node.id.to_string(),
@@ -50,14 +49,7 @@ impl Cluster {
                 format!("{} s", node.uptime_ms / 1000),
             ]);
         }
-        let leader = match self.leader {
-            0 => "no leader".to_owned(),
-            leader => format!("node {leader} leads"),
-        };
-        let mut text = format!(
-            "cluster {}, term {}, {leader}, lease {}\n\n",
-            self.cluster_id, self.term, self.lease
-        );
+        let mut text = format!("{}\n", self.heading());
         text.push_str(&aligned(&rows));
         if self.nodes.iter().any(|node| node.has_lease) {
             text.push_str("\n* holds a lease: serves linearizable reads locally\n");
@@ -70,6 +62,14 @@ impl Cluster {
         text + &self.problems()
     }
 
+    pub(super) fn heading(&self) -> String {
+        let leader = match self.leader {
+            0 => "no leader".to_owned(),
+            leader => format!("node {leader} leads"),
+        };
+        format!("cluster {}, term {}, {leader}, lease {}\n", self.cluster_id, self.term, self.lease)
+    }
+
     /// Everything that needs an operator's attention. The first line already says if no node leads.
     pub(super) fn problems(&self) -> String {
         let problems = self.find_problems().into_iter().filter(|it| *it != Problem::NoLeader);
@@ -79,19 +79,24 @@ impl Cluster {
 
     /// The feature level, and the nodes that an upgrade waits for.
     fn features(&self) -> String {
+        let name =
+            |ids: &[u64]| Vec::from_iter(ids.iter().map(|id| format!("node {id}"))).join(", ");
+        format!("\nfeatures  {}\n", self.feature_progress(name))
+    }
+
+    pub(super) fn feature_progress(&self, name: impl Fn(&[u64]) -> String) -> String {
         let level = self.feature_level;
         let supported = self.nodes.iter().map(|node| node.feature_level_supported);
         let Some(newest) = supported.max().filter(|newest| *newest > level) else {
-            return format!("\nfeatures  level {level}\n");
+            return format!("level {level}");
         };
         let older = self.nodes.iter().filter(|node| node.feature_level_supported < newest);
-        let waited_for = older.map(|node| &node.id).chain(self.unreachable.keys());
-        let nodes: Vec<_> = waited_for.map(|id| format!("node {id}")).collect();
-        let progress = match nodes.is_empty() {
-            true => "is being enabled".to_owned(),
-            false => format!("waits for the upgrade of {}", nodes.join(", ")),
+        let waited_for = older.map(|node| node.id).chain(self.unreachable.keys().copied());
+        let progress = match Vec::from_iter(waited_for).as_slice() {
+            [] => "is being enabled".to_owned(),
+            nodes => format!("waits for the upgrade of {}", name(nodes)),
         };
-        format!("\nfeatures  level {level}; level {newest} {progress}\n")
+        format!("level {level}; level {newest} {progress}")
     }
 
     /// Each group's leader and share of the data; empty if there is only one group.
@@ -176,14 +181,19 @@ impl Cluster {
             let nodes: Vec<_> = nodes.iter().map(u64::to_string).collect();
             format!("{zone}: {}", nodes.join(", "))
         });
-        let mut text = format!("\nzones  {}", zones.collect::<Vec<_>>().join("; "));
+        format!("\nzones  {}{}\n", zones.collect::<Vec<_>>().join("; "), self.zone_rules())
+    }
+
+    /// The zone settings, each after a semicolon.
+    pub(super) fn zone_rules(&self) -> String {
+        let mut text = String::new();
         if !self.preferred_zones.is_empty() {
             text.push_str(&format!("; leaders in {}", self.preferred_zones.join(", then ")));
         }
         if self.commit_zones > 1 {
             text.push_str(&format!("; a commit spans {}", self.commit_zones));
         }
-        text + "\n"
+        text
     }
 }
 
@@ -194,10 +204,11 @@ pub(super) fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
 
 /// Aligns two columns of text to the left, and all others to the right.
 pub(super) fn aligned_with_text<const N: usize>(rows: &[[String; N]], left: [usize; 2]) -> String {
-    let mut text = String::new();
+    let width = |at: usize| rows.iter().map(|row| row[at].len()).max().unwrap_or(0);
+    let (mut text, widths) = (String::new(), std::array::from_fn::<_, N, _>(width));
     for row in rows {
         let cells = row.iter().enumerate().map(|(at, cell)| {
-            let width = rows.iter().map(|row| row[at].len()).max().unwrap_or(0);
+            let width = widths[at];
             if left.contains(&at) { format!("{cell:<width$}") } else { format!("{cell:>width$}") }
         });
         text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());

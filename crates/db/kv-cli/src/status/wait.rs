@@ -50,7 +50,7 @@ pub(super) async fn until_safe(args: &ClientArgs, timeout: Duration) -> Result<(
     let (began, mut goal) = (Instant::now(), None);
     loop {
         // The nodes may still be starting.
-        let collected = collect(args).await;
+        let collected = collect(args, true).await;
         let is_safe = collected.as_ref().is_ok_and(|cluster| {
             let Progress(led) = &cluster.progress;
             // Releases before feature level 11 report no groups.

@@ -1,14 +1,17 @@
 //! `/console/charts?seconds=..`, and the task that samples this node and its peers' reports.
 
 use core::time::Duration;
+use std::collections::BTreeMap;
 
-use kv_node::api::Handle;
+use kv_node::api::health::Facts;
+use kv_node::api::{Handle, NodeReport};
 use monitor::{Refusal, Request};
 use parking_lot::Mutex;
 use serde_json::Value;
+use stdx::NodeId;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::history::{History, LATENCY};
+use super::history::{History, LATENCY, Series};
 
 /// Peers report once a second, and only while their reports are read.
 const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
@@ -48,14 +51,9 @@ impl Charts {
                 let latency = p99_micros(&now.latencies[line], &before.latencies[line]);
                 samples.extend(latency.map(|it| ((LATENCY, line as u64), it)));
             }
-            for (node, report) in handle.monitor().reports() {
-                let figures = [
-                    ("requests", report.requests_per_second),
-                    ("memory", report.memory_bytes),
-                    ("disk", report.disk_bytes),
-                ];
-                samples.extend(figures.map(|(chart, value)| ((chart, node.get()), value as f64)));
-            }
+            let monitor = handle.monitor();
+            let is_large = monitor.status().members.len() > Facts::DETAILED_NODES_MAX;
+            samples.extend(node_samples(&monitor.reports_at_hand(), monitor.node_id(), is_large));
             self.0.lock().record(now.at - start, samples);
             before = now;
         }
@@ -72,6 +70,31 @@ impl Reading {
             latencies: [traffic.read_latency, traffic.write_latency],
         }
     }
+}
+
+/// A line for each node. A large cluster has one for this node, and the mean and the highest of all.
+fn node_samples(
+    reports: &BTreeMap<NodeId, NodeReport>,
+    own: NodeId,
+    is_large: bool,
+) -> Vec<(Series, f64)> {
+    type Figure = fn(&NodeReport) -> u64;
+    let charts: [(_, _, Figure); 3] = [
+        ("requests", "all requests", |it| it.requests_per_second),
+        ("memory", "all memory", |it| it.memory_bytes),
+        ("disk", "all disk", |it| it.disk_bytes),
+    ];
+    let mut samples = Vec::new();
+    for (chart, summary, figure) in charts {
+        let drawn = reports.iter().filter(|(node, _)| !is_large || **node == own);
+        samples.extend(drawn.map(|(node, it)| ((chart, node.get()), figure(it) as f64)));
+        if is_large && reports.len() > 1 {
+            let values = reports.values().map(|it| figure(it) as f64);
+            let mean = values.clone().sum::<f64>() / reports.len() as f64;
+            samples.extend([((summary, 0), mean), ((summary, 1), values.fold(0.0, f64::max))]);
+        }
+    }
+    samples
 }
 
 /// The p99 of what a histogram has gained. Bucket `i` counts what took less than 2^i microseconds.

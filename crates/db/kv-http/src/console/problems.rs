@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use kv_node::api::health::Problem;
+use kv_node::api::health::{Facts, Problem};
 use kv_node::api::{NodeStatus, describe_error};
 
 const STATUS: &str = "kontiki status";
@@ -20,8 +20,16 @@ pub(super) fn describe_all(problems: &[Problem], status: &NodeStatus) -> Vec<mon
         Problem::Silent(id) => !problems.contains(&Problem::LostData(*id)),
         _ => true,
     };
-    let boxes = problems.iter().filter(is_shown).map(|problem| {
-        let (is_severe, text, command) = describe(problem, status, slots);
+    let shown = Vec::from_iter(problems.iter().filter(is_shown));
+    let shown = match status.members.len() > Facts::DETAILED_NODES_MAX {
+        true => Problem::condense(&shown),
+        false => shown.into_iter().map(|it| (None, it)).collect(),
+    };
+    let boxes = shown.into_iter().map(|(nodes, problem)| {
+        let (is_severe, mut text, command) = describe(problem, status, slots);
+        if let Some(nodes) = nodes {
+            text = format!("{nodes}. For example: {text}");
+        }
         monitor::Problem { is_severe, text, command }
     });
     let mut boxes = Vec::from_iter(boxes);

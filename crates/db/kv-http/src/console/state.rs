@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::{SLOT_COUNT, SlotSet};
+use kv_core::SLOT_COUNT;
+use kv_node::api::health::Facts;
 use kv_node::api::shards::Configuration;
 use kv_node::api::visitors::Frontend;
 use kv_node::api::{HOME_GROUP, Handle, Monitor, NodeReport, NodeStatus};
@@ -14,12 +15,14 @@ use super::problems::describe_all;
 pub(super) fn get(handle: &Handle) -> Value {
     let monitor = handle.monitor();
     let (status, live, reports) = (monitor.status(), monitor.live_nodes(), monitor.reports());
+    let standbys = monitor.standbys();
     let members = status.members.iter().map(|member| {
         let report = reports.get(&member.node_id);
         json!({
             "id": member.node_id.get(),
             "address": member.address.as_deref(),
             "voter": member.voter,
+            "standby": standbys.contains(&member.node_id),
             "live": live.contains(&member.node_id),
             "zone": member.zone.as_ref().map(ToString::to_string),
             "clock_ahead_ms": member.clock_ahead_ms,
@@ -45,17 +48,19 @@ pub(super) fn get(handle: &Handle) -> Value {
         "memory_bytes": status.data.memory_bytes,
         "disk_bytes": status.disk.wal_bytes + status.disk.engine_bytes,
         "clients": Value::from_iter(clients),
+        "is_large": status.members.len() > Facts::DETAILED_NODES_MAX,
         "members": Value::from_iter(members),
         "problems": Value::from_iter(problems),
-        "groups": groups(monitor, (&status, &live), configuration, &reports),
+        "groups": groups(monitor, (&status, &live, &standbys), configuration, &reports),
         "migrations": configuration.map_or(json!([]), |it| migrations(monitor, it)),
     })
 }
 
-/// The groups with data. A cluster that was never sharded has no configuration.
+/// The groups with data. A cluster that was never sharded has no configuration. The standbys are
+/// left out of group 1, because every node is a member of it.
 fn groups(
     monitor: &Monitor,
-    (status, live): (&NodeStatus, &BTreeSet<NodeId>),
+    (status, live, standbys): (&NodeStatus, &BTreeSet<NodeId>, &BTreeSet<NodeId>),
     configuration: Option<&Configuration>,
     reports: &BTreeMap<NodeId, NodeReport>,
 ) -> Value {
@@ -65,25 +70,32 @@ fn groups(
     for (node, report) in reports {
         led.extend(report.led_groups.iter().map(|it| ((it.group, *node), it)));
     }
-    let everything = || [(HOME_GROUP, SlotSet::all())].into();
-    let mut held = configuration.map_or_else(everything, Configuration::held_by_each);
+    let everything = || [(HOME_GROUP, vec![(0, SLOT_COUNT - 1)])].into();
+    let mut held = configuration.map_or_else(everything, Configuration::held_ranges);
     let placed = configuration.into_iter().flat_map(|it| &it.groups);
     for (id, _) in placed.filter(|(_, group)| !group.nodes.is_empty()) {
         held.entry(*id).or_default();
     }
-    let groups = held.into_iter().map(|(id, slots)| {
+    let groups = held.into_iter().map(|(id, ranges)| {
+        let is_shown = |node: &NodeId| id != HOME_GROUP || !standbys.contains(node);
         let placed = configuration.and_then(|it| it.groups.get(&id));
         let nodes: Vec<_> = match placed.filter(|_| id != HOME_GROUP) {
             Some(group) => group.hosts().map(NodeId::get).collect(),
-            None => status.members.iter().map(|it| it.node_id.get()).collect(),
+            None => status
+                .members
+                .iter()
+                .map(|it| it.node_id)
+                .filter(is_shown)
+                .map(NodeId::get)
+                .collect(),
         };
         let leader = monitor.leader_of(id).filter(|it| live.contains(it));
         let at_leader = leader.and_then(|leader| led.get(&(id, leader)));
         let replica = at_leader.or_else(|| replicas.get(&id));
-        let lags = at_leader.into_iter().flat_map(|it| &it.lags);
+        let lags = at_leader.into_iter().flat_map(|it| &it.lags).filter(|it| is_shown(&it.0));
         json!({
             "id": id.get(),
-            "ranges": slots.ranges(),
+            "ranges": ranges,
             "nodes": nodes,
             "leader": leader.map(NodeId::get),
             "term": replica.map(|it| it.term.get()),
@@ -99,9 +111,11 @@ fn groups(
 fn migrations(monitor: &Monitor, configuration: &Configuration) -> Value {
     let departures = monitor.departures(configuration).into_iter();
     let pending = departures.filter(|(_, departure)| departure.slots_left > 0);
+    let held = configuration.held_ranges();
     let migrations = pending.map(|(group, departure)| {
         let progress = departure.progress;
-        let leaving = (0..SLOT_COUNT).filter(|slot| configuration.holder(*slot) == group);
+        let leaving =
+            held.get(&group).into_iter().flatten().flat_map(|&(first, last)| first..=last);
         let targets = leaving.map(|slot| configuration.wanted(slot));
         let targets: BTreeSet<_> = targets.filter(|it| *it != group).map(GroupId::get).collect();
         json!({

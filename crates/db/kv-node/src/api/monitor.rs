@@ -152,8 +152,9 @@ impl Monitor {
         let clocks = self.home.clock_errors();
         // The snapshot may be 20 ms older than this. An applied entry is committed and in the log.
         let applied = shared.engine.applied();
+        let peers: BTreeMap<_, _> = snapshot.progress.iter().map(|it| (it.id, it)).collect();
         let members = snapshot.membership.members().into_iter().map(|node_id| {
-            let progress = snapshot.progress.iter().find(|peer| peer.id == node_id);
+            let progress = peers.get(&node_id);
             MemberStatus {
                 node_id,
                 address: self.home.transport.address(node_id),

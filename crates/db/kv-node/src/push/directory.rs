@@ -68,9 +68,9 @@ async fn look_up(home: &ReplicaHandle, channels: &[Name]) -> Vec<BTreeSet<NodeId
     loop {
         let layout = hub.layout();
         let mut lookup = Lookup::new(&layout.view, channels.len());
-        let consulted = consult(home, &layout.view, channels, &mut lookup);
-        let has_quorum =
-            layout.view.has_lookups() && timeout_at(deadline, consulted).await == Ok(true);
+        let has_quorum = layout.view.has_lookups()
+            && timeout_at(deadline, consult(home, &layout.view, channels, &mut lookup)).await
+                == Ok(true);
         let may_retry = has_quorum && may_wait && Instant::now() + 2 * RETRY_PAUSE < deadline;
         if lookup.is_settled() || !may_retry {
             let has_failed = layout.view.has_lookups() && !lookup.is_settled();

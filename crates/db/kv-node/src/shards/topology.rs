@@ -5,7 +5,7 @@
 
 use core::sync::atomic::Ordering;
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use bytes::Bytes;
@@ -207,7 +207,8 @@ impl Monitor {
         let home = self.home.of_group(HOME_GROUP)?;
         let system = home.replica.system_records();
         let places: Vec<_> = system.list(PREFIX).filter_map(Place::read).collect();
-        let has_listener = |node: &NodeId| places.iter().any(|place| place.node == *node);
+        let listeners: BTreeSet<_> = places.iter().map(|place| place.node).collect();
+        let has_listener = |node: &NodeId| listeners.contains(node);
         let mut groups = BTreeMap::new();
         let mut runs = Vec::new();
         for (id, held) in &configuration.held_ranges() {

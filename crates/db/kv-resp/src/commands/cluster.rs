@@ -2,13 +2,14 @@
 //!
 //! Any node executes any command, wherever its keys are. A cluster-aware client only saves a hop.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use kv_core::{SLOT_COUNT, hash_slot};
 use kv_node::api::HOME_GROUP;
 use kv_node::api::shards::{Place, Topology};
 use resp::{Encoder, Request};
-use stdx::NodeId;
+use stdx::{GroupId, NodeId};
 
 use super::help::write_help;
 use super::migrations::slot_migrations;
@@ -106,7 +107,7 @@ fn complete(session: &Session<'_>, mut topology: Topology) -> Topology {
     let own = session.frontend.handle.monitor().node_id();
     topology.places.retain(|place| place.node != own);
     topology.places.push(own_place(session));
-    let leaders: Vec<NodeId> =
+    let leaders: BTreeSet<NodeId> =
         topology.groups.values().filter_map(|nodes| nodes.first().copied()).collect();
     for nodes in topology.groups.values_mut() {
         let leader = nodes.first().copied();
@@ -118,6 +119,20 @@ fn complete(session: &Session<'_>, mut topology: Topology) -> Topology {
         }
     }
     topology
+}
+
+/// Indexes the addresses once. Searching them for each group would take quadratic time.
+fn places_by_node(topology: &Topology) -> BTreeMap<NodeId, &Place> {
+    topology.places.iter().map(|place| (place.node, place)).collect()
+}
+
+/// The same for the slot ranges of each group.
+fn runs_by_group(topology: &Topology) -> BTreeMap<GroupId, Vec<(u16, u16)>> {
+    let mut runs = BTreeMap::<_, Vec<_>>::new();
+    for &(first, last, group) in &topology.runs {
+        runs.entry(group).or_default().push((first, last));
+    }
+    runs
 }
 
 fn info(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
@@ -147,7 +162,12 @@ fn nodes(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
     let own = session.frontend.handle.monitor().node_id();
     let seen = seen(session);
     let primary = seen.groups.values().flatten().next().filter(|_| leaders(session).is_none());
-    let mut text = String::new();
+    let (mut text, mut led) = (String::new(), BTreeMap::<_, Vec<_>>::new());
+    for (group, runs) in runs_by_group(&seen) {
+        if let Some(leader) = seen.groups.get(&group).and_then(|nodes| nodes.first()) {
+            led.entry(*leader).or_default().extend(runs);
+        }
+    }
     for place in &seen.places {
         let (host, port) = (&place.host, place.port);
         let myself = if place.node == own { "myself," } else { "" };
@@ -160,7 +180,7 @@ fn nodes(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
             name_of(session, place.node),
             seen.number
         );
-        for (first, last) in seen.led_by(place.node).flat_map(|group| seen.runs_of(group)) {
+        for (first, last) in led.get(&place.node).into_iter().flatten() {
             text += &match first == last {
                 true => format!(" {first}"),
                 false => format!(" {first}-{last}"),
@@ -174,10 +194,11 @@ fn nodes(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
 
 fn slots(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     let seen = seen(session);
+    let addresses = places_by_node(&seen);
     out.array(seen.runs.len());
     for (first, last, group) in &seen.runs {
         let nodes = seen.groups.get(group).into_iter().flatten();
-        let places: Vec<_> = nodes.filter_map(|node| seen.place(*node)).collect();
+        let places: Vec<_> = nodes.filter_map(|node| addresses.get(node)).collect();
         out.array(2 + places.len());
         out.integer(i64::from(*first));
         out.integer(i64::from(*last));
@@ -196,18 +217,19 @@ fn shards(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'
     let status = session.frontend.handle.monitor().status();
     let offset = i64::try_from(status.applied.get()).unwrap_or(i64::MAX);
     let seen = seen(session);
+    let (addresses, mut all_runs) = (places_by_node(&seen), runs_by_group(&seen));
     out.array(seen.groups.len());
     for (group, nodes) in &seen.groups {
         out.map(2);
         out.bulk(b"slots");
-        let runs: Vec<_> = seen.runs_of(*group).collect();
+        let runs = all_runs.remove(group).unwrap_or_default();
         out.array(2 * runs.len());
         for (first, last) in runs {
             out.integer(first.into());
             out.integer(last.into());
         }
         out.bulk(b"nodes");
-        let places: Vec<_> = nodes.iter().filter_map(|node| seen.place(*node)).collect();
+        let places: Vec<_> = nodes.iter().filter_map(|node| addresses.get(node)).collect();
         out.array(places.len());
         for (nth, place) in places.into_iter().enumerate() {
             out.map(7);

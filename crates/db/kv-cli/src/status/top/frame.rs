@@ -10,7 +10,7 @@ use kv_proto::admin::v1::{LedGroup, Traffic};
 use crate::counted::counted;
 use crate::status::survey::Answers;
 use crate::status::table::{aligned, aligned_with_text, size};
-use crate::status::{role_name, summarise};
+use crate::status::{is_standby, role_name, summarise};
 
 /// A value that is not known.
 const UNKNOWN: &str = "-";
@@ -51,7 +51,10 @@ impl Frame {
         claims.sort_by_key(|(_, group)| group.term);
         let groups: Groups<'_> = claims.into_iter().map(|it| (it.1.group, it)).collect();
         let found = cluster.find_problems();
-        let mut problems = Vec::from_iter(found.iter().map(|it| cluster.describe(it)));
+        let mut problems = match cluster.is_large() {
+            true => cluster.describe_briefly(&found),
+            false => Vec::from_iter(found.iter().map(|it| cluster.describe(it))),
+        };
         let down = cluster.unreachable.keys();
         let down = down.map(|id| node_without_answer(*id, samples[0].now));
         let up = now.statuses.values().zip(&samples).map(|((at, _), it)| it.row(at, &groups));
@@ -146,7 +149,7 @@ impl Sample<'_> {
         let latency = |histogram| self.p99(histogram).unwrap_or_else(|| UNKNOWN.to_owned());
         [
             id.to_string(),
-            role_name(status.role()).to_owned(),
+            if is_standby(status) { "standby" } else { role_name(status.role()) }.to_owned(),
             number(self.operations()),
             latency(|it| &it.read_latency),
             latency(|it| &it.write_latency),
