@@ -17,6 +17,7 @@ pub struct View {
     /// The voters, and the outgoing voters of a joint configuration.
     voters: [BTreeSet<NodeId>; 2],
     is_routable: bool,
+    has_lookups: bool,
 }
 
 impl View {
@@ -30,7 +31,9 @@ impl View {
         let sets = [&members, &voters[0], &voters[1]].into_iter();
         let numbers = sets.flat_map(|set| set.iter().map(|it| it.get()).chain([u64::MAX]));
         let id = hash_key(&Vec::from_iter(numbers.flat_map(u64::to_le_bytes)));
-        Self { id, members, voters, is_routable }
+        let voter_count = voters[0].union(&voters[1]).count();
+        let has_lookups = is_routable && members.len() > voter_count.max(SMALL_MEMBERS_MAX) + 1;
+        Self { id, members, voters, is_routable, has_lookups }
     }
 
     /// The same at all nodes that know the same members and voters.
@@ -52,17 +55,19 @@ impl View {
     }
 
     /// Whether subscriptions are registered at the directories, and waiters announced only to the
-    /// replicas of their keys.
+    /// replicas of their keys. That saves nothing if all members vote.
     #[must_use]
     pub fn is_large(&self) -> bool {
-        self.is_routable && self.members.len() > SMALL_MEMBERS_MAX
+        let has_learners =
+            self.voters.iter().any(|it| !it.is_empty() && it.len() < self.members.len());
+        self.is_routable && self.members.len() > SMALL_MEMBERS_MAX && has_learners
     }
 
-    /// Whether publishers consult the directories. That takes one member more than registering: a
-    /// subscriber's node may already know of a removal that the directories have yet to learn.
+    /// Whether publishers consult the directories. That takes one learner more than registering: a
+    /// subscriber's node may already know of a change that the directories have yet to learn.
     #[must_use]
-    pub fn has_lookups(&self) -> bool {
-        self.is_routable && self.members.len() > SMALL_MEMBERS_MAX + 1
+    pub const fn has_lookups(&self) -> bool {
+        self.has_lookups
     }
 
     /// The voters, in ascending order.

@@ -26,7 +26,7 @@ fn summary(answers: &[(String, StatusResponse)], named: &[&str]) -> Result<Clust
     let all: ByAddress = answers.iter().cloned().collect();
     let mut first = all.clone();
     first.retain(|address, _| named.contains(address));
-    let reference = reference(&first, &named).unwrap();
+    let reference = reference(&first, &named.iter().cloned().collect()).unwrap();
     let Answers { statuses, failures } = Answers::sort(all, BTreeMap::new(), reference, &named)?;
     Ok(summarise(&statuses, &failures))
 }

@@ -120,9 +120,10 @@ impl Broker {
     pub(super) fn review_interest(&self) {
         self.wants_events.send_if_modified(|wants_events| {
             let subscriptions = self.subscriptions.read();
-            let is_wanted = self.has_new_interest.swap(false, Ordering::Relaxed)
-                || subscriptions.all().any(|(kind, name, _)| kind.may_hear_events(name));
-            !is_wanted && core::mem::replace(wants_events, false)
+            let has_ended = *wants_events
+                && !self.has_new_interest.swap(false, Ordering::Relaxed)
+                && !subscriptions.all().any(|(kind, name, _)| kind.may_hear_events(name));
+            has_ended && core::mem::replace(wants_events, false)
         });
     }
 

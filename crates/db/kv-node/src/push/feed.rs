@@ -35,15 +35,17 @@ const LINGER: Duration = Duration::from_secs(30);
 /// Runs the feed whenever enabled events are wanted, or a client tracks keys. Never returns.
 pub(crate) async fn run(home: ReplicaHandle) {
     let hub = &home.node().push;
-    loop {
-        until_needed(hub, true).await;
-        tokio::select! {
-            () = until_unused(hub) => {}
-            () = follow_forever(&home) => {}
-            () = flush_while_blind(&home) => {}
-            () = review_interest(hub) => {}
+    let feed = async {
+        loop {
+            until_needed(hub, true).await;
+            tokio::select! {
+                () = until_unused(hub) => {}
+                () = follow_forever(&home) => {}
+                () = flush_while_blind(&home) => {}
+            }
         }
-    }
+    };
+    tokio::join!(feed, review_interest(hub));
 }
 
 /// Returns when the feed may stop, and marks it as stopped.
@@ -63,7 +65,7 @@ async fn until_unused(hub: &Hub) {
 
 fn delivers_events(hub: &Hub) -> bool {
     let is_on = hub.events.borrow().is_on();
-    is_on && *hub.broker.wants_events.borrow()
+    is_on && (!hub.is_large() || *hub.broker.wants_events.borrow())
 }
 
 fn is_needed(hub: &Hub) -> bool {
@@ -73,9 +75,7 @@ fn is_needed(hub: &Hub) -> bool {
 async fn review_interest(hub: &Hub) {
     loop {
         sleep(LINGER).await;
-        if hub.is_large() {
-            hub.broker.review_interest();
-        }
+        hub.broker.review_interest();
     }
 }
 

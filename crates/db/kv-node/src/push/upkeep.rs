@@ -78,10 +78,9 @@ impl Upkeep {
         hub.directory.lock().set_view(&view);
         hub.broker.registrations.set_view(&view);
         self.update_registrations(&view);
-        if !view.is_large() {
-            hub.broker.want_events();
-        }
         *hub.layout.write() = Arc::new(Layout { view, shards });
+        // Whether the feed is needed also depends on the cluster's size.
+        hub.broker.wants_events.send_modify(|_| {});
         if may_move_waiters {
             self.move_waiters();
         }

@@ -20,6 +20,7 @@ mod pools;
 mod pubsub;
 mod replicas;
 mod restored_code;
+mod routing;
 mod stalls;
 
 use std::collections::BTreeMap;

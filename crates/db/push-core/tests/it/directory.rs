@@ -104,13 +104,21 @@ impl World {
             return;
         }
         let (mut members, mut next_outgoing) = (view.members().clone(), BTreeSet::new());
-        if outgoing.is_empty() && !members.insert(id) && !voters.contains(&id) {
-            if self.prng.chance(1, 2) {
-                members.remove(&id);
-            } else {
-                next_outgoing = voters.clone();
-                voters.remove(self.prng.choose(&Vec::from_iter(next_outgoing.clone())).unwrap());
-                voters.insert(id);
+        if !outgoing.is_empty() {
+            // The change leaves the joint configuration.
+        } else if voters.len() > 5 {
+            let first = voters.iter().copied().take(5).collect();
+            next_outgoing = core::mem::replace(&mut voters, first);
+        } else if !members.insert(id) && !voters.contains(&id) {
+            match self.prng.index(4) {
+                0 => drop(members.remove(&id)),
+                1 => next_outgoing = core::mem::replace(&mut voters, members.clone()),
+                2 => drop(voters.insert(id)),
+                _ => {
+                    next_outgoing = voters.clone();
+                    voters.remove(self.prng.choose(&Vec::from_iter(voters.clone())).unwrap());
+                    voters.insert(id);
+                }
             }
         }
         let voters = [voters, next_outgoing];
@@ -206,7 +214,7 @@ impl World {
 
     /// Ends the faults, except that two directories stay down. Returns the others.
     fn heal(&mut self) -> Vec<NodeId> {
-        let voters = [self.log.last().unwrap().1[0].clone(), BTreeSet::new()];
+        let voters = [ids(1..=5), BTreeSet::new()];
         let view = View::new(ids(1..=NODES), voters.clone(), true);
         self.log.push((view.clone(), voters));
         let live = Vec::from_iter(view.directories().into_iter().skip(2));
@@ -298,8 +306,8 @@ fn a_node_whose_clock_has_stepped_back_across_a_restart_registers_at_its_second_
 
 #[test]
 fn a_small_or_mixed_cluster_confirms_at_once_and_registers_nothing() {
-    for (size, is_routable) in [(5, true), (16, false)] {
-        let view = View::new(ids(1..=size), [ids(1..=5), BTreeSet::new()], is_routable);
+    for (size, voters, is_routable) in [(5, 3, true), (9, 9, true), (16, 5, false)] {
+        let view = View::new(ids(1..=size), [ids(1..=voters), BTreeSet::new()], is_routable);
         let mut registrar = Registrar::new(0);
         registrar.set_view(&view);
         assert!(!registrar.changed(Kind::Channel, b"a") && !view.has_lookups());
