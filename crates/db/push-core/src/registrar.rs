@@ -20,7 +20,7 @@ const UPDATE_BYTES_AIM: usize = 1 << 20;
 #[derive(Debug)]
 pub struct Registrar {
     view: View,
-    /// Empty unless the view is large.
+    /// Empty unless the view has registrations.
     streams: BTreeMap<NodeId, Stream>,
     /// The first version of a new stream, which is above all that were used.
     version_floor: u64,
@@ -36,7 +36,7 @@ struct Stream {
     backlog: Option<BTreeSet<Name>>,
     /// The generation that the directory has in this view.
     acknowledged: u64,
-    /// The directory has asked for all subscriptions.
+    /// The directory must get all subscriptions, even if none has changed.
     is_requested: bool,
 }
 
@@ -64,8 +64,10 @@ impl Registrar {
             return;
         }
         let version = self.streams.values().map(|it| it.version).fold(self.version_floor, u64::max);
-        let stream = || Stream { version, backlog: None, acknowledged: 0, is_requested: false };
-        let directories = view.directories().into_iter().filter(|_| view.is_large());
+        // The directories may still have the subscriptions of the node's previous process.
+        let is_requested = self.view.members().is_empty();
+        let stream = || Stream { version, backlog: None, acknowledged: 0, is_requested };
+        let directories = view.directories().into_iter().filter(|_| view.has_registrations());
         self.streams = directories.map(|it| (it, stream())).collect();
         (self.view, self.version_floor) = (view.clone(), version);
         self.advance();

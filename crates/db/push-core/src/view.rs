@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use kv_core::eviction::hash_key;
 use stdx::NodeId;
 
-/// Up to this many members, a broadcast costs no more than finding out which nodes need a request.
-const SMALL_MEMBERS_MAX: usize = 5;
+/// Up to this many members, all of them vote and are linked to each other, and the bus broadcasts.
+const SMALL_MEMBERS_MAX: usize = 16;
 
 /// One membership of the home group. Its voters are the *directories* of subscriptions.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -32,7 +32,7 @@ impl View {
         let numbers = sets.flat_map(|set| set.iter().map(|it| it.get()).chain([u64::MAX]));
         let id = hash_key(&Vec::from_iter(numbers.flat_map(u64::to_le_bytes)));
         let voter_count = voters[0].union(&voters[1]).count();
-        let has_lookups = is_routable && members.len() > voter_count.max(SMALL_MEMBERS_MAX) + 1;
+        let has_lookups = is_routable && members.len() > SMALL_MEMBERS_MAX.max(voter_count + 1);
         Self { id, members, voters, is_routable, has_lookups }
     }
 
@@ -54,17 +54,24 @@ impl View {
         self.is_routable
     }
 
-    /// Whether subscriptions are registered at the directories, and waiters announced only to the
-    /// replicas of their keys. That saves nothing if all members vote.
+    /// Whether the cluster has too many nodes to broadcast to. Waiters are then announced only to the
+    /// replicas of their keys.
     #[must_use]
     pub fn is_large(&self) -> bool {
-        let has_learners =
-            self.voters.iter().any(|it| !it.is_empty() && it.len() < self.members.len());
-        self.is_routable && self.members.len() > SMALL_MEMBERS_MAX && has_learners
+        self.is_routable && self.members.len() > SMALL_MEMBERS_MAX
     }
 
-    /// Whether publishers consult the directories. That takes one learner more than registering: a
-    /// subscriber's node may already know of a change that the directories have yet to learn.
+    /// Whether subscriptions are registered at the directories. That begins one membership change
+    /// before the lookups do: a subscriber's node may know of a change that the directories have
+    /// yet to learn.
+    #[must_use]
+    pub fn has_registrations(&self) -> bool {
+        let has_learners =
+            self.voters.iter().any(|it| !it.is_empty() && it.len() < self.members.len());
+        self.is_routable && self.members.len() >= SMALL_MEMBERS_MAX && has_learners
+    }
+
+    /// Whether publishers consult the directories: the cluster is large, and has several learners.
     #[must_use]
     pub const fn has_lookups(&self) -> bool {
         self.has_lookups

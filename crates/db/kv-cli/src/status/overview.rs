@@ -16,7 +16,7 @@ const NOTES_SHOWN_MAX: usize = 2;
 impl Cluster {
     pub(super) fn overview(&self) -> String {
         let problems = self.find_problems();
-        let mut text = self.heading() + "\n";
+        let mut text = self.heading();
         match self.describe_briefly(&problems).as_slice() {
             [] => text += "no problems\n",
             lines => lines.iter().for_each(|line| text += &format!("{line}\n")),
@@ -35,7 +35,7 @@ impl Cluster {
             text.extend(line.map(|line| format!("{name:<9} {line}\n")));
         }
         let hint = "`kontiki status --all` lists each node, and `kontiki shard query` each group";
-        format!("{text}\n{}\n{hint}\n", self.distribution())
+        format!("{text}\n{}{hint}\n", self.distribution())
     }
 
     fn node_counts(&self) -> String {

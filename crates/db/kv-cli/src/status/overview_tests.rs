@@ -47,7 +47,7 @@ fn standbys_are_healthy_nodes_and_only_the_text_is_a_summary() {
     assert!(cluster.is_large() && cluster.is_flawless());
     let text = cluster.overview();
     for expected in [
-        "\n\nno problems\n\n",
+        "\nno problems\n\n",
         "\nnodes     48 of 48 up; voters: 1, 2, 3, 4, 5; 43 standbys up\n",
         "\ngroups    96 with slots\n",
         "\nzones     zone-0: 16 of 16 up; zone-1: 16 of 16 up; zone-2: 16 of 16 up\n",
@@ -82,7 +82,7 @@ fn the_problems_come_first_and_fit_one_screen_however_many_nodes_have_them() {
             "  for example, the disk of node 1 is full".to_owned(),
             "under-replicated (2 of 3 replicas): groups 3, 4, ".to_owned(),
         ];
-        assert!(lines[2..].iter().zip(&expected).all(|(line, it)| line.starts_with(it)), "{text}");
+        assert!(lines[1..].iter().zip(&expected).all(|(line, it)| line.starts_with(it)), "{text}");
         assert_eq!(cluster.table().matches("does not answer").count() as u64, down);
     }
 }

@@ -239,7 +239,7 @@ impl Database {
     /// The subscribers of each name, on all nodes. The names must fit a batch.
     pub async fn subscriber_counts(&self, kind: Kind, names: Vec<Bytes>) -> Vec<u64> {
         let (hub, local) = (&self.home.node().push, self.broker().counts(kind, &names));
-        if kind == Kind::Pattern || !hub.is_large() {
+        if kind == Kind::Pattern || !hub.layout().view.has_lookups() {
             return sum(local, Cluster(self).ask_peers(&Request::Count(kind, names))).await;
         }
         let channels = Vec::from_iter(names.iter().map(|it| (kind, it.clone())));

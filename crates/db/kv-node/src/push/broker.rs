@@ -80,7 +80,7 @@ impl Broker {
     }
 
     /// Subscribes a client. It receives whatever is published after this returns, at any node. In a
-    /// cluster of more than five nodes, that holds once
+    /// cluster of 16 nodes or more, that holds once
     /// [`until_subscribed`](crate::api::Database::until_subscribed) has returned.
     pub fn subscribe(&self, kind: Kind, name: Bytes, client: u64, mailbox: Arc<Mailbox>) {
         let own = name.clone();

@@ -107,7 +107,8 @@ impl Upkeep {
     }
 
     fn update_registrations(&mut self, view: &View) {
-        let directories = if view.is_large() { view.directories() } else { BTreeSet::new() };
+        let directories =
+            if view.has_registrations() { view.directories() } else { BTreeSet::new() };
         let former = self.registrations.extract_if(.., |it, _| !directories.contains(it));
         former.for_each(|(_, task)| task.abort());
         for directory in directories {

@@ -10,7 +10,7 @@ use push_core::{
 };
 use stdx::{Instant, NodeId, Prng};
 
-const NODES: u64 = 10;
+const NODES: u64 = 19;
 const NAMES: [(Kind, &str); 8] = [
     (Kind::Channel, "a"),
     (Kind::Channel, "ab"),
@@ -59,7 +59,7 @@ impl World {
         let mut world = Self {
             prng: Prng::from_seed(seed),
             now_ms: 0,
-            log: vec![(View::new(ids(1..=6 + seed % 4), voters.clone(), true), voters)],
+            log: vec![(View::new(ids(1..=16 + seed % 4), voters.clone(), true), voters)],
             nodes: BTreeMap::new(),
             delayed: Vec::new(),
             found: 0,
@@ -235,9 +235,9 @@ impl World {
 #[test]
 fn a_lookup_never_misses_a_confirmed_subscription_and_is_exact_once_the_faults_end() {
     let (mut found, mut skipped) = (0, 0);
-    for seed in 0..100 {
+    for seed in 0..60 {
         let mut world = World::new(seed);
-        (0..3_000).for_each(|_| world.step(seed));
+        (0..5_000).for_each(|_| world.step(seed));
         let (live, view) = (world.heal(), world.view_of(NodeId::new(1)));
         let mut lookup = Lookup::new(&view, channels().len());
         for directory in live {
@@ -257,7 +257,7 @@ fn a_lookup_never_misses_a_confirmed_subscription_and_is_exact_once_the_faults_e
 
 /// A view whose only directory is node 1.
 fn single_directory() -> (View, Directory) {
-    let view = View::new(ids(1..=7), [ids([1]), BTreeSet::new()], true);
+    let view = View::new(ids(1..=17), [ids([1]), BTreeSet::new()], true);
     let mut directory = Directory::default();
     directory.set_view(&view);
     (view, directory)
@@ -306,7 +306,7 @@ fn a_node_whose_clock_has_stepped_back_across_a_restart_registers_at_its_second_
 
 #[test]
 fn a_small_or_mixed_cluster_confirms_at_once_and_registers_nothing() {
-    for (size, voters, is_routable) in [(5, 3, true), (9, 9, true), (16, 5, false)] {
+    for (size, voters, is_routable) in [(15, 3, true), (16, 16, true), (16, 5, false)] {
         let view = View::new(ids(1..=size), [ids(1..=voters), BTreeSet::new()], is_routable);
         let mut registrar = Registrar::new(0);
         registrar.set_view(&view);

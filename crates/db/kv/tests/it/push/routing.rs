@@ -1,4 +1,4 @@
-//! Which nodes the bus contacts, in a cluster of five voters and five standbys.
+//! Which nodes the bus contacts, in a cluster of five voters and twelve standbys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,25 +10,31 @@ use kv_node::push::{BusTraffic, Cluster};
 use stdx::NodeId;
 use testkit::DEADLINE;
 use testkit::clock::eventually;
+use tokio::task::JoinSet;
 
 use super::Site;
 use super::blocking::blocked;
 use crate::cluster::{TestCluster, n};
+use crate::members::{joining, started};
 use crate::shards::{group, settled};
 
-const NODES: u64 = 10;
+const NODES: u64 = 17;
 
 /// Each link, by its sender and its receiver.
 type Traffic = BTreeMap<[NodeId; 2], BusTraffic>;
 
 /// Groups 2, 3 and 4 are on nodes 1 to 3, 4 to 6, and 7 to 9. Returns the standbys too.
-async fn large(tune: fn(&mut Config)) -> (Site, [NodeId; 5]) {
-    let mut cluster = TestCluster::new(NODES);
+async fn large(tune: fn(&mut Config)) -> (Site, [NodeId; 12]) {
+    let mut cluster = TestCluster::new(1);
     cluster.tune = tune;
-    for id in 1..=NODES {
-        cluster.start(n(id)).await;
-    }
+    cluster.start(n(1)).await;
     let handle = cluster.handle(cluster.leader().await);
+    let joins = (2..=NODES).map(|id| started(joining(&cluster, n(id), n(1))));
+    for node in joins.collect::<JoinSet<_>>().join_all().await {
+        cluster.nodes.insert(node.handle().monitor().node_id(), node);
+    }
+    let has_standbys = async || handle.monitor().standbys().len() == 12;
+    eventually(DEADLINE, "the standbys", has_standbys).await;
     for id in 2..=4 {
         let nodes = Vec::from_iter((3 * id - 5..3 * id - 2).map(n));
         let join = |it: &Configuration| it.join(group(id), nodes.clone());
@@ -44,7 +50,7 @@ async fn large(tune: fn(&mut Config)) -> (Site, [NodeId; 5]) {
             && cluster.nodes.values().map(kv::node::Node::handle).all(|it| {
                 let (known, status) = (it.monitor().known_shards(), it.monitor().status());
                 known.is_some_and(|it| it.configuration == configuration)
-                    && it.monitor().standbys().len() == 5
+                    && it.monitor().standbys().len() == 12
                     && status.members.iter().filter(|it| it.voter).count() == 5
                     && it.monitor().live_nodes().len() == status.members.len()
             })
@@ -54,7 +60,7 @@ async fn large(tune: fn(&mut Config)) -> (Site, [NodeId; 5]) {
     (Site::around(cluster), standbys)
 }
 
-/// Ten nodes in one process need the default timeouts of Raft.
+/// So many nodes in one process need the default timeouts of Raft.
 fn patient(config: &mut Config) {
     config.raft = Config::default().raft;
 }
@@ -103,7 +109,7 @@ async fn messages_on_fresh_channels_involve_only_the_voters_and_the_nodes_of_the
         }
     };
     exchange(30).await;
-    // A directory that is first asked now loads too, which is one request to each node.
+    // A directory that is asked for the first time loads too, which takes a few requests per node.
     for (link, it) in
         traffic(&site).iter().filter(|it| it.0.iter().any(|id| bystanders.contains(id)))
     {
@@ -143,7 +149,7 @@ async fn routed_messages_keep_their_order_and_counts_and_listings_cover_all_node
     let pipeline = (0..220).map(|number| format!("PUBLISH {} {number}\n", channel(number)));
     publisher.send(&pipeline.collect::<String>()).await;
     for number in 0..220 {
-        assert_eq!(publisher.next().await, if channel(number) == "all" { "10" } else { "1" });
+        assert_eq!(publisher.next().await, if channel(number) == "all" { "17" } else { "1" });
     }
     for (id, subscriber) in (1..).zip(&mut subscribers) {
         for number in (0..220).filter(|it| [0, id].contains(&(it % (NODES + 1)))) {
@@ -163,10 +169,10 @@ async fn routed_messages_keep_their_order_and_counts_and_listings_cover_all_node
     assert!(following(second).await > 0 && following(last).await == 0);
 
     site.kill(last);
-    assert_eq!(publisher.call("CLIENT LIST").await.matches("name=at-").count(), 9);
-    assert_eq!(publisher.call("PUBSUB CHANNELS own:*").await.matches("own:").count(), 9);
+    assert_eq!(publisher.call("CLIENT LIST").await.matches("name=at-").count(), 16);
+    assert_eq!(publisher.call("PUBSUB CHANNELS own:*").await.matches("own:").count(), 16);
     let handle = site.cluster.handle(first);
-    eventually(DEADLINE, "all reports", async || handle.monitor().reports().len() == 9).await;
+    eventually(DEADLINE, "all reports", async || handle.monitor().reports().len() == 16).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
