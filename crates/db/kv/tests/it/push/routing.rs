@@ -1,7 +1,6 @@
 //! Which nodes the bus contacts, in a cluster of five voters and twelve standbys.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use kv::config::Config;
 use kv::shards::Configuration;
@@ -156,7 +155,7 @@ async fn routed_messages_keep_their_order_and_counts_and_listings_cover_all_node
             assert_eq!(subscriber.next().await, format!("[message {} {number}]", channel(number)));
         }
     }
-    assert_eq!(publisher.call("PUBSUB NUMSUB all own:3 none").await, "[all 10 own:3 1 none 0]");
+    assert_eq!(publisher.call("PUBSUB NUMSUB all own:3 none").await, "[all 17 own:3 1 none 0]");
 
     // Only a node with a subscriber of events follows the groups.
     let key = keys_of(&site, 3).next().unwrap();
@@ -208,7 +207,7 @@ async fn blocked_clients_involve_only_the_replicas_of_their_keys_and_keep_their_
 async fn an_idle_cluster_closes_its_connections_and_resumes_when_it_is_written_to() {
     let (site, _) = large(|config| {
         patient(config);
-        config.leader_wait = Duration::from_secs(1);
+        config.leader_wait = Config::default().leader_wait;
     })
     .await;
     let (mut writer, mut subscriber) = (site.connect(n(5)).await, site.connect(n(8)).await);
@@ -218,7 +217,7 @@ async fn an_idle_cluster_closes_its_connections_and_resumes_when_it_is_written_t
     assert_eq!(writer.call("PUBLISH news first").await, "1");
     let key = keys_of(&site, 2).next().unwrap();
     let mut waiter = blocked(&site, n(10), &format!("BLPOP {key} 0")).await;
-    // A connection closes only after ten seconds without a request, so nothing polls on these.
+    // A connection closes only after 20 seconds without a request, so nothing polls on these.
     let is_quiet = async || {
         let open = traffic(&site).into_iter().filter(|it| it.1.is_connected).map(|it| it.0);
         open.eq([1, 2, 3].map(|replica| [n(10), n(replica)]))
