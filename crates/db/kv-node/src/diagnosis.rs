@@ -6,6 +6,7 @@
 
 mod hot_keys;
 mod large_keys;
+pub(crate) mod node_reports;
 pub(crate) mod observer;
 pub(crate) mod report;
 pub(crate) mod state;

@@ -8,8 +8,9 @@
 //! | [`hub`] | the state that all of these share |
 //! | [`link`], [`bus`] | requests to peers, outside the log |
 //! | [`layout`], [`upkeep`] | which nodes need a request, and following the changes of that |
-//! | [`registration`], [`directory`] | this node's entries in the directories, and lookups in them |
-//! | [`publisher`] | sends messages to the nodes that have subscribers, in order |
+//! | [`registry`], [`registration`] | this node's entries in the directories |
+//! | [`directory`] | lookups in them |
+//! | [`outbox`], [`publisher`] | sends messages to the nodes that have subscribers, in order |
 //! | [`blocked`], [`waiting`] | the wait queues, and one blocked client |
 //! | [`feed`] | follows all groups, for keyspace events and invalidations |
 //! | [`outage`] | disconnects waiting clients while the node cannot serve them |
@@ -27,8 +28,10 @@ mod layout;
 mod link;
 pub(crate) mod mailbox;
 pub(crate) mod outage;
+mod outbox;
 mod publisher;
 mod registration;
+mod registry;
 pub(crate) mod upkeep;
 mod waiting;
 

@@ -1,10 +1,11 @@
 //! The directory of subscriptions: which nodes have subscribers of a channel.
 //!
-//! A directory is soft state at each voter of the home group, and belongs to one [`View`]. It starts
-//! empty, and reports a node as *unknown* until that node has loaded all its subscriptions into it.
-//! A publisher skips a node only if a quorum of directories rules that node out ([`Lookup`]), and a
-//! subscription is confirmed only once a quorum has it ([`crate::Registrar`]). The two quorums
-//! intersect, so a lost request, a restart or a membership change can add receivers but never hide one.
+//! A directory is soft state at each voter of the home group, and belongs to one [`View`]. It
+//! starts empty, and reports a node as *unknown* until that node has loaded all its subscriptions
+//! into it. A publisher skips a node only if a quorum of directories rules that node out
+//! ([`Lookup`]), and a subscription is confirmed only once a quorum has it ([`crate::Registrar`]).
+//! The two quorums intersect, so a lost request, a restart or a membership change can add receivers
+//! but never hide one.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};

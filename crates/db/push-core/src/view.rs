@@ -1,4 +1,5 @@
-//! The members of the cluster as one node knows them, and the routing that follows from their number.
+//! The members of the cluster as one node knows them, and the routing that follows from their
+//! number.
 
 use std::collections::BTreeSet;
 
@@ -54,8 +55,8 @@ impl View {
         self.is_routable
     }
 
-    /// Whether the cluster has too many nodes to broadcast to. Waiters are then announced only to the
-    /// replicas of their keys.
+    /// Whether the cluster has too many nodes to broadcast to. Waiters are then announced only to
+    /// the replicas of their keys.
     #[must_use]
     pub fn is_large(&self) -> bool {
         self.is_routable && self.members.len() > SMALL_MEMBERS_MAX
@@ -83,8 +84,8 @@ impl View {
         &self.voters[0] | &self.voters[1]
     }
 
-    /// Whether the directories with this property are a quorum, as Raft counts it. So the quorums of
-    /// consecutive views intersect.
+    /// Whether the directories with this property are a quorum, as Raft counts it. So the quorums
+    /// of consecutive views intersect.
     pub fn is_quorum(&self, has_property: impl Fn(NodeId) -> bool) -> bool {
         let [voters, outgoing] = &self.voters;
         let is_majority = |all: &BTreeSet<NodeId>| {

@@ -4,8 +4,8 @@
 //! only its own clients, and asks a replica for their [`Rivals`].
 //!
 //! A waiter is never handed an element: it is woken when it heads the queue of a changed key, and
-//! then runs an ordinary, atomic pop. So these queues decide only fairness. If the mirrors disagree,
-//! no element is lost or duplicated.
+//! then runs an ordinary, atomic pop. So these queues decide only fairness. If the mirrors
+//! disagree, no element is lost or duplicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -130,8 +130,8 @@ impl WaitQueues {
         ticket
     }
 
-    /// Moves a new client of this node behind its rivals, whose nodes may have faster clocks. Returns
-    /// its ticket, and the waiters to wake. No other node may know of it yet.
+    /// Moves a new client of this node behind its rivals, whose nodes may have faster clocks.
+    /// Returns its ticket, and the waiters to wake. No other node may know of it yet.
     pub fn requeue(&mut self, ticket: Ticket, rivals: &Rivals) -> (Ticket, BTreeSet<Ticket>) {
         let waiter = self.waiters.get(&ticket).filter(|_| ticket.stamp <= rivals.latest);
         let Some(Waiter { wanted, keys, .. }) = waiter.cloned() else {

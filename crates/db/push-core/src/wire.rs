@@ -142,8 +142,8 @@ impl Update {
 }
 
 impl Request {
-    /// Whether the response may wait for a group to apply its log, or the request must stay in order
-    /// with such ones. They have a connection of their own.
+    /// Whether the response may wait for a group to apply its log, or the request must stay in
+    /// order with such ones. They have a connection of their own.
     #[doc(hidden)]
     #[must_use]
     pub const fn is_control(&self) -> bool {

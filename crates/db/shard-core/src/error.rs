@@ -38,8 +38,11 @@ pub enum ChangeError {
         /// Its nodes.
         nodes: Vec<NodeId>,
     },
-    /// The first group's nodes are the cluster's members, and cannot be placed.
-    #[error("group 1 is on all nodes: `kontiki member` adds and removes them")]
+    /// The first group's nodes are the cluster's members. So it cannot be placed, and cannot join a
+    /// cluster of more than 16 nodes.
+    #[error(
+        "group 1 is on all nodes: `kontiki member` adds and removes them, and with more than 16 it has no slots"
+    )]
     Everywhere,
     /// The group ended when one of its nodes was removed.
     #[error("group {} was dissolved when one of its nodes was removed: choose another number", group.get())]

@@ -16,9 +16,7 @@ mod replica;
 use core::task::{Context, Waker};
 use core::time::Duration;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use parking_lot::Mutex;
 use shard_core::CONTROLLER;
 use stdx::NodeId;
 
@@ -60,7 +58,7 @@ pub struct LargeCluster {
 ///
 /// The first violation.
 pub fn run_large(seed: u64, nodes: u64) -> Result<LargeCluster, String> {
-    let network = Arc::new(Mutex::new(Network::new(seed, nodes)?));
+    let network = Shared::new(Network::new(seed, nodes)?);
     let mut run = Run { network, tasks: Vec::new(), found: LargeCluster::default() };
     run.measure_idle()?;
     run.tasks = clients::start(&run.network);
@@ -128,7 +126,7 @@ impl Run {
         if let Some(second) = second.or_else(|| others.find(|it| self.is_spare(*it))) {
             self.fail_one(second)?;
         }
-        self.until("the failed voters are replaced", |it| it.has_live_voters())?;
+        self.until("the failed voters are replaced", Network::has_live_voters)?;
         self.found.replacement = self.network.lock().now.since(began);
         self.restart_all()
     }
@@ -149,7 +147,7 @@ impl Run {
         victims.for_each(|(_, node)| node.is_up = false);
         drop(network);
         self.until("all groups have a leader without the zone", Network::has_known_leaders)?;
-        self.until("the zone's voters are replaced", |it| it.has_live_voters())?;
+        self.until("the zone's voters are replaced", Network::has_live_voters)?;
         self.until("all nodes know which are down", Network::agrees_on_liveness)?;
         self.restart_all()?;
         self.until("the voters span all zones again", has_voters_in_all_zones)

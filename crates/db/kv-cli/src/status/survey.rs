@@ -18,9 +18,9 @@ use crate::error::Hint;
 /// A node waits half a second for its peers, and as long for its search for large keys.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// In a large cluster, some node is often frozen. So its members are asked once the named nodes have
-/// been quiet for the first time, and a node is given up once all have been quiet for the second.
-/// Both count from the latest answer, so a busy client gives up no node.
+/// In a large cluster, some node is often frozen. So its members are asked once the named nodes
+/// have been quiet for the first time, and a node is given up once all have been quiet for the
+/// second. Both count from the latest answer, so a busy client gives up no node.
 const NAMED_QUIET_MAX: Duration = Duration::from_millis(100);
 const QUIET_MAX: Duration = Duration::from_secs(1);
 

@@ -72,7 +72,8 @@ impl Reading {
     }
 }
 
-/// A line for each node. A large cluster has one for this node, and the mean and the highest of all.
+/// A line for each node. A large cluster has one for this node, and the mean and the highest of
+/// all.
 fn node_samples(
     reports: &BTreeMap<NodeId, NodeReport>,
     own: NodeId,

@@ -71,7 +71,7 @@ impl Monitor {
     #[must_use]
     pub fn reports(&self) -> BTreeMap<NodeId, NodeReport> {
         if self.home.node().push.is_large() {
-            crate::node::reports::fetch(&self.home);
+            self.fetch_reports();
         }
         self.reports_at_hand()
     }

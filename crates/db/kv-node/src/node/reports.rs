@@ -17,12 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use parking_lot::Mutex;
-use push_core::wire::Request;
 use stdx::{GroupId, Instant, LogIndex, NodeId, Term};
 
-use crate::api::{GroupStatus, Monitor, NodeReport};
-use crate::clock;
-use crate::node::handle::ReplicaHandle;
+use crate::api::{GroupStatus, NodeReport};
 use crate::transport::FrameError;
 use crate::transport::frame::{take_u8, take_u64};
 
@@ -61,6 +58,21 @@ impl Reports {
     /// Asks for reports in the next heartbeats.
     pub(crate) fn want(&self, now: Instant) {
         self.0.lock().read_at = Some(now);
+    }
+
+    /// Records a fetch of all reports. Returns false, and records none, if one was just made.
+    pub(crate) fn begin_fetch(&self, now: Instant) -> bool {
+        let mut state = self.0.lock();
+        let is_due = state.fetched_at.is_none_or(|at| now.since(at) >= FETCH_PERIOD);
+        if is_due {
+            state.fetched_at = Some(now);
+        }
+        is_due
+    }
+
+    /// Keeps a fetched report.
+    pub(crate) fn store(&self, now: Instant, from: NodeId, report: NodeReport) {
+        self.0.lock().received.insert(from, (now, report));
     }
 
     /// The peers' recent reports.
@@ -138,39 +150,7 @@ impl Reports {
     }
 }
 
-/// Asks all peers for their reports, unless that was just done. Each is kept when it arrives.
-pub(crate) fn fetch(home: &ReplicaHandle) {
-    let (node, now) = (home.node(), clock::now());
-    {
-        let mut state = node.reports.0.lock();
-        if state.fetched_at.is_some_and(|at| now.since(at) < FETCH_PERIOD) {
-            return;
-        }
-        state.fetched_at = Some(now);
-    }
-    let members = home.replica.published.snapshot().membership.members();
-    for peer in members.into_iter().filter(|it| *it != node.identity.node) {
-        let (response, own) = (node.push.send(peer, &Request::Report), home.clone());
-        home.transport.spawn(async move {
-            let Some(body) = response.await.unwrap_or_default().names.pop() else { return };
-            match take_report(body) {
-                Ok(report) => {
-                    own.node().reports.0.lock().received.insert(peer, (clock::now(), report));
-                }
-                Err(error) => tracing::warn!("the report of {peer} is malformed: {error}"),
-            }
-        });
-    }
-}
-
-/// Answers [`Request::Report`].
-pub(crate) fn answer(home: &ReplicaHandle) -> Bytes {
-    let mut body = BytesMut::new();
-    put_report(&mut body, &Monitor { home: home.clone() }.own_report());
-    body.freeze()
-}
-
-fn put_report(out: &mut BytesMut, report: &NodeReport) {
+pub(crate) fn put_report(out: &mut BytesMut, report: &NodeReport) {
     out.put_u64_le(report.requests_per_second);
     out.put_u64_le(report.memory_bytes);
     out.put_u64_le(report.disk_bytes);

@@ -220,7 +220,8 @@ impl Database {
     ///
     /// # Errors
     ///
-    /// When most voters of the home group cannot be reached. The subscribers may then miss messages.
+    /// When most voters of the home group cannot be reached. The subscribers may then miss
+    /// messages.
     pub async fn until_subscribed(&self) -> Result<(), ReadError> {
         let registered = self.broker().registrations.until_registered();
         let limit = grace(&self.home.node().config);

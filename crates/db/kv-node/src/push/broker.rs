@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use crate::node::push::Notice;
 use crate::push::mailbox::Mailbox;
-use crate::push::registration::Registrations;
+use crate::push::registry::Registrations;
 
 /// Memory of the invalidation table. Beyond it, keys are invalidated although they did not change.
 const TRACKING_BYTES_MAX: usize = 64 << 20;
@@ -34,7 +34,8 @@ const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
 pub struct Broker {
     pub(super) subscriptions: RwLock<Subscriptions<Arc<Mailbox>>>,
     pub(super) registrations: Registrations,
-    /// Whether a client may want keyspace events, and whether one has said so since the last review.
+    /// Whether a client may want keyspace events, and whether one has said so since the last
+    /// review.
     pub(super) wants_events: watch::Sender<bool>,
     has_new_interest: AtomicBool,
     caches: Mutex<Caches>,

@@ -1,8 +1,8 @@
 //! The connections that carry [`push_core::wire`] between nodes.
 //!
-//! A node dials a peer when it has a request for it, and closes an idle connection. Raft's connection
-//! is not used, because it drops messages under load, and because a large message must not delay an
-//! election timer.
+//! A node dials a peer when it has a request for it, and closes an idle connection. Raft's
+//! connection is not used, because it drops messages under load, and because a large message must
+//! not delay an election timer.
 //!
 //! ```text
 //! push     hello's body          the first item, confirmed by an empty piece
@@ -27,11 +27,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::clock;
-use crate::diagnosis::survey;
+use crate::diagnosis::{node_reports, survey};
 use crate::eviction::{expiring, sizes};
 use crate::features::level::Feature;
 use crate::node::handle::ReplicaHandle;
-use crate::node::reports;
 use crate::push::hub::Hub;
 use crate::push::link::{Link, encode};
 use crate::push::{directory, feed};
@@ -295,7 +294,7 @@ async fn respond(
         Request::Lookup(view, channels) => response = directory::answer(home, view, &channels),
         Request::Reload => hub.broker.registrations.reload(peer),
         Request::Measure => hub.eviction.request_measurement(),
-        Request::Report => response.names.push(reports::answer(home)),
+        Request::Report => response.names.push(node_reports::answer(home)),
         Request::Ping => {}
         Request::Clients(request) => {
             for reporter in home.node().activity.reporters() {

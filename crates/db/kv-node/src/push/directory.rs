@@ -59,8 +59,8 @@ pub(super) async fn receivers(home: &ReplicaHandle, channels: &[Name]) -> Vec<BT
     receivers
 }
 
-/// Waits a moment for directories that are loading, because all nodes would otherwise connect to all
-/// others after each membership change. If that has not helped, later lookups do not wait.
+/// Waits a moment for directories that are loading, because all nodes would otherwise connect to
+/// all others after each membership change. If that has not helped, later lookups do not wait.
 async fn look_up(home: &ReplicaHandle, channels: &[Name]) -> Vec<BTreeSet<NodeId>> {
     let hub = &home.node().push;
     let deadline = Instant::now() + home.node().config.leader_wait / 4;

@@ -21,7 +21,7 @@ use crate::push::blocked::Blocked;
 use crate::push::broker::Broker;
 use crate::push::layout::Layout;
 use crate::push::link::{Link, Links, encode};
-use crate::push::publisher::Outbox;
+use crate::push::outbox::Outbox;
 
 /// Shared by the Raft thread, the bus and all connections.
 #[derive(Debug)]

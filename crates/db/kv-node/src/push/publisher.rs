@@ -1,36 +1,18 @@
 //! Sends published messages to the peers that have subscribers of them.
 //!
-//! One task looks up the channels of all waiting messages together, and then sends them in the order
-//! of their arrival. A small cluster needs no lookup, so its messages bypass that task.
+//! One task looks up the channels of all waiting messages together, and then sends them in the
+//! order of their arrival. A small cluster needs no lookup, so its messages bypass that task.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use parking_lot::Mutex;
 use push_core::wire::{Request, Response};
 use push_core::{Message, Name};
 use stdx::NodeId;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 use crate::node::handle::ReplicaHandle;
 use crate::push::directory;
-
-/// The requests of one piece: the positions of some messages, and the responses of their receivers.
-type Parts = Vec<(Vec<usize>, Vec<oneshot::Receiver<Response>>)>;
-
-/// The pieces that wait for a lookup. It is bounded by backpressure: each publisher waits for its own.
-#[derive(Debug, Default)]
-pub(super) struct Outbox {
-    state: Mutex<State>,
-    ready: Notify,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    pieces: Vec<(Vec<Message>, oneshot::Sender<Parts>)>,
-    /// Some piece has not been sent yet, so no other may bypass the task.
-    is_busy: bool,
-    is_closed: bool,
-}
+use crate::push::outbox::{Parts, State};
 
 /// The peers' part in publishing one piece.
 #[derive(Debug)]

@@ -1,4 +1,5 @@
-//! Adapts the bus to the members and the shard configuration, and checks the nodes that have waiters.
+//! Adapts the bus to the members and the shard configuration, and checks the nodes that have
+//! waiters.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};

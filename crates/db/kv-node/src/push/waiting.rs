@@ -12,8 +12,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::push::hub::Hub;
 
-/// A client that has yielded to waiters of other nodes checks again after this time. The mirror that
-/// named them wakes it when they have left, but that mirror may fail.
+/// A client that has yielded to waiters of other nodes checks again after this time. The mirror
+/// that named them wakes it when they have left, but that mirror may fail.
 const RECHECK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The nodes that mirror some keys, in the order in which they are asked, and those keys.
@@ -63,7 +63,8 @@ impl Waiting {
         self.is_placed = true;
     }
 
-    /// The keys for which the client competes and that its node does not mirror, with their mirrors.
+    /// The keys for which the client competes and that its node does not mirror, with their
+    /// mirrors.
     fn remote_keys(&self) -> Option<(Wanted, Vec<RemoteKeys>)> {
         if !self.hub.is_large() {
             return None;
@@ -102,8 +103,8 @@ impl Waiting {
         queues.choose_among(self.ticket, available, self.takes_surplus, &self.rivals)
     }
 
-    /// Whether another client may be queued ahead of this one. If so, a key may have changed without
-    /// waking this one.
+    /// Whether another client may be queued ahead of this one. If so, a key may have changed
+    /// without waking this one.
     #[must_use]
     pub fn is_behind(&self) -> bool {
         self.remote_keys().is_some() || self.hub.blocked.lock().queues.is_behind(self.ticket)

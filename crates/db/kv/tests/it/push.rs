@@ -17,6 +17,7 @@ mod metadata;
 mod outage;
 mod partitions;
 mod permissions;
+mod phantoms;
 mod pools;
 mod pubsub;
 mod replicas;

@@ -1,5 +1,5 @@
-//! The directory of subscriptions, in a cluster whose requests are delayed, reordered and lost, whose
-//! nodes restart, and whose members and voters change.
+//! The directory of subscriptions, in a cluster whose requests are delayed, reordered and lost,
+//! whose nodes restart, and whose members and voters change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
