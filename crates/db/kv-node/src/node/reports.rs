@@ -1,8 +1,10 @@
 //! Status reports between nodes, so that any node's console shows the whole cluster.
 //!
-//! Reports travel with the heartbeat that nodes exchange every second, but only while some node
-//! reads them, as its HTTP frontend does for the charts. A node also says there that its disk is
-//! full.
+//! In a small cluster, reports travel with the heartbeat that nodes exchange every second, but only
+//! while some node reads them, as its HTTP frontend does for the charts. In a large one, heartbeats
+//! do not reach all nodes, so a node whose console is open fetches the reports over the push bus.
+//!
+//! A node also says in its heartbeat that its disk is full, which the members of its groups need.
 //!
 //! ```text
 //! section  flags u8 | report, or nothing                 flags: 1 reports are wanted, 2 the disk is full
@@ -24,6 +26,9 @@ use crate::transport::frame::{take_u8, take_u64};
 /// How long a request for reports, and a report, stay valid.
 const LIFETIME: Duration = Duration::from_secs(4);
 
+/// The least time between two fetches. A console polls once a second.
+const FETCH_PERIOD: Duration = Duration::from_millis(900);
+
 const WANTS_REPORTS: u8 = 1;
 /// Earlier releases take this for [`WANTS_REPORTS`], which is harmless.
 const DISK_FULL: u8 = 2;
@@ -35,6 +40,7 @@ pub(crate) struct Reports(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     read_at: Option<Instant>,
+    fetched_at: Option<Instant>,
     wanted_by_peer_at: Option<Instant>,
     received: BTreeMap<NodeId, (Instant, NodeReport)>,
     /// When each peer last said that its disk is full.
@@ -49,10 +55,29 @@ fn is_recent(at: Option<Instant>, now: Instant) -> bool {
 }
 
 impl Reports {
-    /// The peers' recent reports. Asks for more.
+    /// Asks for reports in the next heartbeats.
+    pub(crate) fn want(&self, now: Instant) {
+        self.0.lock().read_at = Some(now);
+    }
+
+    /// Records a fetch of all reports. Returns false, and records none, if one was just made.
+    pub(crate) fn begin_fetch(&self, now: Instant) -> bool {
+        let mut state = self.0.lock();
+        let is_due = state.fetched_at.is_none_or(|at| now.since(at) >= FETCH_PERIOD);
+        if is_due {
+            state.fetched_at = Some(now);
+        }
+        is_due
+    }
+
+    /// Keeps a fetched report.
+    pub(crate) fn store(&self, now: Instant, from: NodeId, report: NodeReport) {
+        self.0.lock().received.insert(from, (now, report));
+    }
+
+    /// The peers' recent reports.
     pub(crate) fn read(&self, now: Instant) -> BTreeMap<NodeId, NodeReport> {
         let mut state = self.0.lock();
-        state.read_at = Some(now);
         state.received.retain(|_, it| is_recent(Some(it.0), now));
         let received = state.received.iter();
         received.map(|(node, it)| (*node, it.1.clone())).collect()
@@ -125,7 +150,7 @@ impl Reports {
     }
 }
 
-fn put_report(out: &mut BytesMut, report: &NodeReport) {
+pub(crate) fn put_report(out: &mut BytesMut, report: &NodeReport) {
     out.put_u64_le(report.requests_per_second);
     out.put_u64_le(report.memory_bytes);
     out.put_u64_le(report.disk_bytes);
@@ -201,7 +226,7 @@ mod tests {
     fn reports_are_sent_only_while_a_node_is_observed() {
         let (a, b) = (Reports::default(), Reports::default());
         assert!(a.encode(at(1), false, report).is_empty());
-        assert!(a.read(at(1)).is_empty());
+        a.want(at(1));
         b.receive(at(2), A, a.encode(at(2), false, report)).unwrap();
         a.receive(at(3), B, b.encode(at(3), false, report)).unwrap();
         assert_eq!(a.read(at(3)), [(B, report())].into());

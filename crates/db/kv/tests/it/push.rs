@@ -22,6 +22,7 @@ mod pools;
 mod pubsub;
 mod replicas;
 mod restored_code;
+mod routing;
 mod stalls;
 
 use std::collections::BTreeMap;
