@@ -42,12 +42,33 @@ pub trait Storage: fmt::Debug + Send + Sync {
     fn entries(&self, folder: &str, is_last: fn(&str) -> bool)
     -> Result<Vec<String>, StorageError>;
 
+    /// Lists all direct entries of a folder, in a time that does not depend on the size of its
+    /// subfolders. Internal.
+    ///
+    /// # Errors
+    ///
+    /// If it cannot be listed.
+    #[doc(hidden)]
+    fn children(&self, folder: &str) -> Result<Vec<String>, StorageError> {
+        self.entries(folder, |_| false)
+    }
+
     /// Opens a file; `None` if it does not exist.
     ///
     /// # Errors
     ///
     /// If it cannot be read.
     fn open(&self, name: &str) -> Result<Option<Box<dyn Read>>, StorageError>;
+
+    /// Whether a file exists. It transfers none of the content. Internal.
+    ///
+    /// # Errors
+    ///
+    /// If that cannot be determined.
+    #[doc(hidden)]
+    fn exists(&self, name: &str) -> Result<bool, StorageError> {
+        Ok(self.open(name)?.is_some())
+    }
 
     /// Creates a small file unless it exists. Of concurrent callers, exactly one succeeds.
     ///

@@ -24,7 +24,7 @@ use anyhow::{Context as _, Result, anyhow};
 use backup::archive::Timestamp;
 use backup::{About, BackupError, Copied};
 use clap::Args;
-use cli_base::note;
+use cli_base::{note, say};
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use kv::client::{Backup, Failed};
 use tokio::task::spawn_blocking;
@@ -63,6 +63,7 @@ Examples:
   kontiki backup s3://bucket/monday.backup
   kontiki backup check monday.backup
   kontiki backup /var/backups/kontiki --keep 7
+  kontiki backup --to-archive
   kontiki backup list /var/backups/kontiki
   kontiki restore monday.backup"
 )]
@@ -70,7 +71,7 @@ pub(crate) struct BackupArgs {
     #[command(subcommand)]
     inspect: Option<inspect::Inspect>,
     #[arg(
-        required = true,
+        required_unless_present = "to_archive",
         value_name = "FILE|URL",
         help = "A file, an object (s3://bucket/name, gs://, az://), or - for standard output"
     )]
@@ -85,6 +86,10 @@ pub(crate) struct BackupArgs {
     /// Back up the node's local state without contacting the leader, as after a loss of quorum
     #[arg(long)]
     stale: bool,
+    /// Have each group's node upload a full backup to the archive of `kontiki serve --archive`, and
+    /// print the command that restores it. No data passes through this machine
+    #[arg(long, conflicts_with_all = ["to", "force", "keep", "stale"])]
+    to_archive: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -92,6 +97,9 @@ pub(crate) struct BackupArgs {
 pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
     if let Some(inspect) = args.inspect {
         return spawn_blocking(move || inspect::run(inspect)).await?;
+    }
+    if args.to_archive {
+        return to_archive(&args.client).await;
     }
     let to = args.to.context("the location is required")?;
     let folder = args.keep.map(|_| Folder::new(&to)).transpose()?;
@@ -138,6 +146,21 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
         note!("wrote {}", folder.dated_path(time));
         spawn_blocking(move || folder.rotate(time, count.get())).await??;
     }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn to_archive(args: &ClientArgs) -> Result<ExitCode> {
+    let began = Instant::now();
+    let done = args.connect()?.backup_to_archive().await;
+    let done = done.map_err(|failed| match &*failed.reason {
+        "NO_SNAPSHOT" => anyhow!(Hint::new(
+            failed.to_string(),
+            "every node needs the same --archive; `kontiki status` shows its problems"
+        )),
+        _ => unanswered(&failed),
+    })?;
+    note!("archived a full backup in {:.1} s; restore it with:", began.elapsed().as_secs_f64());
+    say!("kontiki restore {} --to {}", done.location, Timestamp(done.time_ms));
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,5 +1,5 @@
 //! Internal: the gRPC frontend: the services `Kv`, `Lock`, `Admin`, `Accounts`, `Shards`,
-//! `Replicas`, `Diagnostics` and `Classic`, with reflection and health checks.
+//! `Replicas`, `Archive`, `Diagnostics` and `Classic`, with reflection and health checks.
 //!
 //! Items added after `cbb5205` may change in any release.
 //!
@@ -9,6 +9,7 @@
 
 mod accounts_service;
 mod admin;
+mod archive;
 mod backup;
 mod classic;
 mod deadline;
@@ -41,6 +42,7 @@ use kv_node::api::accounts::UNAUTHENTICATED_REQUEST_BYTES_MAX as OPEN_BYTES_MAX;
 use kv_node::api::exposition::{Collector, Exposition};
 use kv_proto::accounts::v1::accounts_server::AccountsServer;
 use kv_proto::admin::v1::admin_server::AdminServer;
+use kv_proto::admin::v1::archive_server::ArchiveServer;
 use kv_proto::admin::v1::diagnostics_server::DiagnosticsServer;
 use kv_proto::admin::v1::replicas_server::ReplicasServer;
 use kv_proto::classic::v1::classic_server::ClassicServer;
@@ -148,6 +150,8 @@ fn serve_all(
         let kv = KvServer::new(kv).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let replicas =
             verify::ReplicasService { handle: handle.clone(), closing: is_closing.clone() };
+        let archive =
+            archive::ArchiveService { handle: handle.clone(), closing: is_closing.clone() };
         let admin = AdminServer::new(admin::AdminService {
             handle: handle.clone(),
             backups: backup::Backups::new(is_closing),
@@ -171,6 +175,7 @@ fn serve_all(
             .add_service(accounts)
             .add_service(shards)
             .add_service(ReplicasServer::new(replicas))
+            .add_service(ArchiveServer::new(archive))
             .add_service(DiagnosticsServer::new(DiagnosticsService { handle: handle.clone() }))
             .add_service(classic)
             // These three need no authentication.

@@ -24,7 +24,10 @@ mod staging;
 use std::sync::Arc;
 
 #[doc(hidden)]
-pub use crate::archive::{ArchiveError, ArchiveSource, Cut, GroupSnapshot, GroupState};
+pub use crate::archive::{
+    ArchiveError, ArchiveSource, ArchivedBackup, Cut, GroupSnapshot, GroupState, Upload,
+    UploadTask, Uploaded, Uploader,
+};
 use crate::node::handle::ReplicaHandle;
 #[doc(hidden)]
 pub use crate::node::working_memory::WorkingMemory;

@@ -1,13 +1,16 @@
 //! What an archiver needs from the cluster: consistent cuts, log entries and snapshots.
 //!
-//! The archiver runs on a thread of the home group's leader, and pulls from any replica. Writes
-//! never wait for it: nodes only retain a bounded amount of log ([`state`]).
+//! The archiver runs on a thread of the home group's leader. It has the groups' own nodes
+//! [`upload`] their data, and pulls from any replica what they cannot. Writes never wait for it:
+//! nodes only retain a bounded amount of log ([`state`]).
 
 mod client;
 mod cut;
+mod on_demand;
 pub(crate) mod request;
 pub(crate) mod session;
 pub(crate) mod state;
+mod upload;
 
 use core::sync::atomic::Ordering;
 use std::collections::BTreeMap;
@@ -15,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use exposition::Exposition;
-use stdx::{ByteSize, GroupId, LogIndex};
+use stdx::{ByteSize, GroupId, LogIndex, NodeId};
 use tokio::runtime;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -26,8 +29,9 @@ use crate::config::Cluster;
 use crate::diagnosis::report::Flush;
 use crate::features::level::Feature;
 use client::{Client, Link};
-pub use request::{ArchiveError, Cut, GroupState};
+pub use request::{ArchiveError, ArchivedBackup, Cut, GroupState, Upload, UploadTask, Uploaded};
 use request::{Progress, Request};
+pub use upload::Uploader;
 
 /// The cluster, for an archiver. Calls block, so they must be made outside the runtime. Internal.
 #[derive(Clone, Debug)]
@@ -58,6 +62,13 @@ impl Admin {
             is_open: Arc::new(Mutex::new(true)),
         }
     }
+
+    /// Has the archiver take a full backup now, and waits until it can be restored. It has every
+    /// write that was acknowledged before. It needs feature level 12. Internal.
+    #[doc(hidden)]
+    pub async fn backup_to_archive(&self) -> Result<ArchivedBackup, ArchiveError> {
+        Client::new(self.home.clone()).backup().await
+    }
 }
 
 impl Monitor {
@@ -75,8 +86,7 @@ impl ArchiveSource {
     /// Whether this node should archive now.
     #[must_use]
     pub fn is_leader(&self) -> bool {
-        let home = &self.client.home;
-        home.replica.published.is_leading() && !home.node().shutting_down.load(Ordering::Acquire)
+        self.client.is_leader()
     }
 
     /// The cluster's unique id, once every member supports archiving.
@@ -183,6 +193,45 @@ impl ArchiveSource {
         self.run(async move { link.lock().await.ask(&home, Request::Chunk).await })
     }
 
+    /// Lets archivers ask this node for uploads, for as long as the caller keeps the uploader.
+    pub fn serve_uploads(&self, uploader: &Arc<dyn Uploader>) {
+        self.client.home.node().archive.uploads.uploader.get_or_init(|| Arc::downgrade(uploader));
+    }
+
+    /// The nodes that can upload a group's data, its leader first. None below feature level 12.
+    #[must_use]
+    pub fn uploaders(&self, group: GroupId) -> Vec<NodeId> {
+        let is_supported = self.client.home.node().features.has_enabled(Feature::Level12);
+        if is_supported { self.client.leader_first(group) } else { Vec::new() }
+    }
+
+    /// Runs these uploads at the same time, and returns their results in order.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn upload(&self, uploads: &[(NodeId, Upload)]) -> Vec<Result<Uploaded, ArchiveError>> {
+        let tasks = Vec::from_iter(uploads.iter().cloned().map(|(node, upload)| {
+            let client = self.client.clone();
+            self.runtime.spawn(async move { client.upload(node, upload).await })
+        }));
+        tasks.into_iter().map(|task| self.runtime.block_on(task)?).collect()
+    }
+
+    /// The date after which a full backup must begin, if a client waits for one.
+    #[must_use]
+    pub fn backup_wanted_after(&self) -> Option<u64> {
+        self.client.home.node().archive.on_demand.lock().wanted_after(self.date_ms())
+    }
+
+    /// Answers the clients that asked for a full backup before this one began.
+    pub fn complete_backups(&self, began_ms: u64, backup: ArchivedBackup) {
+        self.client.home.node().archive.on_demand.lock().complete(began_ms, backup);
+    }
+
+    /// Tells the clients that wait for a full backup why there is none.
+    pub fn fail_backups(&self, reason: &str) {
+        self.client.home.node().archive.on_demand.lock().fail(reason);
+    }
+
     /// Tells all nodes of a stored point, so that they may compact their logs up to it.
     pub fn announce(&self, point: String, cut: &Cut, is_restorable: bool) {
         let indexes: BTreeMap<_, _> = cut.groups.iter().map(|(id, it)| (*id, it.index)).collect();
@@ -190,7 +239,7 @@ impl ArchiveSource {
         let progress = Progress { point: point.into(), is_restorable, age_ms, indexes };
         let node = self.client.home.node();
         node.archive.advance(progress.clone(), node.applied_bytes.load(Ordering::Relaxed));
-        self.client.tell_peers(&Request::Progress(progress));
+        self.client.announce(&progress);
     }
 
     /// Waits for the current cut and refuses others, so that a shutdown leaves no group paused.

@@ -3,7 +3,7 @@
 //! An object appears atomically when its upload completes. Object stores cannot rename, so a file
 //! gets its final name by a server-side copy.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
 use std::future::Future;
 use std::io::Read;
@@ -196,11 +196,26 @@ impl Storage for Objects {
         })
     }
 
+    fn children(&self, folder: &str) -> Result<Vec<String>, StorageError> {
+        let (store, folder) = (Arc::clone(&self.store), self.key(folder));
+        self.ask(async move {
+            let found = store.list_with_delimiter(Some(&folder)).await?;
+            let keys = found.objects.into_iter().map(|it| it.location).chain(found.common_prefixes);
+            let names =
+                keys.filter_map(|key| Some(key.prefix_match(&folder)?.next()?.as_ref().to_owned()));
+            Ok(Vec::from_iter(names.collect::<BTreeSet<_>>()))
+        })
+    }
+
     fn open(&self, name: &str) -> Result<Option<Box<dyn Read>>, StorageError> {
         match self.len(name)? {
             Some(len) => Ok(Some(self.reader(name, len))),
             None => self.open_encoded(name),
         }
+    }
+
+    fn exists(&self, name: &str) -> Result<bool, StorageError> {
+        Ok(self.len(name)?.is_some() || self.open_encoded(name)?.is_some())
     }
 
     fn create(&self, name: &str, content: &[u8]) -> Result<Created, StorageError> {

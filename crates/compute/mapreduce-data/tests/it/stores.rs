@@ -285,7 +285,16 @@ fn list(request: &Request, objects: &Objects, dialect: Dialect) -> Answer {
     let mut last = "";
     for (key, bytes) in rest.by_ref().take(PAGE_OBJECTS) {
         let size = bytes.len();
+        let delimiter = request.parameter("delimiter");
+        let folder_end = delimiter.and_then(|it| key[prefix.len()..].find(&it));
+        let folder = folder_end.map(|end| &key[..=prefix.len() + end]);
         page.push_str(&match dialect {
+            Dialect::S3 if folder.is_some() => {
+                format!(
+                    "<CommonPrefixes><Prefix>{}</Prefix></CommonPrefixes>",
+                    folder.unwrap_or("")
+                )
+            }
             Dialect::S3 => format!(
                 "<Contents><Key>{key}</Key><LastModified>2026-11-21T00:00:00.000Z</LastModified>\
                  <ETag>&quot;1&quot;</ETag><Size>{size}</Size></Contents>"

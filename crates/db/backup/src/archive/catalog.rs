@@ -117,7 +117,7 @@ impl Catalog {
     }
 
     /// A point and its ancestors, up to the first that is missing.
-    fn ancestry(&self, id: PointId) -> impl Iterator<Item = &Point> {
+    pub fn ancestry(&self, id: PointId) -> impl Iterator<Item = &Point> {
         successors(self.points.get(&id), |point| self.points.get(&point.parent?))
     }
 

@@ -2,12 +2,14 @@
 //!
 //! ```text
 //! content    "archive 2\n" | count u64 | position .. | item ..
+//!            "archive 3\n" | count u64 | position .. | total u64 | count u64 | segment .. | item ..
 //! position   group u64 | index u64 | cluster time u64           none in a full backup
+//! segment    time u64 | nonce u64 | number u64
 //! item       group u64 | index u64 | length u64 | bytes
 //! ```
 //!
 //! An item is a log entry's payload or, with index 0, a chunk of a snapshot. An empty chunk ends
-//! the snapshot.
+//! the snapshot. Version 3 is written only once there are segments.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,11 +18,14 @@ use std::io::{self, Read, Write};
 use stdx::{GroupId, LogIndex};
 
 use crate::about::About;
+use crate::archive::name::PointId;
+use crate::archive::segment::{Segment, Segments};
 use crate::reader::Reader;
 use crate::writer::Writer;
 
 const MAGIC: [u8; 10] = *b"archive 2\n";
-/// The same layout, but no point has a prepared transaction, which its readers would not resolve.
+const SEGMENTED_MAGIC: [u8; 10] = *b"archive 3\n";
+/// The layout of version 2, but no point has a prepared transaction, which its readers would not resolve.
 const FIRST_MAGIC: [u8; 10] = *b"archive 1\n";
 
 /// The largest item, which is also the largest message between nodes.
@@ -42,15 +47,40 @@ pub type Positions = BTreeMap<GroupId, Position>;
 pub struct FileWriter<'a>(Writer<&'a mut dyn Write>);
 
 impl<'a> FileWriter<'a> {
-    /// Writes the header.
+    /// Writes the header of a file without segments.
     pub fn new(out: &'a mut dyn Write, about: &About, positions: &Positions) -> io::Result<Self> {
+        Self::with_segments(out, about, positions, &Segments::default())
+    }
+
+    /// Writes the header.
+    pub fn with_segments(
+        out: &'a mut dyn Write,
+        about: &About,
+        positions: &Positions,
+        segments: &Segments,
+    ) -> io::Result<Self> {
         let mut file = Self(Writer::new(out, about)?);
-        file.0.write_all(&MAGIC)?;
+        let is_segmented = *segments != Segments::default();
+        file.0.write_all(if is_segmented { &SEGMENTED_MAGIC } else { &MAGIC })?;
         file.numbers(&[positions.len() as u64])?;
         for (group, position) in positions {
             file.numbers(&[group.get(), position.index.get(), position.now_ms])?;
         }
+        if is_segmented {
+            file.numbers(&[segments.total, segments.own.len() as u64])?;
+            for Segment { id, number } in &segments.own {
+                file.numbers(&[id.time_ms, id.nonce, *number])?;
+            }
+        }
         Ok(file)
+    }
+
+    /// Appends all items of another file. It also fails if that file is damaged.
+    pub fn append(&mut self, mut other: FileReader<'_>) -> io::Result<()> {
+        while let Some((group, index)) = other.advance()? {
+            self.entry(group, index, &other.item)?;
+        }
+        Ok(())
     }
 
     /// Appends a log entry.
@@ -85,6 +115,8 @@ pub struct FileReader<'a> {
     reader: Reader<&'a mut dyn Read>,
     /// The groups of its restore point.
     pub positions: Positions,
+    /// The segments that must be read before its items.
+    pub segments: Segments,
     /// The bytes of the current item.
     pub(super) item: Vec<u8>,
 }
@@ -95,7 +127,7 @@ impl<'a> FileReader<'a> {
         let mut reader = Reader::open(source).map_err(io::Error::other)?;
         let mut magic = [0; MAGIC.len()];
         reader.read_exact(&mut magic)?;
-        if magic != MAGIC && magic != FIRST_MAGIC {
+        if ![FIRST_MAGIC, MAGIC, SEGMENTED_MAGIC].contains(&magic) {
             return Err(io::Error::other("it is not an archive's file, or needs a newer release"));
         }
         let mut positions = Positions::new();
@@ -104,7 +136,15 @@ impl<'a> FileReader<'a> {
             let index = LogIndex::new(number(&mut reader)?);
             positions.insert(group, Position { index, now_ms: number(&mut reader)? });
         }
-        Ok(Self { reader, positions, item: Vec::new() })
+        let mut segments = Segments::default();
+        if magic == SEGMENTED_MAGIC {
+            segments.total = number(&mut reader)?;
+            for _ in 0..number(&mut reader)? {
+                let id = PointId { time_ms: number(&mut reader)?, nonce: number(&mut reader)? };
+                segments.own.push(Segment { id, number: number(&mut reader)? });
+            }
+        }
+        Ok(Self { reader, positions, segments, item: Vec::new() })
     }
 
     /// The file's provenance.

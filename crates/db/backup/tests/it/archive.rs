@@ -1,6 +1,12 @@
-//! The catalog of an archive against a model, and the syntax of times.
+//! The catalog of an archive against a model, its segments, and the syntax of times.
 
-use backup::archive::{Catalog, Coverage, Point, PointId, Timestamp};
+use std::io::Read as _;
+
+use backup::archive::{
+    Catalog, Coverage, FileReader, FileWriter, Point, PointId, Positions, Segment, Segments,
+    Timestamp,
+};
+use backup::{About, Reader};
 use stdx::Prng;
 
 const END_MS: u64 = 120;
@@ -127,5 +133,26 @@ fn a_time_in_an_archive_needs_a_zone_and_a_real_date() {
     }
     for text in ["@", "@1.0000x", "2000-02-29T00:00:00", "2100-02-29T00:00Z", "2000-01-01T24:00Z"] {
         assert_eq!(Timestamp::parse(text), None, "{text}");
+    }
+}
+
+#[test]
+fn only_a_chain_with_segments_has_a_version_that_earlier_releases_refuse() {
+    let segment = Segment { id: PointId { time_ms: 3_600_001, nonce: 0xab }, number: 12 };
+    let name = "0000003600001-00000000000000ab.12.segment";
+    assert_eq!(segment.to_string(), format!("segments/0000003600000/{name}"));
+    assert_eq!([name, &format!("{name}.part")].map(Segment::parse), [Some(segment), None]);
+    for (segments, first_line) in [
+        (Segments::default(), b"archive 2\n"),
+        (Segments { own: Vec::new(), total: 1 }, b"archive 3\n"),
+        (Segments { own: vec![segment], total: 0 }, b"archive 3\n"),
+    ] {
+        let (mut bytes, mut found) = (Vec::new(), [0; 10]);
+        let file =
+            FileWriter::with_segments(&mut bytes, &About::default(), &Positions::new(), &segments);
+        file.unwrap().finish().unwrap();
+        Reader::open(&bytes[..]).unwrap().read_exact(&mut found).unwrap();
+        assert_eq!(&found, first_line);
+        assert_eq!(FileReader::open(&mut &bytes[..]).unwrap().segments, segments);
     }
 }

@@ -15,6 +15,7 @@ pub(crate) struct Cluster {
     pub(crate) dir: TempDir,
     /// Node `i` listens for RESP at this port plus `3 * i`, and then for gRPC and HTTP.
     pub(crate) port: u16,
+    /// `{id}` stands for each node's id.
     pub(crate) flags: String,
     environment: Environment,
 }
@@ -38,10 +39,14 @@ impl Cluster {
         let line = format!(
             "serve --node-id {id} --data-dir data-{id} {peers} --resp-listen {resp} \
              --grpc-listen {grpc} --http-listen {http} --election-timeout 500ms {}",
-            self.flags
+            self.flags.replace("{id}", &id.to_string())
         );
-        self.nodes[node] =
-            Some(Process(self.command(&line).stdout(Stdio::null()).spawn().unwrap()));
+        let mut command = self.command(&line);
+        if !self.environment.is_empty() {
+            // It tells a test's store which node has sent a request.
+            command.env("AWS_SESSION_TOKEN", id.to_string());
+        }
+        self.nodes[node] = Some(Process(command.stdout(Stdio::null()).spawn().unwrap()));
     }
 
     /// Waits for a leader of the home group.

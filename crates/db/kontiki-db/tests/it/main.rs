@@ -4,6 +4,7 @@
 
 mod archive;
 mod archive_faults;
+mod archive_uploads;
 mod cluster;
 mod export;
 mod import;

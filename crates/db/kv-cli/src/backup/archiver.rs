@@ -1,23 +1,27 @@
 //! Continuous archiving: two threads of every node, which work while it leads the home group.
+//! Every node also uploads the data of its own groups when that leader asks for it.
 //!
 //! See [`backup::archive`] for the files, and why archivers need no lock.
 
 mod chain;
 mod files;
+mod manifest;
 mod owner;
 pub(crate) mod settings;
+mod uploader;
 
+use std::sync::Arc;
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Error, Result};
-use backup::About;
-use kv::api::{ArchiveSource, Handle};
+use kv::api::{ArchiveSource, Handle, Uploader};
 
-use super::folder::Folder;
-use chain::{Chain, LOG_TARGET};
-use files::{Discontinuity, Files};
+use chain::Chain;
+use files::{Archive, Discontinuity};
 use settings::ArchiveSettings;
+
+const LOG_TARGET: &str = "kontiki::archive";
 
 /// The longest time between two checks of the leadership.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -37,19 +41,20 @@ const WARNING_PERIOD: Duration = Duration::from_secs(60);
 pub(crate) fn start(handle: &Handle, settings: ArchiveSettings) -> Result<Option<ArchiveSource>> {
     let Some(root) = settings.folder()? else { return Ok(None) };
     let source = handle.admin().archive_source(settings.archive_backlog);
-    let node = handle.monitor().node_id().get();
-    let archiver = Archiver { source: source.clone(), root, settings, node };
-    let uploader = archiver.clone().spawn("archive", Archiver::store_points)?;
-    archiver.spawn("archive-cuts", move |it| it.take_cuts(&uploader))?;
+    let archive = Arc::new(Archive::new(source.clone(), root, handle.monitor().node_id().get()));
+    let uploader: Arc<dyn Uploader> = Arc::<Archive>::clone(&archive);
+    source.serve_uploads(&uploader);
+    let archiver = Archiver { source: source.clone(), archive, settings };
+    let points = archiver.clone().spawn("archive", Archiver::store_points)?;
+    archiver.spawn("archive-cuts", move |it| it.take_cuts(&points))?;
     Ok(Some(source))
 }
 
 #[derive(Clone)]
 struct Archiver {
     source: ArchiveSource,
-    root: Folder,
+    archive: Arc<Archive>,
     settings: ArchiveSettings,
-    node: u64,
 }
 
 /// A thread's failures since its last success.
@@ -84,7 +89,7 @@ impl Archiver {
     }
 
     /// Queues a cut per interval. It never calls the store, so an outage of that leaves no gap.
-    fn take_cuts(&self, uploader: &Thread) {
+    fn take_cuts(&self, points: &Thread) {
         let interval = self.settings.archive_interval;
         let (mut failures, mut due) = (Failures::default(), Instant::now());
         while self.leads_at(due) && self.source.cluster_id().is_some() {
@@ -94,11 +99,11 @@ impl Archiver {
                     due = now + (cut.blocked * INTERVAL_PER_BLOCKED).clamp(interval, 2 * interval);
                     due = due.max(Instant::now() + cut.blocked.min(BLOCKED_MAX) * REST_PER_BLOCKED);
                     self.source.queue(cut);
-                    uploader.unpark();
+                    points.unpark();
                     failures.clear();
                 }
                 Err(error) => {
-                    failures.record(&Error::msg(error), now, self.root.location());
+                    failures.record(&Error::msg(error), now, self.archive.root.location());
                     let blocked = now.elapsed().min(BLOCKED_MAX);
                     let rest = blocked * (failures.count - 1).min(REST_PER_BLOCKED);
                     due = Instant::now() + rest.max(failures.backoff(interval));
@@ -117,7 +122,8 @@ impl Archiver {
                 Ok(true) => failures.clear(),
                 Ok(false) => thread::park_timeout(POLL_INTERVAL),
                 Err(error) => {
-                    failures.record(&error, now, self.root.location());
+                    failures.record(&error, now, self.archive.root.location());
+                    failures.problem.iter().for_each(|it| self.source.fail_backups(it));
                     due = Instant::now() + failures.backoff(self.settings.archive_interval);
                 }
             }
@@ -133,11 +139,7 @@ impl Archiver {
         if let Some(chain) = chain.as_mut().filter(|_| !starts_over) {
             return chain.extend(failures.count > 0);
         }
-        let id = self.source.cluster_id().context("it needs feature level 11 on every node")?;
-        let (cluster, release) = (format!("{id:016x}"), crate::VERSION.to_owned());
-        let folder = Folder::new(&self.root.path(&cluster))?.with_timeout();
-        let about = About { cluster, node: self.node, made_ms: 0, release };
-        let files = Files { source: self.source.clone(), folder, about };
+        let files = self.archive.files()?;
         let tip = if starts_over { None } else { files.find_tip()? };
         failures.discontinuities = 0;
         tracing::info!(target: LOG_TARGET, "archiving to {}", files.folder.location());

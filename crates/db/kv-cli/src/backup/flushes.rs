@@ -24,7 +24,7 @@ pub(super) fn write(folder: &Folder, flushes: &[Flush]) -> Result<()> {
     let Some(time_ms) = flushes.iter().map(|it| it.at_ms).max() else { return Ok(()) };
     let name = format!("{}{SUFFIX}", PointId { time_ms, nonce: stdx::random_id() });
     let json = serde_json::to_vec(flushes)?;
-    folder.write(&name, 0, &mut |out| Ok(out.write_all(&[&json[..], &trailer(&json)].concat())?))
+    folder.write(&name, [&json[..], &trailer(&json)].concat())
 }
 
 fn trailer(json: &[u8]) -> Vec<u8> {

@@ -87,6 +87,11 @@ impl Folder {
         Ok(read?.transpose()?)
     }
 
+    pub(super) fn exists(&self, name: &str) -> Result<bool> {
+        let name = name.to_owned();
+        self.request(0, move |storage| storage.exists(&name))
+    }
+
     pub(super) fn location(&self) -> &str {
         self.storage.location()
     }
@@ -100,7 +105,12 @@ impl Folder {
     }
 
     pub(super) fn names(&self) -> Result<Vec<String>> {
-        self.storage.entries("", |_| false).map_err(explain)
+        self.names_in("")
+    }
+
+    /// The files and folders in a subfolder.
+    pub(super) fn names_in(&self, folder: &str) -> Result<Vec<String>> {
+        self.storage.children(folder).map_err(explain)
     }
 
     pub(super) fn open(&self, name: &str) -> Result<Option<Box<dyn Read>>> {
@@ -130,23 +140,29 @@ impl Folder {
         Ok(Listing { archives, dated })
     }
 
-    /// Writes a file of about `bytes` bytes, which appears once it is complete and durable. It
+    /// Begins a file of about `bytes` bytes, which appears once it is finished and durable. It
     /// replaces any other, so a request whose reply was lost can be repeated.
-    pub(super) fn write(
-        &self,
-        name: &str,
-        bytes: u64,
-        content: &mut dyn FnMut(&mut dyn Write) -> Result<()>,
-    ) -> Result<()> {
-        let place = Place::new(&self.path(name))?;
-        let mut sink = Sink { place, bytes, buffer: Vec::new(), target: None };
-        content(&mut sink)?;
-        let Some(mut target) = sink.target else {
-            let (name, content) = (name.to_owned(), sink.buffer);
-            return self.request(content.len(), move |it| it.replace(&name, &content));
-        };
-        target.write_all(&sink.buffer)?;
-        target.finish()
+    pub(super) fn create(&self, name: &str, bytes: u64) -> Result<Sink> {
+        let (folder, place) = (self.clone(), Place::new(&self.path(name))?);
+        Ok(Sink { folder, name: name.to_owned(), place, bytes, buffer: Vec::new(), target: None })
+    }
+
+    /// Writes a small file, as [`Self::create`] does.
+    pub(super) fn write(&self, name: &str, content: Vec<u8>) -> Result<()> {
+        let name = name.to_owned();
+        self.request(content.len(), move |it| it.replace(&name, &content))
+    }
+
+    /// Deletes a few files, with the timeout of a small request.
+    pub(super) fn discard(&self, names: Vec<String>) -> Result<()> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        self.request(0, move |it| it.remove(&Vec::from_iter(names.iter().map(String::as_str))))
+    }
+
+    pub(super) fn remove_folder(&self, folder: &str) -> Result<()> {
+        self.storage.remove_folder(folder).map_err(explain)
     }
 
     pub(super) fn remove(&self, names: &[String], is_old: impl Fn(&str) -> bool) -> Result<()> {
@@ -193,11 +209,23 @@ fn dates(names: &[String]) -> Vec<Timestamp> {
 }
 
 /// Buffers a file, and streams it once it is large.
-struct Sink {
+pub(super) struct Sink {
+    folder: Folder,
+    name: String,
     place: Place,
     bytes: u64,
     buffer: Vec<u8>,
     target: Option<Target>,
+}
+
+impl Sink {
+    pub(super) fn finish(self) -> Result<()> {
+        let Some(mut target) = self.target else {
+            return self.folder.write(&self.name, self.buffer);
+        };
+        target.write_all(&self.buffer)?;
+        target.finish()
+    }
 }
 
 impl Write for Sink {
@@ -205,7 +233,14 @@ impl Write for Sink {
         if self.buffer.len() + bytes.len() > SMALL_BYTES_MAX {
             let target = match &mut self.target {
                 Some(target) => target,
-                none => none.insert(self.place.create(true, self.bytes).map_err(io::Error::other)?),
+                none => {
+                    if let Place::File(path) = &self.place
+                        && let Some(parent) = path.parent()
+                    {
+                        storage::make_directory(parent)?;
+                    }
+                    none.insert(self.place.create(true, self.bytes).map_err(io::Error::other)?)
+                }
             };
             target.write_all(&self.buffer)?;
             self.buffer.clear();

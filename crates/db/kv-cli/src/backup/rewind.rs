@@ -8,7 +8,7 @@ use std::{env, iter, thread};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use backup::About;
-use backup::archive::{Catalog, FileReader, Plan, PointId, Replay, Timestamp};
+use backup::archive::{Catalog, FileReader, Plan, PointId, Replay, Segment, Timestamp};
 use bytes::Bytes;
 use clap::Args;
 use cli_base::note;
@@ -232,11 +232,13 @@ fn unavailable(root: &Folder, listing: &Listing, time: Option<Timestamp>) -> any
 /// Writes the backup.
 fn replay(folder: &Folder, plan: &Plan, dir: &Path, place: &Place, cancel: &Cancel) -> Result<()> {
     let mut target = None;
-    read_files(folder, &plan.files[plan.files.len() - 1..], cancel, &mut |file| {
+    read_each(folder, &plan.files[plan.files.len() - 1..], cancel, &mut |file| {
         target = Some((About { made_ms: plan.time_ms, ..file.about().clone() }, file.positions));
         Ok(())
     })?;
     let (about, positions) = target.expect("one file was read");
+    // Each group has an engine with files of its own.
+    cli_base::process::allow_many_files();
     let mut replay = Replay::new(dir, &positions)?;
     read_files(folder, &plan.files, cancel, &mut |file| Ok(replay.apply(file)?))?;
     read_files(folder, plan.partial.as_slice(), cancel, &mut |file| {
@@ -251,8 +253,22 @@ fn replay(folder: &Folder, plan: &Plan, dir: &Path, place: &Place, cancel: &Canc
     write_chunks(place, false, replay.data_bytes(), &about, &mut chunks, cancel).map(drop)
 }
 
-/// Visits an archive's files in order. Most are small, so objects are fetched concurrently.
+/// Visits an archive's files in order, each after its segments.
 pub(super) fn read_files(
+    folder: &Folder,
+    names: &[String],
+    cancel: &Cancel,
+    visit: &mut dyn FnMut(FileReader<'_>) -> Result<()>,
+) -> Result<()> {
+    read_each(folder, names, cancel, &mut |file| {
+        let segments = Vec::from_iter(file.segments.own.iter().map(Segment::to_string));
+        read_each(folder, &segments, cancel, visit)?;
+        visit(file)
+    })
+}
+
+/// Visits files in order. Most are small, so objects are fetched concurrently.
+fn read_each(
     folder: &Folder,
     names: &[String],
     cancel: &Cancel,

@@ -4,8 +4,12 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use kv_proto::admin::v1::admin_client::AdminClient;
+use kv_proto::admin::v1::archive_client::ArchiveClient;
 pub use kv_proto::admin::v1::restore_request::Step as RestoreStep;
-use kv_proto::admin::v1::{BackupBegun, BackupRequest, BackupResponse, RestoreRequest};
+use kv_proto::admin::v1::{
+    BackupBegun, BackupRequest, BackupResponse, RestoreRequest, TakeFullBackupRequest,
+    TakeFullBackupResponse,
+};
 pub use kv_proto::admin::v1::{RestoreAbandon, RestoreOutcome, RestoreResponse};
 use tokio::time::timeout;
 use tonic::{Request, Status, Streaming};
@@ -48,6 +52,18 @@ impl Client {
         }
         let none = || Failed::new(&Status::unavailable("no node was contacted"));
         Err(failure.unwrap_or_else(none))
+    }
+
+    /// Has the cluster upload a full backup to its archive. The timeout covers only the start.
+    /// Internal.
+    #[doc(hidden)]
+    pub async fn backup_to_archive(&self) -> Result<TakeFullBackupResponse, Failed> {
+        let call = |channel, request| async move {
+            ArchiveClient::new(channel).take_full_backup(request).await
+        };
+        let begun = self.attempt_write(TakeFullBackupRequest {}, Repeat::Always, call).await;
+        let response = begun.committed()?.message().await.map_err(|it| Failed::new(&it))?;
+        response.ok_or_else(|| Failed::new(&Status::unavailable("the node sent nothing")))
     }
 
     /// All nodes in order of preference: followers, the most up to date first, then the leader,

@@ -1,5 +1,6 @@
 //! Sends an archiver's requests to the nodes that can answer them.
 
+use core::sync::atomic::Ordering;
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,9 +10,12 @@ use listen::Boxed;
 use parking_lot::Mutex;
 use stdx::{GroupId, LogIndex, NodeId};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::archive::request::{ArchiveError, GroupState, Request, take_all, take_index};
+use crate::archive::request::{
+    ArchiveError, ArchivedBackup, BackupProgress, GroupState, Progress, Request, Upload, Uploaded,
+    take_all, take_index,
+};
 use crate::archive::session::Session;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
@@ -20,6 +24,11 @@ use crate::transport::session::PeerSession;
 
 /// The timeout of a snapshot's requests. The first may wait for a checkpoint.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(240);
+
+/// The interval at which a client's request for a full backup is repeated.
+const BACKUP_POLL: Duration = Duration::from_millis(100);
+/// That request fails once no leader has answered for this long.
+const LEADERLESS_MAX: Duration = Duration::from_secs(30);
 
 pub(super) type States = BTreeMap<GroupId, GroupState>;
 
@@ -39,7 +48,9 @@ impl Link {
         request: Request,
     ) -> Boxed<'a, Result<Bytes, ArchiveError>> {
         let limit = match request {
-            Request::Entries { .. } => home.node().config.execute_timeout,
+            Request::Entries { .. } | Request::Upload(_) | Request::UploadResult => {
+                home.node().config.execute_timeout
+            }
             Request::Snapshot { .. } | Request::Chunk => SNAPSHOT_TIMEOUT,
             _ => home.node().config.leader_wait,
         };
@@ -74,6 +85,11 @@ impl Client {
         Self { home, idle: Arc::default() }
     }
 
+    pub(super) fn is_leader(&self) -> bool {
+        let home = &self.home;
+        home.replica.published.is_leading() && !home.node().shutting_down.load(Ordering::Acquire)
+    }
+
     /// Reads each group's state linearizably, with one request per node.
     pub(super) async fn states(
         &self,
@@ -82,9 +98,7 @@ impl Client {
     ) -> Result<States, ArchiveError> {
         let mut shares = BTreeMap::<NodeId, Vec<GroupId>>::new();
         for group in groups {
-            let hosts = self.hosts(*group);
-            let leader = self.home.node().leader_of(*group).filter(|it| hosts.contains(it));
-            let node = leader.or_else(|| hosts.first().copied()).ok_or_else(|| down(*group))?;
+            let node = self.leader_first(*group).first().copied().ok_or_else(|| down(*group))?;
             shares.entry(node).or_default().push(*group);
         }
         let (mut asked, mut states) = (JoinSet::new(), States::new());
@@ -141,11 +155,67 @@ impl Client {
         Err(failure)
     }
 
-    /// Does not wait for the peers: one that misses this retains more log, or knows fewer cuts.
+    /// Has a node upload a segment, and waits for that while this node is the archiver.
+    pub(super) async fn upload(
+        &self,
+        node: NodeId,
+        upload: Upload,
+    ) -> Result<Uploaded, ArchiveError> {
+        let mut link = self.take_link(node);
+        let mut reply = link.ask(&self.home, Request::Upload(upload)).await?;
+        while reply.is_empty() {
+            if !self.is_leader() {
+                return Err(ArchiveError::new("another node has become the archiver"));
+            }
+            reply = link.ask(&self.home, Request::UploadResult).await?;
+        }
+        self.idle.lock().insert(node, link);
+        Ok(Uploaded::decode(&mut reply)?)
+    }
+
+    /// Asks the archiver for a full backup, and waits until that can be restored.
+    pub(super) async fn backup(&self) -> Result<ArchivedBackup, ArchiveError> {
+        let (mut asked_ms, mut answered_at) = (u64::MAX, Instant::now());
+        loop {
+            let reply = match self.home.node().leader_of(HOME_GROUP) {
+                Some(leader) => self.ask(leader, Request::Backup { asked_ms }).await,
+                None => Err(ArchiveError::new("the cluster has no leader")),
+            };
+            match reply.and_then(|mut it| Ok(BackupProgress::decode(&mut it)?)) {
+                Ok(BackupProgress::Pending { asked_ms: date_ms }) => {
+                    (asked_ms, answered_at) = (date_ms, Instant::now());
+                }
+                Ok(BackupProgress::Done(backup)) => return Ok(backup),
+                Ok(BackupProgress::Failed(reason)) => return Err(ArchiveError::new(reason)),
+                Err(error) if answered_at.elapsed() >= LEADERLESS_MAX => return Err(error),
+                Err(error) => tracing::debug!("cannot ask for a full backup: {error}"),
+            }
+            sleep(BACKUP_POLL).await;
+        }
+    }
+
+    /// Tells each peer how far its own groups are archived.
+    pub(super) fn announce(&self, progress: &Progress) {
+        let mut shares = BTreeMap::<NodeId, BTreeMap<_, _>>::new();
+        for (group, index) in &progress.indexes {
+            for node in self.hosts(*group) {
+                shares.entry(node).or_default().insert(*group, *index);
+            }
+        }
+        for (node, indexes) in shares {
+            let point = progress.point.clone();
+            self.tell(node, Request::Progress(Progress { point, indexes, ..*progress }));
+        }
+    }
+
     pub(super) fn tell_peers(&self, request: &Request) {
-        let own = self.home.node();
-        for node in self.hosts(HOME_GROUP).into_iter().filter(|it| *it != own.identity.node) {
-            let (client, request) = (self.clone(), request.clone());
+        self.hosts(HOME_GROUP).into_iter().for_each(|node| self.tell(node, request.clone()));
+    }
+
+    /// Does not wait for the peer: one that misses this retains more log, or knows fewer cuts.
+    fn tell(&self, node: NodeId, request: Request) {
+        if node != self.home.node().identity.node {
+            let client = self.clone();
             self.home.transport.spawn(async move {
                 if let Err(error) = client.ask(node, request).await {
                     tracing::debug!("cannot announce a restore point: {error}");
@@ -155,16 +225,27 @@ impl Client {
     }
 
     async fn ask(&self, node: NodeId, request: Request) -> Result<Bytes, ArchiveError> {
-        let idle = self.idle.lock().remove(&node);
-        let mut link = idle.unwrap_or_else(|| self.link(node));
+        let mut link = self.take_link(node);
         let reply = link.ask(&self.home, request).await.map_err(|error| at(node, &error))?;
         self.idle.lock().insert(node, link);
         Ok(reply)
     }
 
+    fn take_link(&self, node: NodeId) -> Link {
+        let idle = self.idle.lock().remove(&node);
+        idle.unwrap_or_else(|| self.link(node))
+    }
+
     fn link(&self, node: NodeId) -> Link {
         let is_own = node == self.home.node().identity.node;
         if is_own { Link::Local(Session::default()) } else { Link::Remote(node, None) }
+    }
+
+    /// As [`Self::hosts`], but the group's leader comes before this node.
+    pub(super) fn leader_first(&self, group: GroupId) -> Vec<NodeId> {
+        let (mut hosts, leader) = (self.hosts(group), self.home.node().leader_of(group));
+        hosts.sort_by_key(|node| Some(*node) != leader);
+        hosts
     }
 
     /// The live nodes with a replica of a group, this node first.

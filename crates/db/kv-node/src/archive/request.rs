@@ -9,7 +9,13 @@
 //! 6 pause      group ..                           as 1, after pausing their proposals
 //! 7 resume     group ..                           as 1, before resuming them
 //! 8 cut        date | (group | state as in 1) ..
+//! 9 upload     nonce | number | length u32 | point | (group | from | to | data bytes) ..   as 10
+//! 10 result                                       none while the upload runs; or else
+//!                                                 log bytes | length u32 | file | (group | index) ..
+//! 11 backup    date of the first request          0 | that date; 1 | time | location; 2 | reason
 //! ```
+//!
+//! Requests 9 to 11 need feature level 12. In request 9, `to` is zero for a snapshot.
 
 use core::fmt;
 use core::time::Duration;
@@ -91,6 +97,106 @@ pub(crate) struct Progress {
     pub(super) indexes: BTreeMap<GroupId, LogIndex>,
 }
 
+/// One group's part of an upload. Internal.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct UploadTask {
+    /// The group.
+    pub group: GroupId,
+    /// The first entry of the log, or an entry that the snapshot must contain.
+    pub from: LogIndex,
+    /// The last entry of the log. `None` asks for a snapshot.
+    pub to: Option<LogIndex>,
+    /// The approximate size of a snapshot, if it is known.
+    pub data_bytes: u64,
+}
+
+/// Asks a node to write a segment to its own archive. It names no location. Internal.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Upload {
+    /// The name of the restore point that the segment continues.
+    pub point: Bytes,
+    /// The random part of the segment's name.
+    pub nonce: u64,
+    /// The segment's number.
+    pub number: u64,
+    /// The segment's content.
+    pub tasks: Vec<UploadTask>,
+}
+
+/// The result of an [`Upload`]. Internal.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Uploaded {
+    /// The size of its log entries.
+    pub log_bytes: u64,
+    /// The segment itself, if it is too small to be worth a file. Empty if it was stored.
+    pub inline: Bytes,
+    /// The last entry of each snapshot.
+    pub indexes: BTreeMap<GroupId, LogIndex>,
+}
+
+impl Uploaded {
+    pub(super) fn encode(&self) -> Bytes {
+        let mut buf = BytesMut::new();
+        put(&mut buf, [self.log_bytes]);
+        put_chunk(&mut buf, &self.inline);
+        put_indexes(&mut buf, &self.indexes);
+        buf.freeze()
+    }
+
+    pub(super) fn decode(body: &mut Bytes) -> Result<Self, FrameError> {
+        let (log_bytes, inline) = (take_u64(body)?, take_chunk(body)?);
+        Ok(Self { log_bytes, inline, indexes: take_indexes(body)? })
+    }
+}
+
+/// A full backup in the archive. Internal.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct ArchivedBackup {
+    /// The cluster's folder in the archive.
+    pub location: String,
+    /// A time that is restored from this backup.
+    pub time_ms: u64,
+}
+
+/// The progress of a full backup that a client has asked for.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) enum BackupProgress {
+    /// The client repeats its request with this date.
+    Pending {
+        asked_ms: u64,
+    },
+    Done(ArchivedBackup),
+    Failed(String),
+}
+
+impl BackupProgress {
+    pub(super) fn encode(&self) -> Bytes {
+        let mut buf = BytesMut::new();
+        match self {
+            Self::Pending { asked_ms } => put(&mut buf, [0, *asked_ms]),
+            Self::Done(ArchivedBackup { location, time_ms }) => {
+                put(&mut buf, [1, *time_ms]);
+                buf.put_slice(location.as_bytes());
+            }
+            Self::Failed(reason) => {
+                put(&mut buf, [2]);
+                buf.put_slice(reason.as_bytes());
+            }
+        }
+        buf.freeze()
+    }
+
+    pub(super) fn decode(body: &mut Bytes) -> Result<Self, FrameError> {
+        let text = |body: &Bytes| String::from_utf8_lossy(body).into_owned();
+        Ok(match take_u64(body)? {
+            0 => Self::Pending { asked_ms: take_u64(body)? },
+            1 => Self::Done(ArchivedBackup { time_ms: take_u64(body)?, location: text(body) }),
+            2 => Self::Failed(text(body)),
+            _ => return Err(FrameError::Malformed { what: "the progress of a backup" }),
+        })
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(crate) enum Request {
     States(Vec<GroupId>),
@@ -101,6 +207,9 @@ pub(crate) enum Request {
     Pause(Vec<GroupId>),
     Resume(Vec<GroupId>),
     Cut(Cut),
+    Upload(Upload),
+    UploadResult,
+    Backup { asked_ms: u64 },
 }
 
 impl Request {
@@ -116,7 +225,7 @@ impl Request {
             Self::Progress(Progress { point, is_restorable, age_ms, indexes }) => {
                 put(&mut buf, [5, u64::from(*is_restorable), *age_ms]);
                 put_chunk(&mut buf, point);
-                put(&mut buf, indexes.iter().flat_map(|(group, index)| [group.get(), index.get()]));
+                put_indexes(&mut buf, indexes);
             }
             Self::Pause(groups) => put_groups(&mut buf, 6, groups),
             Self::Resume(groups) => put_groups(&mut buf, 7, groups),
@@ -127,6 +236,16 @@ impl Request {
                     state.encode(&mut buf);
                 }
             }
+            Self::Upload(Upload { point, nonce, number, tasks }) => {
+                put(&mut buf, [9, *nonce, *number]);
+                put_chunk(&mut buf, point);
+                for UploadTask { group, from, to, data_bytes } in tasks {
+                    let to = to.map_or(0, LogIndex::get);
+                    put(&mut buf, [group.get(), from.get(), to, *data_bytes]);
+                }
+            }
+            Self::UploadResult => put(&mut buf, [10]),
+            Self::Backup { asked_ms } => put(&mut buf, [11, *asked_ms]),
         }
         buf
     }
@@ -144,7 +263,7 @@ impl Request {
                 is_restorable: take_u64(body)? != 0,
                 age_ms: take_u64(body)?,
                 point: take_chunk(body)?,
-                indexes: take_all(body, |it| Ok((take_group(it)?, take_index(it)?)))?,
+                indexes: take_indexes(body)?,
             }),
             6 => Self::Pause(take_all(body, take_group)?),
             7 => Self::Resume(take_all(body, take_group)?),
@@ -153,6 +272,14 @@ impl Request {
                 groups: take_all(body, |it| Ok((take_group(it)?, GroupState::decode(it)?)))?,
                 blocked: Duration::ZERO,
             }),
+            9 => Self::Upload(Upload {
+                nonce: take_u64(body)?,
+                number: take_u64(body)?,
+                point: take_chunk(body)?,
+                tasks: take_all(body, take_task)?,
+            }),
+            10 => Self::UploadResult,
+            11 => Self::Backup { asked_ms: take_u64(body)? },
             _ => return Err(FrameError::Malformed { what: "an archiver's request" }),
         })
     }
@@ -171,6 +298,20 @@ pub(super) fn take_index(body: &mut Bytes) -> Result<LogIndex, FrameError> {
 
 fn take_group(body: &mut Bytes) -> Result<GroupId, FrameError> {
     take_u64(body).map(GroupId::new)
+}
+
+fn take_task(body: &mut Bytes) -> Result<UploadTask, FrameError> {
+    let (group, from) = (take_group(body)?, take_index(body)?);
+    let to = Some(take_index(body)?).filter(|it| *it != LogIndex::ZERO);
+    Ok(UploadTask { group, from, to, data_bytes: take_u64(body)? })
+}
+
+fn take_indexes(body: &mut Bytes) -> Result<BTreeMap<GroupId, LogIndex>, FrameError> {
+    take_all(body, |it| Ok((take_group(it)?, take_index(it)?)))
+}
+
+fn put_indexes(buf: &mut BytesMut, indexes: &BTreeMap<GroupId, LogIndex>) {
+    put(buf, indexes.iter().flat_map(|(group, index)| [group.get(), index.get()]));
 }
 
 fn put_groups(buf: &mut BytesMut, kind: u64, groups: &[GroupId]) {

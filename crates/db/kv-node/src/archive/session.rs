@@ -16,7 +16,8 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 use wal::ReadError;
 
-use crate::archive::request::{ArchiveError, GroupState, Request};
+use crate::archive::request::{ArchiveError, BackupProgress, GroupState, Request};
+use crate::archive::upload::RunningUpload;
 use crate::log_entry::KIND_DATA;
 use crate::node::handle::ReplicaHandle;
 use crate::node::inbox::{Admin, Control};
@@ -35,6 +36,7 @@ const DRAIN_POLL: Duration = Duration::from_millis(1);
 #[derive(Default)]
 pub(super) struct Session {
     snapshot: Option<Box<dyn SnapshotSource>>,
+    upload: Option<RunningUpload>,
 }
 
 impl Session {
@@ -84,7 +86,20 @@ impl Session {
                 node.archive.advance(progress, node.applied_bytes.load(Ordering::Relaxed));
                 Ok(Bytes::new())
             }
+            Request::Upload(upload) => {
+                self.upload = Some(home.node().archive.uploads.start(upload)?);
+                self.upload_result().await
+            }
+            Request::UploadResult => self.upload_result().await,
+            Request::Backup { asked_ms } => Ok(backup(home, asked_ms)?.encode()),
         }
+    }
+
+    async fn upload_result(&mut self) -> Result<Bytes, ArchiveError> {
+        let mut upload = self.upload.take().ok_or_else(|| ArchiveError::new("no upload runs"))?;
+        let uploaded = upload.poll().await?;
+        self.upload = uploaded.is_none().then_some(upload);
+        Ok(uploaded.map(|it| it.encode()).unwrap_or_default())
     }
 }
 
@@ -114,6 +129,20 @@ async fn serve(home: &ReplicaHandle, peer: &mut PeerSession) -> Result<(), Sessi
             Err(error) => peer.refuse(&error.to_string()).await?,
         }
     }
+}
+
+fn backup(home: &ReplicaHandle, asked_ms: u64) -> Result<BackupProgress, ArchiveError> {
+    let node = home.node();
+    if !home.replica.published.is_leading() {
+        return Err(ArchiveError::new("it is not the leader"));
+    }
+    if !node.archive.is_enabled() {
+        let id = node.identity.node.get();
+        return Ok(BackupProgress::Failed(format!(
+            "the leader, node {id}, runs without --archive"
+        )));
+    }
+    Ok(node.archive.on_demand.lock().ask(asked_ms, home.replica.date_ms()))
 }
 
 fn local(home: &ReplicaHandle, group: GroupId) -> Result<ReplicaHandle, ArchiveError> {

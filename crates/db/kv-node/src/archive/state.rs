@@ -12,7 +12,9 @@ use shard_core::CONTROLLER;
 use stdx::{ByteSize, GroupId, LogIndex};
 use wal::LogReader;
 
+use crate::archive::on_demand::OnDemand;
 use crate::archive::request::{Cut, Progress};
+use crate::archive::upload::Uploads;
 
 /// The most cuts that wait for the store, 4.5 hours by default, and the most positions in them.
 const CUTS_MAX: usize = 8_192;
@@ -28,6 +30,8 @@ pub(crate) struct ArchiveState {
     cuts: Mutex<VecDeque<(Cut, u64)>>,
     /// What each part of this node's archiver has reported.
     pub(super) problems: Mutex<BTreeMap<&'static str, String>>,
+    pub(super) uploads: Uploads,
+    pub(super) on_demand: Mutex<OnDemand>,
 }
 
 #[derive(Debug)]
@@ -53,6 +57,10 @@ impl ArchiveState {
         let restorable = (Instant::now(), Duration::ZERO);
         let known = Known { backlog_max, progress: None, applied_bytes: 0, restorable };
         *self.known.lock() = Some(known);
+    }
+
+    pub(super) fn is_enabled(&self) -> bool {
+        self.known.lock().is_some()
     }
 
     pub(super) fn advance(&self, progress: Progress, applied_bytes: u64) {

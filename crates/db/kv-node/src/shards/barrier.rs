@@ -27,6 +27,9 @@ use crate::shards::client::GroupClient;
 /// The longest time for which cross-shard transactions wait if the barrier's requester fails.
 const SETTLED_MAX: Duration = Duration::from_secs(15);
 
+/// Groups are drained one after another, so that time is at least this much for each of them.
+const SETTLED_PER_GROUP_MS: u64 = 50;
+
 /// The longest time for which writes are blocked.
 const WRITES_BLOCKED_MAX: Duration = Duration::from_secs(2);
 
@@ -74,12 +77,12 @@ impl GroupClient {
         while self.is_staging() && backoff.wait().await {
             backoff.prolong_if(|| true);
         }
+        let for_ms = millis(SETTLED_MAX).max(SETTLED_PER_GROUP_MS * groups.len() as u64);
         for group in groups {
             let mut backoff = Backoff::new(self.node.config.leader_wait);
             loop {
                 let mut batch = Batch::new();
                 found(&mut batch, *group);
-                let for_ms = millis(SETTLED_MAX);
                 push(&mut batch, id, PartStep::Settle { for_ms });
                 let asked = self.ask(*group, batch).await;
                 backoff.prolong_if(|| self.is_staging());

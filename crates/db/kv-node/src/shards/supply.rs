@@ -48,6 +48,9 @@ const BARRIER_WAIT_MAX: Duration = Duration::from_secs(60);
 const CHUNK_BYTES: usize = 256 << 10;
 pub(crate) const CHUNKS_MAX: usize = 8;
 
+/// The chunks that a coordinator queues for all groups together. Each gets at least one.
+const ALL_CHUNKS_MAX: usize = 256;
+
 /// A chunk from a replica, or an error message.
 pub(crate) type Chunk = Result<Bytes, Box<str>>;
 
@@ -129,10 +132,10 @@ pub(crate) struct Supply {
 }
 
 impl Supply {
-    /// Creates both ends.
-    fn new(barrier: &Bytes) -> (Source, Self) {
+    /// Creates both ends, for one of this many groups.
+    fn new(barrier: &Bytes, groups: usize) -> (Source, Self) {
         let (turn, its_turn) = oneshot::channel();
-        let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
+        let (sender, chunks) = mpsc::channel((ALL_CHUNKS_MAX / groups).clamp(1, CHUNKS_MAX));
         let source = Source { barrier: barrier.clone(), turn: its_turn, chunks: sender };
         let supply = Self { turn: Some(turn), chunks, chunk: Bytes::new(), data_bytes: 0 };
         (source, supply)
@@ -218,8 +221,9 @@ impl Router {
                 let groups = with_data(&self.controller.certain_shards().await?.configuration);
                 let mut preparing = JoinSet::new();
                 for (nth, group) in groups.iter().copied().enumerate() {
-                    let (router, barrier) = (self.clone(), barrier.clone());
-                    preparing.spawn(async move { (nth, router.prepare(group, &barrier).await) });
+                    let (router, barrier, count) = (self.clone(), barrier.clone(), groups.len());
+                    preparing
+                        .spawn(async move { (nth, router.prepare(group, &barrier, count).await) });
                 }
                 let mut prepared = preparing.join_all().await;
                 prepared.sort_by_key(|(nth, _)| *nth);
@@ -257,10 +261,15 @@ impl Router {
         })
     }
 
-    /// Finds a replica of a group that has written its checkpoint.
-    async fn prepare(&self, group: GroupId, barrier: &Bytes) -> Result<Supply, SupplyError> {
+    /// Finds a replica that has written its checkpoint, for one of `count` groups.
+    async fn prepare(
+        &self,
+        group: GroupId,
+        barrier: &Bytes,
+        count: usize,
+    ) -> Result<Supply, SupplyError> {
         if let Some(here) = self.groups().of_group(group) {
-            let (source, mut supply) = Supply::new(barrier);
+            let (source, mut supply) = Supply::new(barrier, count);
             source.spawn(&here);
             supply.prepared().await?;
             return Ok(supply);
@@ -274,7 +283,7 @@ impl Router {
         let mut reason = "no node has it".into();
         let own = self.node().identity.node;
         for node in nodes.into_iter().filter(|node| *node != own) {
-            let (source, mut supply) = Supply::new(barrier);
+            let (source, mut supply) = Supply::new(barrier, count);
             let transport = self.groups().transport.clone();
             self.groups()
                 .transport

@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result, anyhow, ensure};
 use backup::archive::{Coverage, Point, PointId, Position, Positions};
-use kv::api::Cut;
+use kv::api::{ArchivedBackup, Cut};
 use stdx::{GroupId, LogIndex};
 
+use super::LOG_TARGET;
 use super::files::{Discontinuity, Files, Full, ROLLED_BACK, Tip};
+use super::manifest::Manifest;
 use super::owner::Owner;
 use super::settings::ArchiveSettings;
 use crate::backup::flushes;
-
-pub(super) const LOG_TARGET: &str = "kontiki::archive";
 
 /// The name under which failed full backups and deletions are reported.
 pub(super) const FULL_BACKUPS: &str = "full backups";
@@ -86,6 +86,8 @@ impl Chain {
         let is_starting =
             self.base.is_none() && self.job.as_ref().is_some_and(JoinHandle::is_finished);
         self.collect_job();
+        // Nor do the points before and after a full backup that a client waits for.
+        let is_awaited = self.job.is_none() && self.files.source.backup_wanted_after().is_some();
         self.mark_lag()?;
         // The points matter more, and report a store that fails.
         if let Err(error) = self.owner.check(&self.files, self.settings.archive_interval) {
@@ -96,14 +98,14 @@ impl Chain {
         let step_ms = u64::try_from(self.gap_min().as_millis() / 2)?;
         let tip_ms = self.tip.as_ref().map_or(0, |it| it.point.id.time_ms);
         let queued = source.next_cut(tip_ms.saturating_add(step_ms));
-        if queued.is_none() && !is_starting {
+        if queued.is_none() && !is_starting && !is_awaited {
             return Ok(false);
         }
         // This spares the cluster the reads for points that cannot be stored.
         if let Some(tip) =
             self.tip.as_ref().filter(|_| has_failed || !self.files.folder.is_remote())
         {
-            let exists = self.files.folder.read(&tip.point.to_string(), 0)?.is_some();
+            let exists = self.files.folder.exists(&tip.point.to_string())?;
             ensure!(exists, Discontinuity("the last restore point is missing"));
         }
         let groups = source.groups().map_err(Error::msg)?;
@@ -114,33 +116,39 @@ impl Chain {
             let has_log = |group: &GroupId| starts.contains_key(group) && groups.contains(group);
             cut.date_ms > tip_ms && cut.groups.keys().all(has_log) && has_reached(cut, &starts)
         };
-        let mut snapshots = BTreeMap::new();
+        let mut manifest = Manifest::new(&self.files, self.tip.as_ref());
         let handled_ms = queued.as_ref().map_or(0, |it| it.date_ms);
         let cut = if let Some(cut) = queued.filter(continues) {
             cut
         } else {
-            for group in &groups {
-                if self.tip.as_ref().is_some_and(|tip| !tip.positions.contains_key(group)) {
-                    let snapshot = source.snapshot(*group, LogIndex::ZERO).map_err(Error::msg)?;
-                    starts.insert(*group, snapshot.index);
-                    snapshots.insert(*group, snapshot);
-                }
-            }
+            let is_new = |group: &GroupId| self.tip.is_some() && !starts.contains_key(group);
+            let new = Vec::from_iter(groups.iter().copied().filter(is_new));
+            starts.extend(manifest.add_groups(&new)?);
             source.cut(groups).map_err(Error::msg)?
         };
         ensure!(has_reached(&cut, &starts), ROLLED_BACK);
         if let Some(full) = self.next_base.take_if(|it| has_reached(&cut, &it.indexes)) {
             (self.base, self.prune_due) = (Some(full.id), Instant::now());
         }
-        if let Some(next) = self.next_point(&cut)? {
-            self.logged_bytes += self.files.write_point(&next, &snapshots, &starts)?;
-            source.announce(next.point.to_string(), &cut, self.base.is_some());
+        if let Some(mut next) = self.next_point(&cut, manifest.nonce, is_awaited)? {
+            self.logged_bytes += manifest.write_point(&mut next, &starts)?;
+            self.announce(&next, &cut);
             (self.tip, self.is_checked) = (Some(next.clone()), true);
-            self.start_job(next, cut.groups.values().map(|it| it.data_bytes).sum())?;
+            self.start_job(next, &cut)?;
         }
         self.files.source.discard_cuts(handled_ms.max(cut.date_ms));
         self.store_flushes()?;
         Ok(true)
+    }
+
+    /// Tells the nodes, and the clients that wait for a full backup, of a stored point.
+    fn announce(&self, tip: &Tip, cut: &Cut) {
+        let Files { source, folder, .. } = &self.files;
+        source.announce(tip.point.to_string(), cut, tip.point.base.is_some());
+        if let Some(base) = tip.point.base {
+            let (location, time_ms) = (folder.location().to_owned(), tip.point.id.time_ms);
+            source.complete_backups(base.time_ms, ArchivedBackup { location, time_ms });
+        }
     }
 
     fn store_flushes(&mut self) -> Result<()> {
@@ -156,7 +164,7 @@ impl Chain {
         let Some(tip) = &self.tip else { return Ok(()) };
         let id = PointId { time_ms: self.files.source.date_ms(), nonce: 0 };
         if between(tip.point.id.time_ms.max(self.marked_ms), id.time_ms) > self.gap_min() {
-            self.files.folder.write(&id.lag_name(), 0, &mut |_| Ok(()))?;
+            self.files.folder.write(&id.lag_name(), Vec::new())?;
             self.marked_ms = id.time_ms;
         }
         Ok(())
@@ -166,14 +174,16 @@ impl Chain {
         GAP_MIN.max(self.settings.archive_interval * GAP_INTERVALS)
     }
 
-    /// The point of a cut, unless it would only repeat a recent one.
-    fn next_point(&self, cut: &Cut) -> Result<Option<Tip>> {
+    /// The point of a cut, unless it would only repeat a recent one and no client waits for it.
+    fn next_point(&self, cut: &Cut, nonce: u64, is_awaited: bool) -> Result<Option<Tip>> {
         let states = cut.groups.iter();
         let positions: Positions =
             states.map(|(id, it)| (*id, Position { index: it.index, now_ms: it.now_ms })).collect();
-        let id = PointId { time_ms: cut.date_ms, nonce: stdx::random_id() };
+        let id = PointId { time_ms: cut.date_ms, nonce };
         let mut point = Point { id, parent: None, base: self.base, coverage: Coverage::Gap };
-        let Some(tip) = &self.tip else { return Ok(Some(Tip { point, positions })) };
+        let Some(tip) = &self.tip else {
+            return Ok(Some(Tip { point, positions, segment_count: 0 }));
+        };
         if !self.is_checked {
             self.files.check_history(tip, &positions)?;
         }
@@ -181,7 +191,8 @@ impl Chain {
         let ahead = between(id.time_ms, parent.time_ms);
         ensure!(ahead < GAP_MIN, Discontinuity("the cluster's clock was set back"));
         let (age, is_idle) = (between(parent.time_ms, id.time_ms), positions == tip.positions);
-        if is_idle && self.base == tip.point.base && age < interval * IDLE_INTERVALS {
+        if is_idle && !is_awaited && self.base == tip.point.base && age < interval * IDLE_INTERVALS
+        {
             return Ok(None);
         }
         (point.parent, point.id.time_ms) = (Some(parent), id.time_ms.max(parent.time_ms + 1));
@@ -190,29 +201,34 @@ impl Chain {
         } else if is_idle || age <= self.gap_min() {
             point.coverage = Coverage::Step;
         }
-        Ok(Some(Tip { point, positions }))
+        Ok(Some(Tip { point, positions, segment_count: tip.segment_count }))
     }
 
     /// Starts a deletion or a full backup if one is due. Points continue meanwhile.
-    fn start_job(&mut self, tip: Tip, data_bytes: u64) -> Result<()> {
+    fn start_job(&mut self, tip: Tip, cut: &Cut) -> Result<()> {
         let (now, id) = (Instant::now(), tip.point.id);
-        if self.job.is_some() || self.next_base.is_some() || now < self.job_due {
+        let is_wanted = self.files.source.backup_wanted_after().is_some_and(|it| it < id.time_ms);
+        if self.job.is_some() || self.next_base.is_some() || now < self.job_due && !is_wanted {
             return Ok(());
         }
+        let sizes = BTreeMap::from_iter(cut.groups.iter().map(|(id, it)| (*id, it.data_bytes)));
+        let data_bytes: u64 = sizes.values().sum();
         let (files, builder) =
             (self.files.clone(), thread::Builder::new().name("archive-job".into()));
         let age = self.base.map(|base| between(base.time_ms, id.time_ms));
-        if self.base.is_some() && now >= self.prune_due {
+        if self.base.is_some() && now >= self.prune_due && !is_wanted {
             self.prune_due = now + PRUNE_PERIOD;
             let retention_ms = u64::try_from(self.settings.archive_retention.as_millis())?;
             let horizon_ms = id.time_ms.saturating_sub(retention_ms);
             let job =
-                move || files.prune(id, horizon_ms).map(|is_intact| Done::Pruned { is_intact });
+                move || files.prune(&tip, horizon_ms).map(|is_intact| Done::Pruned { is_intact });
             self.job = Some(builder.spawn(job)?);
-        } else if age.is_none_or(|age| age >= self.settings.archive_full_interval)
+        } else if is_wanted
+            || age.is_none_or(|age| age >= self.settings.archive_full_interval)
             || self.logged_bytes >= LOG_BYTES_MIN.max(data_bytes.saturating_mul(LOG_PER_DATA))
         {
-            let job = move || files.write_full(&tip, data_bytes).map(Done::Full);
+            let job =
+                move || Manifest::new(&files, Some(&tip)).write_full(&tip, &sizes).map(Done::Full);
             self.job = Some(builder.spawn(job)?);
         }
         Ok(())
@@ -236,6 +252,7 @@ impl Chain {
                 let problem =
                     format!("a full backup or a deletion in the archive failed: {error:#}");
                 tracing::warn!(target: LOG_TARGET, "{problem}");
+                self.files.source.fail_backups(&problem);
                 self.files.source.report(FULL_BACKUPS, Some(problem));
                 self.job_due = Instant::now() + self.settings.archive_interval * RETRY_INTERVALS;
             }

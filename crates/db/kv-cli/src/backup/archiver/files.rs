@@ -1,15 +1,18 @@
 //! Reads, writes and deletes the files of this cluster's archive.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 use std::{fmt, thread};
 
-use anyhow::{Error, Result, ensure};
+use anyhow::{Context as _, Error, Result, ensure};
 use backup::About;
-use backup::archive::{Catalog, FileReader, FileWriter, Point, PointId, Position, Positions};
-use kv::api::{ArchiveSource, GroupSnapshot};
+use backup::archive::{
+    Catalog, FileReader, FileWriter, Point, PointId, Position, Positions, Segment,
+};
+use kv::api::{ArchiveSource, GroupSnapshot, UploadTask, Uploaded};
 use kv_core::batch::take_payload_header;
-use stdx::{GroupId, LogIndex};
+use stdx::{GroupId, LogIndex, NodeId};
 
 use crate::backup::folder::Folder;
 
@@ -39,6 +42,8 @@ impl std::error::Error for Discontinuity {}
 pub(super) struct Tip {
     pub(super) point: Point,
     pub(super) positions: Positions,
+    /// The number of segments of the point and its ancestors.
+    pub(super) segment_count: u64,
 }
 
 /// A complete full backup.
@@ -49,11 +54,43 @@ pub(super) struct Full {
     pub(super) indexes: BTreeMap<GroupId, LogIndex>,
 }
 
+/// The archive that this node's operator has configured.
+#[derive(Debug)]
+pub(super) struct Archive {
+    pub(super) source: ArchiveSource,
+    pub(super) root: Folder,
+    node: u64,
+    /// Kept for the connections to the store.
+    files: Mutex<Option<Files>>,
+}
+
+impl Archive {
+    pub(super) const fn new(source: ArchiveSource, root: Folder, node: u64) -> Self {
+        Self { source, root, node, files: Mutex::new(None) }
+    }
+
+    /// The files of this node's cluster.
+    pub(super) fn files(&self) -> Result<Files> {
+        let id = self.source.cluster_id().context("it needs feature level 11 on every node")?;
+        let (cluster, release) = (format!("{id:016x}"), crate::VERSION.to_owned());
+        let mut known = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(files) = known.as_ref().filter(|it| it.about.cluster == cluster) {
+            return Ok(files.clone());
+        }
+        let folder = Folder::new(&self.root.path(&cluster))?.with_timeout();
+        let about = About { cluster, node: self.node, made_ms: 0, release };
+        let files = Files { source: self.source.clone(), folder, about, avoided: Arc::default() };
+        Ok(known.insert(files).clone())
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Files {
     pub(super) source: ArchiveSource,
     pub(super) folder: Folder,
     pub(super) about: About,
+    /// The nodes that are not asked for uploads, and until when.
+    pub(super) avoided: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
 }
 
 impl Files {
@@ -74,7 +111,7 @@ impl Files {
         let Some(mut file) = self.folder.open(&point.to_string())? else { return Ok(None) };
         let unreadable = Discontinuity("the last restore point is unreadable");
         let file = FileReader::open(&mut file).map_err(|it| Error::new(it).context(unreadable))?;
-        Ok(Some(Tip { point, positions: file.positions }))
+        Ok(Some(Tip { point, positions: file.positions, segment_count: file.segments.total }))
     }
 
     /// Detects a cluster that was started from copies of its directories: it has written other
@@ -103,76 +140,57 @@ impl Files {
         Ok(!has_earlier_time)
     }
 
-    /// Stores a point: the snapshots of its new groups, and each group's entries after `starts`.
-    /// Returns the bytes of those entries.
-    pub(super) fn write_point(
+    /// Copies snapshots and logs from the groups' replicas, from this node's if it has one.
+    pub(super) fn copy(
         &self,
-        tip: &Tip,
-        snapshots: &BTreeMap<GroupId, GroupSnapshot>,
-        starts: &BTreeMap<GroupId, LogIndex>,
+        tasks: &[UploadTask],
+        file: &mut FileWriter<'_>,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<Uploaded> {
+        let mut copied = Uploaded::default();
+        for &UploadTask { group, from, to, .. } in tasks {
+            if let Some(to) = to {
+                copied.log_bytes += self.copy_log(group, from, to, file)?;
+            } else {
+                let snapshot = self.source.snapshot(group, from).map_err(Error::msg)?;
+                ensure!(snapshot.index >= from, "a replica of {group} is behind");
+                copied.indexes.insert(group, snapshot.index);
+                self.copy_snapshot(group, &snapshot, FULL_PAUSE, file, is_wanted)?;
+            }
+        }
+        Ok(copied)
+    }
+
+    /// Returns the bytes of the entries `from..=to`.
+    fn copy_log(
+        &self,
+        group: GroupId,
+        mut from: LogIndex,
+        to: LogIndex,
+        file: &mut FileWriter<'_>,
     ) -> Result<u64> {
         let mut bytes = 0;
-        self.folder.write(&tip.point.to_string(), 0, &mut |out| {
-            let mut file = FileWriter::new(out, &self.about(tip), &tip.positions)?;
-            for (group, position) in &tip.positions {
-                if let Some(snapshot) = snapshots.get(group) {
-                    self.copy_snapshot(*group, snapshot, Duration::ZERO, &mut file)?;
-                }
-                let mut index = starts.get(group).copied().unwrap_or(position.index);
-                while index < position.index {
-                    let entries = self.source.entries(*group, index.next(), position.index);
-                    let gone =
-                        Discontinuity("the nodes no longer have the log since the last point");
-                    for payload in entries.map_err(Error::msg)?.ok_or(gone)? {
-                        index = index.next();
-                        bytes += payload.len() as u64;
-                        file.entry(*group, index, &payload)?;
-                    }
-                }
+        while from <= to {
+            let entries = self.source.entries(group, from, to).map_err(Error::msg)?;
+            let gone = Discontinuity("the nodes no longer have the log since the last point");
+            for payload in entries.ok_or(gone)? {
+                file.entry(group, from, &payload)?;
+                (from, bytes) = (from.next(), bytes + payload.len() as u64);
             }
-            Ok(file.finish()?)
-        })?;
+        }
         Ok(bytes)
     }
 
-    /// Stores a full backup that begins after a point.
-    pub(super) fn write_full(&self, tip: &Tip, data_bytes: u64) -> Result<Full> {
-        let (id, mut indexes) = (tip.point.id, BTreeMap::new());
-        self.folder.write(&id.full_name(), data_bytes, &mut |out| {
-            let mut file = FileWriter::new(out, &self.about(tip), &Positions::new())?;
-            for (group, position) in &tip.positions {
-                let snapshot = self.source.snapshot(*group, position.index).map_err(Error::msg)?;
-                ensure!(snapshot.index >= position.index, "a replica of {group} is behind");
-                indexes.insert(*group, snapshot.index);
-                self.copy_snapshot(*group, &snapshot, FULL_PAUSE, &mut file)?;
-            }
-            Ok(file.finish()?)
-        })?;
-        Ok(Full { id, indexes })
-    }
-
-    /// Deletes what no time since `horizon_ms` needs. If a file of `point` is missing, it deletes
-    /// nothing and returns false.
-    pub(super) fn prune(&self, point: PointId, horizon_ms: u64) -> Result<bool> {
-        let names = self.folder.names()?;
-        let catalog = Catalog::new(&names);
-        let is_intact = catalog.is_intact(point);
-        if is_intact && let Some(first) = catalog.first_needed(horizon_ms) {
-            self.folder
-                .remove(&names, |name| PointId::of_file(name).is_some_and(|id| id < first))?;
-        }
-        Ok(is_intact)
-    }
-
-    fn copy_snapshot(
+    pub(super) fn copy_snapshot(
         &self,
         group: GroupId,
         snapshot: &GroupSnapshot,
         pause: Duration,
         file: &mut FileWriter<'_>,
+        is_wanted: &dyn Fn() -> bool,
     ) -> Result<()> {
         loop {
-            ensure!(self.source.is_leader(), "another node has become the archiver");
+            ensure!(is_wanted(), "another node has become the archiver");
             let chunk = self.source.chunk(snapshot).map_err(Error::msg)?;
             file.snapshot_chunk(group, &chunk)?;
             if chunk.is_empty() {
@@ -182,7 +200,58 @@ impl Files {
         }
     }
 
-    fn about(&self, tip: &Tip) -> About {
-        About { made_ms: tip.point.id.time_ms, ..self.about.clone() }
+    /// Deletes what no time since `horizon_ms` needs. If a file of `tip` is missing, it deletes
+    /// nothing and returns false.
+    pub(super) fn prune(&self, tip: &Tip, horizon_ms: u64) -> Result<bool> {
+        let names = self.folder.names()?;
+        let (catalog, hours) = (Catalog::new(&names), self.folder.names_in(Segment::FOLDER)?);
+        let is_intact =
+            catalog.is_intact(tip.point.id) && self.has_all_segments(tip, &catalog, &hours)?;
+        if is_intact && let Some(first) = catalog.first_needed(horizon_ms) {
+            self.folder
+                .remove(&names, |name| PointId::of_file(name).is_some_and(|id| id < first))?;
+            self.prune_segments(&hours, first.time_ms)?;
+        }
+        Ok(is_intact)
+    }
+
+    /// Whether the segments of a point's full backup and of the points since then exist.
+    fn has_all_segments(&self, tip: &Tip, catalog: &Catalog, hours: &[String]) -> Result<bool> {
+        let Some(base) = tip.point.base else { return Ok(false) };
+        let Some(mut full) = self.folder.open(&base.full_name())? else { return Ok(false) };
+        let Ok(full) = FileReader::open(&mut full).map(|it| it.segments) else { return Ok(false) };
+        let points = catalog.ancestry(tip.point.id).take_while(|it| it.id > base);
+        let nonces = BTreeSet::from_iter(points.map(|it| it.id.nonce));
+        let (mut missing, mut count) = (BTreeSet::from_iter(full.own), full.total);
+        let first_hour = Segment::hour_of(base.time_ms);
+        for hour in hours.iter().filter(|it| **it >= first_hour) {
+            let names = self.folder.names_in(&format!("{}/{hour}", Segment::FOLDER))?;
+            for segment in names.iter().filter_map(|name| Segment::parse(name)) {
+                missing.remove(&segment);
+                count += u64::from(nonces.contains(&segment.id.nonce));
+            }
+        }
+        Ok(missing.is_empty() && count >= tip.segment_count)
+    }
+
+    /// Deletes the segments before a time, also unfinished ones and those that no file lists.
+    fn prune_segments(&self, hours: &[String], first_ms: u64) -> Result<()> {
+        let first_hour = Segment::hour_of(first_ms);
+        let is_old = |name: &String| PointId::of_file(name).is_some_and(|it| it.time_ms < first_ms);
+        for hour in hours.iter().filter(|it| it.parse::<u64>().is_ok() && **it <= first_hour) {
+            let folder = format!("{}/{hour}", Segment::FOLDER);
+            if *hour < first_hour {
+                self.folder.remove_folder(&folder)?;
+            } else {
+                let old = self.folder.names_in(&folder)?.into_iter().filter(is_old);
+                let paths = Vec::from_iter(old.map(|name| format!("{folder}/{name}")));
+                self.folder.remove(&paths, |_| true)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn about_at(&self, id: PointId) -> About {
+        About { made_ms: id.time_ms, ..self.about.clone() }
     }
 }

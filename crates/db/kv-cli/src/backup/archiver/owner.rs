@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use super::chain::LOG_TARGET;
+use super::LOG_TARGET;
 use super::files::Files;
 
 /// The file, and the name under which the problem is reported.
@@ -64,7 +64,7 @@ impl Owner {
                 files.source.report(OWNER, Some(problem));
             }
         }
-        files.folder.write(OWNER, 0, &mut |out| Ok(out.write_all(self.token.as_bytes())?))?;
+        files.folder.write(OWNER, self.token.clone().into_bytes())?;
         self.is_written = true;
         Ok(())
     }
