@@ -83,6 +83,13 @@ fn full_backup(cluster: &Cluster) -> String {
     output.lines().find_map(|it| it.strip_prefix("kontiki ")).unwrap().to_owned()
 }
 
+/// Waits until all writes are archived, and returns the arguments that restore them.
+fn latest(cluster: &Cluster, location: &str) -> String {
+    cluster.until_archived(location, cluster.now());
+    let (_, time) = cluster.periods(location, "restorable").pop().unwrap();
+    format!("restore {location} --to {time}")
+}
+
 #[track_caller]
 fn restores(cluster: &Cluster, line: &str, keys: &[(&str, u16, usize)]) {
     cluster.ask::<()>("FLUSHALL");
@@ -115,26 +122,20 @@ fn each_node_uploads_the_log_and_the_snapshot_of_its_own_group() {
     };
     take_puts();
     set_keys(&cluster);
-    let logged = cluster.now();
-    cluster.until_archived(URL, logged);
+    let from_log = latest(&cluster, URL);
     each_node_sent_its_value(take_puts());
     let restore = full_backup(&cluster);
     each_node_sent_its_value(take_puts());
 
     // Idle groups and small writes need no file besides that of the point.
     cluster.ask::<()>("MSET {a}small 1 {b}small 2 {c}small 3");
-    let small = cluster.now();
-    cluster.until_archived(URL, small);
+    let with_small = latest(&cluster, URL);
     cluster.until_archived(URL, cluster.now());
     let puts = take_puts();
     assert!(puts.iter().all(|it| !it.path.ends_with(".segment")), "{puts:#?}");
 
     cluster.run(&format!("backup list {URL} --verify")).unwrap();
-    restores(&cluster, &restore, &KEYS);
-    let periods = cluster.periods(URL, "restorable");
-    assert!(periods.iter().any(|it| it.0 <= logged && small <= it.1), "{periods:?}");
-    cluster.until_archived(URL, cluster.now());
-    restores(&cluster, &format!("restore {URL} --to {}", periods.last().unwrap().1), &KEYS);
+    [from_log, restore, with_small].iter().for_each(|line| restores(&cluster, line, &KEYS));
     assert_eq!(cluster.ask::<Vec<i32>>("MGET {a}small {b}small {c}small"), [1, 2, 3]);
 }
 
@@ -178,9 +179,7 @@ fn another_replica_replaces_a_killed_uploader_whose_late_write_changes_nothing()
             killed
         });
         cluster.nodes = nodes;
-        cluster.until_archived(URL, cluster.now());
-        let (_, archived) = cluster.periods(URL, "restorable").pop().unwrap();
-        lines.push(format!("restore {URL} --to {archived}"));
+        lines.push(latest(&cluster, URL));
         // Node 1 has no replica, so it could only have relayed the bytes.
         let others = large();
         assert!(!others.is_empty() && !others.contains(&1) && killed != 1, "{killed} {others:?}");
@@ -248,8 +247,7 @@ fn a_missing_segment_is_named_and_leads_to_a_full_backup() {
         eventually("a full backup", || files(&root, "full").len() > fulls);
         cluster.until_archived("archive", cluster.now());
     }
-    let (_, latest) = cluster.periods("archive", "restorable").pop().unwrap();
-    restores(&cluster, &format!("restore archive --to {latest}"), &KEYS);
+    restores(&cluster, &latest(&cluster, "archive"), &KEYS);
 }
 
 #[test]
@@ -281,11 +279,10 @@ fn retention_deletes_segments_and_the_leftovers_of_failed_uploads() {
 fn below_feature_level_12_the_leader_uploads_everything() {
     let cluster = one_group_on_each_node("--archive archive --max-feature-level 11", Vec::new());
     set_keys(&cluster);
-    cluster.until_archived("archive", cluster.now());
+    let restore = latest(&cluster, "archive");
     cluster.refuses("backup --to-archive", "needs feature level 12");
     assert_eq!(files(cluster.dir.path(), "segment"), Vec::<PathBuf>::new());
-    let (_, latest) = cluster.periods("archive", "restorable").pop().unwrap();
-    restores(&cluster, &format!("restore archive --to {latest}"), &KEYS);
+    restores(&cluster, &restore, &KEYS);
 }
 
 #[test]
