@@ -4,6 +4,7 @@ kind: PodDisruptionBudget
 metadata:
   name: kontiki
 spec:
+  # At any size, two nodes may hold the majority of a group.
   maxUnavailable: 1
   selector:
     matchLabels:
@@ -62,7 +63,7 @@ spec:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
             - { name: DOMAIN, value: kontiki-nodes.$(NAMESPACE).svc }
             - { name: KONTIKI_ADVERTISE, value: "$(POD).$(DOMAIN):7379" }
-            # Nodes 1 to 3 bootstrap the cluster, and any further ones join it.
+            # These three nodes bootstrap the cluster, and any further ones join it.
             - name: KONTIKI_PEERS
               value: 1=kontiki-1.$(DOMAIN):7379,2=kontiki-2.$(DOMAIN):7379,3=kontiki-3.$(DOMAIN):7379
             - name: KONTIKI_JOIN

@@ -23,13 +23,20 @@ const OTHER_VALUES: [&str; 5] = [
 ];
 
 /// Values, a text that they must put into the manifests, and how often.
-const EFFECTS: [(&str, &str, usize); 4] = [
+const EFFECTS: [(&str, &str, usize); 7] = [
     ("backup.location=s3://b/c,backup.keep=3", "[backup, \"s3://b/c\", --keep=3]", 1),
     ("serviceAccountName=own", "serviceAccountName: ", 5),
     ("jobResources.limits.memory=77Mi", "77Mi", 4),
     // A job mounts the backups' claim at once, or `helm --wait` would wait for the first backup.
     ("backup.enabled=true", "\nkind: Job\n", 1),
+    // A recovered node takes the place of the third founder, in `--peers` and in `--join`.
+    ("replicas=48,recover.survivors={17,40}", ",17=other-kontiki-17.$(DOMAIN):7379\n", 1),
+    ("replicas=48,recover.survivors={17,40}", "other-kontiki-17.$(DOMAIN):7379\n", 2),
+    ("replicas=48,recover.survivors={17,40}", "claimName: data-other-kontiki-17 ", 1),
 ];
+
+/// Sizes beyond the 16 founders that `--peers` allows.
+const LARGE_SIZES: [u32; 2] = [48, 500];
 
 /// Writes the manifests, or with `check` fails if one is stale.
 pub(crate) fn run(check: bool) -> Result<()> {
@@ -43,6 +50,13 @@ pub(crate) fn run(check: bool) -> Result<()> {
     }
     let mut files = BTreeMap::<&str, Vec<&str>>::new();
     let rendered = helm(&["template", "kontiki", CHART])?;
+    for size in LARGE_SIZES {
+        let replicas = format!("replicas={size}");
+        let large = helm(&["template", "kontiki", CHART, "--set", &replicas])?;
+        // So scaling restarts no pod, and the runbooks' tests cover the settings of every size.
+        let expected = rendered.replace("replicas: 3\n", &format!("replicas: {size}\n"));
+        ensure!(large == expected, "{replicas} changes more than the number of pods");
+    }
     for document in rendered.split("---\n# Source: kontiki/templates/").skip(1) {
         let (name, text) = document.split_once('\n').context("helm printed an empty document")?;
         files.entry(name).or_default().push(text.trim());

@@ -7,7 +7,8 @@ image:
   tag: ""
   pullSecrets: []
 
-# From 3 to 16. Remove a node from the cluster before you lower this.
+# At least 3. Nodes 1 to 3 found the cluster, and the others join it. Drain and remove the nodes that
+# go before you lower this.
 replicas: 3
 
 resources:
@@ -95,7 +96,7 @@ backup:
 
 # The job that recovers from a lost quorum. It runs only if every node is in one of these lists.
 recover:
-  # The nodes whose volumes are intact. The first must be one of 1 to 3, and gets the new cluster.
+  # The nodes whose volumes are intact. The first gets the new cluster.
   survivors: [1]
   # The nodes whose volumes are lost for good.
   lost: []

@@ -1,5 +1,8 @@
 {{- $name := include "kontiki.name" . -}}
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.tls.enabled -}}
+{{- /* Empty founders find a recovered node only if it is one of them. */ -}}
+{{- $third := max 3 (int (first .Values.recover.survivors)) -}}
+{{- if gt $third (int .Values.replicas) }}{{ fail "the first of recover.survivors exceeds replicas" }}{{ end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -61,11 +64,11 @@ spec:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
             - { name: DOMAIN, value: {{ $name }}-nodes.$(NAMESPACE).svc }
             - { name: KONTIKI_ADVERTISE, value: "$(POD).$(DOMAIN):7379" }
-            # Nodes 1 to 3 bootstrap the cluster, and any further ones join it.
+            # These three nodes bootstrap the cluster, and any further ones join it.
             - name: KONTIKI_PEERS
-              value: 1={{ $name }}-1.$(DOMAIN):7379,2={{ $name }}-2.$(DOMAIN):7379,3={{ $name }}-3.$(DOMAIN):7379
+              value: 1={{ $name }}-1.$(DOMAIN):7379,2={{ $name }}-2.$(DOMAIN):7379,{{ $third }}={{ $name }}-{{ $third }}.$(DOMAIN):7379
             - name: KONTIKI_JOIN
-              value: {{ $name }}-1.$(DOMAIN):7379,{{ $name }}-2.$(DOMAIN):7379,{{ $name }}-3.$(DOMAIN):7379
+              value: {{ $name }}-1.$(DOMAIN):7379,{{ $name }}-2.$(DOMAIN):7379,{{ $name }}-{{ $third }}.$(DOMAIN):7379
             # Two empty nodes must not found a cluster while the third, which may have data, is down.
             - { name: KONTIKI_BOOTSTRAP_TIMEOUT, value: never }
             - { name: KONTIKI_CLUSTER_NAME, value: {{ if ne $name "kontiki" }}{{ $name }}.{{ end }}$(NAMESPACE) }
@@ -151,6 +154,7 @@ kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}
 spec:
+  # At any size, two nodes may hold the majority of a group.
   maxUnavailable: 1
   selector:
     matchLabels:

@@ -1,6 +1,5 @@
 {{- $name := include "kontiki.name" . -}}
 {{- $first := int (first .Values.recover.survivors) -}}
-{{- if gt $first 3 }}{{ fail "the first of recover.survivors must be 1, 2 or 3" }}{{ end -}}
 {{- $others := rest .Values.recover.survivors -}}
 # Never scheduled: a template for the recovery from a lost quorum, while no node runs. It fails unless
 # it reads the claim of every node that --lost does not name: see docs/operations/kubernetes.md.

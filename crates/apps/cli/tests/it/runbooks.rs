@@ -27,8 +27,8 @@ enum Settings {
 }
 
 struct Deployment {
-    /// Nodes 1 to 3. First, so that they end before their directory is removed.
-    nodes: [Option<Process>; 3],
+    /// Nodes 1 to 3, and one that may join. First, so that they end before their directory is removed.
+    nodes: [Option<Process>; 4],
     dir: TempDir,
     settings: Settings,
     first_port: u16,
@@ -41,11 +41,11 @@ impl Deployment {
         let dir = tempfile::tempdir().unwrap();
         let issuer = Certificates::new(dir.path(), "certificates");
         let tls = [issuer.node("node"), issuer.authority(), issuer.client("alice")];
-        Self { nodes: [None, None, None], dir, settings, first_port: free_ports(9), tls }
+        Self { nodes: Default::default(), dir, settings, first_port: free_ports(12), tls }
     }
 
     fn address(&self, id: usize, listener: usize) -> String {
-        format!("127.0.0.1:{}", usize::from(self.first_port) + 3 * listener + id - 1)
+        format!("127.0.0.1:{}", usize::from(self.first_port) + 4 * listener + id - 1)
     }
 
     fn data_dir(&self, id: usize) -> PathBuf {
@@ -69,7 +69,7 @@ impl Deployment {
         for (listener, port) in [7379, 6379, 8379].into_iter().enumerate() {
             text = text.replace(&format!("0.0.0.0:{port}"), &self.address(id, listener));
         }
-        for peer in 1..=3 {
+        for peer in 1..=4 {
             for host in [format!("db{peer}"), format!("kontiki-{peer}.$(DOMAIN)")] {
                 text = text.replace(&format!("{host}:7379"), &self.address(peer, 0));
             }
@@ -119,11 +119,12 @@ impl Deployment {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Waits until three voters are healthy.
+    /// Waits until all nodes that run are healthy voters.
     fn until_whole(&self, is_admin: bool) {
-        wait_until("a leader and two followers", || {
+        let followers = self.nodes.iter().flatten().count() - 1;
+        wait_until("a leader and its followers", || {
             let status = self.run(is_admin, "status");
-            status.status.success() && said(&status).matches("  follower").count() == 2
+            status.status.success() && said(&status).matches("  follower").count() == followers
         });
     }
 
@@ -224,19 +225,58 @@ fn the_runbooks_work_with_the_settings_of_the_debian_package() {
     follow(&Settings::File(file.join("\n")), [2, 3, 1], COMMANDS);
 }
 
-#[test]
-fn the_runbooks_work_with_the_settings_of_the_kubernetes_manifests() {
+/// The variables of a node's pod.
+fn pod_variables() -> String {
     let variables = NODES.split("name: KONTIKI_").skip(1).filter_map(|entry| {
         let (name, rest) = entry.split_once([',', '\n'])?;
         let value = rest.trim_start().strip_prefix("value: ")?.lines().next()?;
         Some(format!("KONTIKI_{name}={}\n", value.trim_end_matches(" }").trim_matches('"')))
     });
-    let jobs = [BACKUP_JOB, RECOVER_JOB, RESTORE_JOB];
+    variables.collect()
+}
+
+fn command_of(job: &str) -> String {
     // The backup's file begins with the job that binds its volume.
-    let commands = jobs.map(|job| {
-        let last = &job[job.rfind("args: [").unwrap()..];
-        between(last, "args: [", "]").replace(", ", " ").replace('"', "")
-    });
-    let settings = Settings::Variables(variables.collect());
+    let last = &job[job.rfind("args: [").unwrap()..];
+    between(last, "args: [", "]").replace(", ", " ").replace('"', "")
+}
+
+#[test]
+fn the_runbooks_work_with_the_settings_of_the_kubernetes_manifests() {
+    let commands = [BACKUP_JOB, RECOVER_JOB, RESTORE_JOB].map(command_of);
+    let settings = Settings::Variables(pod_variables());
     follow(&settings, [1, 2, 3], commands.each_ref().map(String::as_str));
+}
+
+#[test]
+fn the_chart_recovers_from_a_node_that_joined() {
+    let usual = Settings::Variables(pod_variables());
+    let mut deployment = Deployment::new(usual.clone());
+    (1..=3).for_each(|id| deployment.start(id));
+    deployment.until_whole(false);
+    deployment.start(4);
+    deployment.until_whole(false);
+    deployment.must(false, "put key recovered");
+    let stale_read = format!("get key --stale --endpoint {}", deployment.address(4, 0));
+    wait_until("node 4 has the key", || deployment.run(false, &stale_read).status.success());
+    deployment.nodes[3] = None;
+    (1..=3).for_each(|id| deployment.lose(id));
+    let recover = deployment.localize(&format!("{}1,2,3", command_of(RECOVER_JOB)), 4);
+    let recovered = kontiki().args(recover.split(' ')).output().unwrap();
+    assert!(recovered.status.success(), "{}", said(&recovered));
+
+    // What `recover.survivors={4}` renders, as `cargo xtask chart` checks.
+    let variables = pod_variables().replace(",3=", ",4=").replace("kontiki-3.", "kontiki-4.");
+    deployment.settings = Settings::Variables(variables);
+    for id in [1, 2, 4, 3] {
+        deployment.start(id);
+    }
+    deployment.until_whole(false);
+    deployment.settings = usual;
+    for id in [4, 3, 2, 1] {
+        deployment.nodes[id - 1] = None;
+        deployment.start(id);
+        deployment.until_whole(false);
+    }
+    assert_eq!(deployment.must(false, "get key"), "recovered\n");
 }
