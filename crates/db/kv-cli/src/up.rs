@@ -20,10 +20,10 @@ use crate::cluster::{self, Policy};
 use crate::error::Hint;
 use crate::log::LogArgs;
 use crate::serve::{self, READY};
-use crate::shard;
 
 mod child;
 mod greeting;
+mod groups;
 mod leader;
 mod lock;
 mod plan;
@@ -31,11 +31,13 @@ mod plan;
 use child::{Child, End, Event};
 use greeting::greeting;
 use leader::{ClusterLeader, lead_from_first};
-use plan::Plan;
 pub(crate) use plan::SHAPE_FILE;
+use plan::{NodePlan, Plan};
 
 /// Once a leader serves, the longest wait for the other nodes before the cluster is reported ready.
 const STRAGGLER: Duration = Duration::from_secs(3);
+/// In a large cluster, whose nodes join one after another, the longest wait for the next of them.
+const LARGE_STRAGGLER: Duration = Duration::from_secs(20);
 /// A node that takes longer to stop is killed: its data is safe, as after a crash.
 const STOP_MAX: Duration = Duration::from_secs(20);
 /// The capacity of the queue of child events.
@@ -47,7 +49,7 @@ const EVENTS_MAX: usize = 64;
 /// the same cluster again. Ctrl-C stops it.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct UpArgs {
-    /// Number of nodes, up to 9; three survive the loss of one [default: 3, or what the directory
+    /// Number of nodes, up to 500; three survive the loss of one [default: 3, or what the directory
     /// has]
     #[arg(long, env = "KONTIKI_NODES", value_name = "N")]
     nodes: Option<u16>,
@@ -91,16 +93,27 @@ pub(crate) async fn run(args: UpArgs, log: &LogArgs) -> Result<ExitCode> {
     let (sender, mut events) = mpsc::channel(EVENTS_MAX);
     let mut cluster = Cluster::default();
     plan.claim.pass_on()?;
-    let mut nodes = Vec::new();
-    for node in plan.nodes() {
-        let child = Child::start(&node, &plan, log, &sender)?;
-        nodes.push((node, child.id));
-        cluster.children.push(Some(child));
+    // Each child has two pipes.
+    cli_base::process::allow_many_files();
+    let (newcomers, others): (Vec<_>, _) =
+        plan.nodes().into_iter().partition(|it| plan.is_newcomer(it));
+    cluster.children.resize_with(plan.count().into(), || None);
+    let mut started = cluster.start(others, &plan, log, &sender)?;
+    let mut ended = None;
+    if !newcomers.is_empty() {
+        ended = cluster.until_one_serves(&plan, &mut events, &mut signals).await;
+    }
+    if ended.is_none() {
+        started.extend(cluster.start(newcomers, &plan, log, &sender)?);
+        started.sort_by_key(|(node, _)| node.at);
+        say!("{}", greeting(&started, plan.tls_dir().as_deref()));
     }
     drop(sender);
-    say!("{}", greeting(&nodes, plan.tls_dir().as_deref()));
-    let deadline = cluster.run(&plan, &mut events, &mut signals).await;
-    match deadline {
+    let ended = match ended {
+        Some(ended) => ended,
+        None => cluster.run(&plan, &mut events, &mut signals).await,
+    };
+    match ended {
         Ended::Asked => cluster.stop(&mut events, &mut signals).await,
         Ended::AllGone => {
             bail!(Hint::new("every node has exited", "each node has logged its reason above"))
@@ -118,13 +131,49 @@ enum Ended {
 /// The child processes and their state.
 #[derive(Debug, Default)]
 struct Cluster {
-    /// `None` for a child that has exited.
+    /// `None` for a child that has exited, or has not been started yet.
     children: Vec<Option<Child>>,
     /// Each child's readiness message.
     ready: Vec<(usize, String)>,
 }
 
 impl Cluster {
+    /// Starts nodes, and returns them with their process ids.
+    fn start(
+        &mut self,
+        nodes: Vec<NodePlan>,
+        plan: &Plan,
+        log: &LogArgs,
+        events: &mpsc::Sender<Event>,
+    ) -> Result<Vec<(NodePlan, u32)>> {
+        let mut started = Vec::new();
+        for node in nodes {
+            let child = Child::start(&node, plan, log, events)?;
+            let id = self.children[usize::from(node.at)].insert(child).id;
+            started.push((node, id));
+        }
+        Ok(started)
+    }
+
+    /// Waits until the cluster has a leader, unless supervision ends first.
+    async fn until_one_serves(
+        &mut self,
+        plan: &Plan,
+        events: &mut mpsc::Receiver<Event>,
+        signals: &mut serve::Signals,
+    ) -> Option<Ended> {
+        while self.ready.is_empty() {
+            if self.children.iter().all(Option::is_none) {
+                return Some(Ended::AllGone);
+            }
+            tokio::select! {
+                () = signals.asked() => return Some(Ended::Asked),
+                Some(event) = events.recv() => self.on_event(plan, event),
+            }
+        }
+        None
+    }
+
     /// Reports the children's events until a signal arrives or all have exited.
     async fn run(
         &mut self,
@@ -132,22 +181,19 @@ impl Cluster {
         events: &mut mpsc::Receiver<Event>,
         signals: &mut serve::Signals,
     ) -> Ended {
-        // The deadline for stragglers. Unset until the first node is ready.
-        let mut straggler = None;
+        // The deadline for stragglers, and the nodes that were ready when it was set.
+        let (mut straggler, mut counted) = (None, 0);
         let (mut is_late, mut announced) = (false, false);
         loop {
+            if self.ready.len() > counted && (straggler.is_none() || plan.is_large()) {
+                let wait = if plan.is_large() { LARGE_STRAGGLER } else { STRAGGLER };
+                (straggler, counted) = (Some(Instant::now() + wait), self.ready.len());
+            }
             tokio::select! {
                 () = signals.asked() => return Ended::Asked,
                 () = wait_for(straggler), if straggler.is_some() && !announced => is_late = true,
                 event = events.recv() => match event {
-                    Some(Event::Line { node, text }) if text.starts_with(READY) => {
-                        // A node that repairs itself restarts.
-                        self.ready.retain(|(ready, _)| *ready != node);
-                        self.ready.push((node, text));
-                        straggler.get_or_insert_with(|| Instant::now() + STRAGGLER);
-                    }
-                    Some(Event::Line { .. }) => {}
-                    Some(Event::Ended { node, how }) => self.on_ended(node, &how),
+                    Some(event) => self.on_event(plan, event),
                     None => return Ended::AllGone,
                 }
             }
@@ -157,7 +203,9 @@ impl Cluster {
                 announced = true;
                 let prepared = async {
                     let led = lead_from_first(plan.client()).await;
-                    begin_groups(plan).await;
+                    if let Err(error) = groups::begin(plan).await {
+                        note!("could not apply --groups: {error:#}");
+                    }
                     led
                 };
                 tokio::select! {
@@ -183,12 +231,26 @@ impl Cluster {
         }
     }
 
-    fn on_ended(&mut self, node: usize, how: &End) {
+    fn on_event(&mut self, plan: &Plan, event: Event) {
+        match event {
+            Event::Line { node, text } if text.starts_with(READY) => {
+                // A node that repairs itself restarts.
+                self.ready.retain(|(ready, _)| *ready != node);
+                self.ready.push((node, text));
+            }
+            Event::Line { .. } => {}
+            Event::Ended { node, how } => self.on_ended(plan, node, &how),
+        }
+    }
+
+    fn on_ended(&mut self, plan: &Plan, node: usize, how: &End) {
         self.children[node] = None;
         self.ready.retain(|(ready, _)| *ready != node);
         let total = self.children.len();
         let alive = self.children.iter().flatten().count();
-        let rest = if alive > total / 2 {
+        let rest = if plan.is_large() {
+            "`kontiki status` shows which groups still have a majority".to_owned()
+        } else if alive > total / 2 {
             "the others keep serving; start the cluster again to bring it back".to_owned()
         } else {
             format!(
@@ -248,15 +310,6 @@ impl Cluster {
             format!("{stuck} nodes did not shut down in time and were killed"),
             "their data is safe, as after a crash; --log-level info shows what they wait for"
         ));
-    }
-}
-
-/// Creates the requested groups in a new cluster, and waits until their slots have migrated.
-async fn begin_groups(plan: &Plan) {
-    let Some(groups) = plan.groups else { return };
-    let begun = async { shard::begin_with(&Client::new(&plan.client()?)?, groups).await };
-    if let Err(error) = begun.await {
-        note!("could not apply --groups: {error:#}");
     }
 }
 

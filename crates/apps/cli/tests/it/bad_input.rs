@@ -24,7 +24,7 @@ fn check_trouble(args: &[&str], parts: &[&str]) {
 #[test]
 fn a_wrong_flag_is_explained() {
     check_trouble(&["up", "--node", "3"], &["--node", "--nodes"]);
-    check_trouble(&["up", "--nodes", "99"], &["error: --nodes 99", "hint: choose 1 to 9"]);
+    check_trouble(&["up", "--nodes", "501"], &["error: --nodes 501", "hint: choose 1 to 500"]);
     check_trouble(&["frobnicate"], &["unrecognized subcommand"]);
     check_trouble(&["--log-level", "loud=loud=loud", "get", "a"], &["--log-level", "hint: "]);
 }

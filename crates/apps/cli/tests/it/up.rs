@@ -1,5 +1,6 @@
 //! `kontiki up`: readiness, restarts with data, clean shutdown, and no orphaned processes.
 
+use std::collections::BTreeSet;
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Output;
@@ -187,4 +188,40 @@ fn a_directory_keeps_the_format_of_its_log() {
     let output = refusal(&command(directory.path(), port, &binary));
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(text.contains("is in the text format"), "{text}");
+}
+
+#[test]
+fn nodes_beyond_the_founders_join_and_get_groups() {
+    const NODES: u16 = 17;
+    let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(3 * NODES));
+    let [grpc, http] = [port + NODES, port + 2 * NODES];
+    let data = directory.path().join("data");
+    let line = format!(
+        "up --nodes={NODES} --groups=6 --data-dir={} --resp-port={port} --grpc-port={grpc} \
+         --http-port={http}",
+        data.display()
+    );
+    let args = Vec::from_iter(line.split(' ').map(str::to_owned));
+    let ask = |words: &str| {
+        let line = format!("{words} --endpoint=127.0.0.1:{} --timeout=60", grpc + NODES - 1);
+        let output = run(&Vec::from_iter(line.split(' ')));
+        assert!(output.status.success(), "{words}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let replies = ["put key kept", "get key"].map(|request| {
+        let mut process = Process::start(&args, &directory.path().join("log"));
+        let ready = process.wait_for_line("ready").expect("it gets ready");
+        assert!(ready.contains("17 of 17 nodes serve"), "{ready}");
+        let (reply, shards) = (ask(request), ask("shard query"));
+        // The columns are the group, its nodes, its leader and the number of its slots.
+        let rows = shards.lines().map(|it| Vec::from_iter(it.split_whitespace()));
+        let rows = Vec::from_iter(rows.filter(|it| matches!(it.get(3), Some(&("2730" | "2731")))));
+        let hosts = Vec::from_iter(rows.iter().flat_map(|it| it[1].split(',')));
+        assert_eq!((rows.len(), hosts.len()), (6, 18), "{shards}");
+        assert_eq!(BTreeSet::from_iter(hosts).len(), NODES.into(), "{shards}");
+        process.signal(Signal::INT);
+        assert_eq!(process.wait(), Some(0));
+        reply
+    });
+    assert_eq!(replies[1].trim(), "kept");
 }

@@ -69,6 +69,7 @@ impl Child {
             .args(["--http-listen", &node.http.to_string()])
             .args(node.line.map(|line| format!("--line-listen={line}")))
             .args(["--cluster-name", plan.cluster_name(), "--peers", &plan.peers()])
+            .args(plan.join(node).map(|founders| format!("--join={founders}")))
             .args(plan.zone(node).map(|zone| ["--zone", zone]).into_iter().flatten())
             .args(
                 plan.tls_dir().map(|dir| format!("--tls-dir={}", dir.join(NODE_TLS_DIR).display())),

@@ -18,8 +18,12 @@ use crate::up::lock::{Claim, LOCK_FILES};
 /// The file that marks a cluster's directory.
 pub(crate) const SHAPE_FILE: &str = "cluster.toml";
 const SHAPE_VERSION: u32 = 1;
-/// More nodes on one machine are of no use.
-const NODES_MAX: u16 = 9;
+/// The most nodes of a cluster. The default ports are far enough apart for them.
+const NODES_MAX: u16 = 500;
+/// The most nodes that `--peers` lists, all of which vote.
+const PEERS_MAX: u16 = 16;
+/// The nodes that found a larger cluster. The others join it.
+const LARGE_FOUNDERS: u16 = 5;
 
 /// The subdirectory with the cluster's CA and the certificate that all nodes share.
 const TLS_DIR: &str = "tls";
@@ -172,11 +176,34 @@ impl Plan {
         self.zones.get(at).map(String::as_str)
     }
 
-    /// The members as `--peers` takes them.
+    /// Whether the cluster has nodes that do not vote, and no keys in group 1 once it is sharded.
+    pub(crate) fn is_large(&self) -> bool {
+        self.count() > PEERS_MAX
+    }
+
+    fn founder_count(&self) -> u16 {
+        if self.is_large() { LARGE_FOUNDERS } else { self.count() }
+    }
+
+    fn founders(&self) -> impl Iterator<Item = NodePlan> {
+        self.nodes().into_iter().take(self.founder_count().into())
+    }
+
+    /// The founders as `--peers` takes them.
     pub(crate) fn peers(&self) -> String {
-        let peers: Vec<_> =
-            self.nodes().iter().map(|node| format!("{}={}", node.at + 1, node.grpc)).collect();
-        peers.join(",")
+        let peers = self.founders().map(|node| format!("{}={}", node.at + 1, node.grpc));
+        Vec::from_iter(peers).join(",")
+    }
+
+    /// The founders as `--join` takes them, for a node that is none of them.
+    pub(crate) fn join(&self, node: &NodePlan) -> Option<String> {
+        let addresses = || Vec::from_iter(self.founders().map(|it| it.grpc.to_string()));
+        (node.at >= self.founder_count()).then(|| addresses().join(","))
+    }
+
+    /// Whether a node has yet to join, for which the cluster must have a leader.
+    pub(crate) fn is_newcomer(&self, node: &NodePlan) -> bool {
+        node.at >= self.founder_count() && !node.data_dir.join("IDENTITY").exists()
     }
 }
 
@@ -404,5 +431,6 @@ mod tests {
         let expected =
             format!("1=127.0.0.1:{port},2=127.0.0.1:{},3=127.0.0.1:{}", port + 1, port + 2);
         assert_eq!(plan.peers(), expected);
+        assert!(plan.nodes().iter().all(|it| plan.join(it).is_none() && !plan.is_newcomer(it)));
     }
 }
