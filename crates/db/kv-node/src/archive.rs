@@ -6,6 +6,7 @@
 
 mod client;
 mod cut;
+mod idle;
 mod on_demand;
 pub(crate) mod request;
 pub(crate) mod session;

@@ -193,6 +193,26 @@ fn another_replica_replaces_a_killed_uploader_whose_late_write_changes_nothing()
 }
 
 #[test]
+fn idle_groups_quiesce_while_they_are_archived_and_lose_no_write_to_a_frozen_leader() {
+    let cluster = Cluster::start(3, "--archive archive --archive-interval 200ms", Vec::new());
+    cluster.run("shard join 2 --count 4 --timeout 60").unwrap();
+    let quiesced = |node| cluster.metric(node, "groups_dozing").unwrap_or(0.0);
+    let until_quiesced = || eventually("quiescence", || (0..3).map(quiesced).sum::<f64>() >= 4.0);
+    until_quiesced();
+    latest(&cluster, "archive");
+    // It still believes that it leads its groups when it continues.
+    let frozen = (1..3).find(|node| quiesced(*node) > 0.0).unwrap();
+    cluster.nodes[frozen].as_ref().unwrap().signal("-STOP");
+    let keys = "a b c d e f g h i j k l";
+    keys.split(' ').for_each(|key| cluster.ask::<()>(&format!("SET {key} 1")));
+    cluster.nodes[frozen].as_ref().unwrap().signal("-CONT");
+    let restore = latest(&cluster, "archive");
+    until_quiesced();
+    restores(&cluster, &restore, &[]);
+    assert_eq!(cluster.ask::<usize>(&format!("EXISTS {keys}")), 12);
+}
+
+#[test]
 fn the_leader_uploads_for_nodes_that_may_not_write_to_the_store() {
     let writer = Arc::new(Mutex::new(None));
     let seen = Arc::clone(&writer);

@@ -35,7 +35,7 @@ pub(super) type States = BTreeMap<GroupId, GroupState>;
 /// A session with one node.
 #[derive(Debug)]
 pub(super) enum Link {
-    Local(Session),
+    Local(Box<Session>),
     /// It connects with its first request.
     Remote(NodeId, Option<Box<PeerSession>>),
 }
@@ -238,7 +238,7 @@ impl Client {
 
     fn link(&self, node: NodeId) -> Link {
         let is_own = node == self.home.node().identity.node;
-        if is_own { Link::Local(Session::default()) } else { Link::Remote(node, None) }
+        if is_own { Link::Local(Box::default()) } else { Link::Remote(node, None) }
     }
 
     /// As [`Self::hosts`], but the group's leader comes before this node.

@@ -13,9 +13,10 @@
 //! 10 result                                       none while the upload runs; or else
 //!                                                 log bytes | length u32 | file | (group | index) ..
 //! 11 backup    date of the first request          0 | that date; 1 | time | location; 2 | reason
+//! 12 terms     group ..                           the replica's term, or zero, for each
 //! ```
 //!
-//! Requests 9 to 11 need feature level 12. In request 9, `to` is zero for a snapshot.
+//! Requests 9 to 12 need feature level 12. In request 9, `to` is zero for a snapshot.
 
 use core::fmt;
 use core::time::Duration;
@@ -209,6 +210,7 @@ pub(crate) enum Request {
     Cut(Cut),
     Upload(Upload),
     UploadResult,
+    Terms(Vec<GroupId>),
     Backup { asked_ms: u64 },
 }
 
@@ -244,6 +246,7 @@ impl Request {
                     put(&mut buf, [group.get(), from.get(), to, *data_bytes]);
                 }
             }
+            Self::Terms(groups) => put_groups(&mut buf, 12, groups),
             Self::UploadResult => put(&mut buf, [10]),
             Self::Backup { asked_ms } => put(&mut buf, [11, *asked_ms]),
         }
@@ -280,6 +283,7 @@ impl Request {
             }),
             10 => Self::UploadResult,
             11 => Self::Backup { asked_ms: take_u64(body)? },
+            12 => Self::Terms(take_all(body, take_group)?),
             _ => return Err(FrameError::Malformed { what: "an archiver's request" }),
         })
     }

@@ -6,6 +6,7 @@
 use core::fmt;
 use core::sync::atomic::Ordering;
 use core::time::Duration;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -16,6 +17,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 use wal::ReadError;
 
+use crate::archive::idle::{self, Followers, RaftPositions};
 use crate::archive::request::{ArchiveError, BackupProgress, GroupState, Request};
 use crate::archive::upload::RunningUpload;
 use crate::log_entry::KIND_DATA;
@@ -32,11 +34,14 @@ const REPLY_BYTES: usize = 1 << 20;
 /// The time between two checks whether a paused group has applied its log. Writes wait meanwhile.
 const DRAIN_POLL: Duration = Duration::from_millis(1);
 
+type States = BTreeMap<GroupId, GroupState>;
+
 /// The state of one connection.
 #[derive(Default)]
 pub(super) struct Session {
     snapshot: Option<Box<dyn SnapshotSource>>,
     upload: Option<RunningUpload>,
+    followers: Followers,
 }
 
 impl Session {
@@ -46,16 +51,21 @@ impl Session {
         request: Request,
     ) -> Result<Bytes, ArchiveError> {
         match request {
-            Request::States(groups) => states(home, &groups).await,
+            Request::States(groups) => {
+                let read = read(home, &groups).await?;
+                self.confirm(home, &groups, read).await
+            }
             Request::Pause(groups) => {
                 drain(home, &groups).await?;
-                states(home, &groups).await
+                // A cut uses these only if they equal the confirmed states of its `Resume`.
+                Ok(encode(&groups, &read(home, &groups).await?.0))
             }
             Request::Resume(groups) => {
-                let states = states(home, &groups).await;
+                let read = read(home, &groups).await;
                 groups.iter().for_each(|group| drop(pause(home, *group, Duration::ZERO)));
-                states
+                self.confirm(home, &groups, read?).await
             }
+            Request::Terms(groups) => Ok(idle::terms(home, &groups).await),
             Request::Cut(cut) => {
                 let node = home.node();
                 node.archive.queue(cut, node.applied_bytes.load(Ordering::Relaxed));
@@ -93,6 +103,24 @@ impl Session {
             Request::UploadResult => self.upload_result().await,
             Request::Backup { asked_ms } => Ok(backup(home, asked_ms)?.encode()),
         }
+    }
+
+    /// Makes the states of idle groups linearizable too, if necessary by reading them again.
+    async fn confirm(
+        &mut self,
+        home: &ReplicaHandle,
+        groups: &[GroupId],
+        (mut found, idle): (States, RaftPositions),
+    ) -> Result<Bytes, ArchiveError> {
+        let confirmed = self.followers.confirm(home, &idle).await;
+        let is_current = |group: &GroupId| {
+            confirmed.contains(group) && found[group].index >= idle[group].last_index
+        };
+        let doubtful = Vec::from_iter(idle.keys().copied().filter(|group| !is_current(group)));
+        if !doubtful.is_empty() {
+            found.extend(states(home, &doubtful, &RaftPositions::new()).await?);
+        }
+        Ok(encode(groups, &found))
     }
 
     async fn upload_result(&mut self) -> Result<Bytes, ArchiveError> {
@@ -172,24 +200,41 @@ async fn drain(home: &ReplicaHandle, groups: &[GroupId]) -> Result<(), ArchiveEr
     Ok(())
 }
 
-/// Reads the groups' states linearizably.
-async fn states(home: &ReplicaHandle, groups: &[GroupId]) -> Result<Bytes, ArchiveError> {
+/// The groups' states, and the positions of the idle ones, whose states are not confirmed yet.
+async fn read(
+    home: &ReplicaHandle,
+    groups: &[GroupId],
+) -> Result<(States, RaftPositions), ArchiveError> {
+    let idle = home.node().archive.activity.idle_leaders(home, groups).await;
+    Ok((states(home, groups, &idle).await?, idle))
+}
+
+/// Reads the groups' states, linearizably except for the `idle` ones.
+async fn states(
+    home: &ReplicaHandle,
+    groups: &[GroupId],
+    idle: &RaftPositions,
+) -> Result<States, ArchiveError> {
     let (mut replicas, mut barriers) = (Vec::new(), JoinSet::new());
     for group in groups {
         let handle = local(home, *group)?;
         replicas.push(Arc::clone(&handle.replica));
-        barriers.spawn(async move { (handle.replica.group, handle.read_barrier().await) });
+        if !idle.contains_key(group) {
+            barriers.spawn(async move { (handle.replica.group, handle.read_barrier().await) });
+        }
     }
     while let Some(confirmed) = barriers.join_next().await {
         let (group, confirmed) = confirmed?;
         confirmed.map_err(|error| ArchiveError::new(format!("{group}: {error}")))?;
     }
-    let read = spawn_blocking(move || {
-        let mut reply = BytesMut::new();
-        replicas.iter().for_each(|replica| state_of(replica).encode(&mut reply));
-        reply.freeze()
-    });
-    Ok(read.await?)
+    let read = move || replicas.iter().map(|it| (it.group, state_of(it))).collect();
+    Ok(spawn_blocking(read).await?)
+}
+
+fn encode(groups: &[GroupId], states: &States) -> Bytes {
+    let mut reply = BytesMut::new();
+    groups.iter().for_each(|group| states[group].encode(&mut reply));
+    reply.freeze()
 }
 
 fn state_of(replica: &Replica) -> GroupState {

@@ -12,6 +12,7 @@ use shard_core::CONTROLLER;
 use stdx::{ByteSize, GroupId, LogIndex};
 use wal::LogReader;
 
+use crate::archive::idle::Activity;
 use crate::archive::on_demand::OnDemand;
 use crate::archive::request::{Cut, Progress};
 use crate::archive::upload::Uploads;
@@ -30,6 +31,7 @@ pub(crate) struct ArchiveState {
     cuts: Mutex<VecDeque<(Cut, u64)>>,
     /// What each part of this node's archiver has reported.
     pub(super) problems: Mutex<BTreeMap<&'static str, String>>,
+    pub(super) activity: Activity,
     pub(super) uploads: Uploads,
     pub(super) on_demand: Mutex<OnDemand>,
 }

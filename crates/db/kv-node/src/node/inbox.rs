@@ -8,11 +8,14 @@ use core::mem;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use group_core::{ApplyTask, GATHERED_BYTES_MAX};
 use parking_lot::{Mutex, MutexGuard};
-use raft::{ChunkRead, Durable, Fetched, MembershipChange, SnapshotFailure, SnapshotId};
-use stdx::{GroupId, LogIndex, NodeId};
+use raft::{
+    ChunkRead, Durable, Fetched, Membership, MembershipChange, SnapshotFailure, SnapshotId,
+};
+use stdx::{GroupId, LogIndex, NodeId, Term};
 use tokio::sync::oneshot;
 use wal::Spares;
 
@@ -54,6 +57,28 @@ pub(crate) enum Admin {
     Transfer { to: Option<NodeId>, answer: oneshot::Sender<Result<NodeId, AdminError>> },
     /// Pauses proposals, or with zero resumes them; answered at once with the log's last index.
     Pause { duration: Duration, answer: oneshot::Sender<LogIndex> },
+    /// Answered at once with the replica's current position. A quiesced group stays quiesced.
+    Position { answer: oneshot::Sender<RaftPosition> },
+}
+
+/// A replica's term and log, which the published state shows only with a delay.
+#[derive(Debug)]
+pub(crate) struct RaftPosition {
+    pub(crate) term: Term,
+    pub(crate) is_leader: bool,
+    pub(crate) last_index: LogIndex,
+    pub(crate) membership: Arc<Membership>,
+}
+
+impl RaftPosition {
+    pub(crate) fn of(raft: &raft::Raft) -> Self {
+        Self {
+            term: raft.term(),
+            is_leader: raft.role() == raft::RoleKind::Leader,
+            last_index: raft.last_index(),
+            membership: Arc::clone(raft.membership()),
+        }
+    }
 }
 
 /// All other messages. Each kind is bounded by the worker's own requests, or by operators.

@@ -52,7 +52,7 @@ use crate::node::disk_watch::Hang;
 use crate::node::fetcher;
 use crate::node::group::{self, Group};
 use crate::node::groups::Groups;
-use crate::node::inbox::{Admin, Control, Drained, Inbox, ReadScope};
+use crate::node::inbox::{Admin, Control, Drained, Inbox, RaftPosition, ReadScope};
 use crate::node::log_writer::{Job, LogQueue};
 use crate::node::offload::Offload;
 use crate::node::publish::Snapshot;
@@ -417,6 +417,7 @@ impl Worker {
                 // A caller that resumes does not wait.
                 let _is_received = answer.send(group.raft.last_index());
             }
+            Admin::Position { answer } => drop(answer.send(RaftPosition::of(&group.raft))),
         }
     }
 

@@ -1,0 +1,144 @@
+//! Linearizable reads of idle groups that do not wake them.
+//!
+//! A read barrier for every cut would keep all groups from quiescing. This is ReadIndex outside the
+//! Raft core instead. A leader that has applied its whole log has every write that was acknowledged
+//! until then, unless a later term had a leader. That is ruled out if a majority is still in its
+//! term afterwards. One request to each peer covers all groups.
+
+use core::mem::take;
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use parking_lot::Mutex;
+use stdx::{GroupId, LogIndex, NodeId, Term};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use crate::archive::request::{ArchiveError, Request, take_all};
+use crate::features::level::Feature;
+use crate::ids::HOME_GROUP;
+use crate::node::handle::ReplicaHandle;
+use crate::node::inbox::{Admin, Control, RaftPosition};
+use crate::transport::frame::{Kind, take_u64};
+use crate::transport::session::PeerSession;
+
+/// A group is idle once it has applied nothing for this long. A barrier is cheaper for a busy one.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
+
+pub(super) type RaftPositions = BTreeMap<GroupId, RaftPosition>;
+
+/// Each group's last applied entry, and when an archiver's request first saw it.
+#[derive(Debug, Default)]
+pub(super) struct Activity(Mutex<BTreeMap<GroupId, (LogIndex, Instant)>>);
+
+impl Activity {
+    /// The positions of those of these groups that are idle, and that this node leads.
+    pub(super) async fn idle_leaders(
+        &self,
+        home: &ReplicaHandle,
+        groups: &[GroupId],
+    ) -> RaftPositions {
+        let is_supported = home.node().features.has_enabled(Feature::Level12);
+        // The home group never quiesces.
+        let groups = groups.iter().copied().filter(|it| is_supported && *it != HOME_GROUP);
+        let idle = Vec::from_iter(groups.filter(|group| self.is_idle(home, *group)));
+        let mut found = positions(home, &idle).await;
+        found.retain(|_, it| it.is_leader && !it.membership.is_joint());
+        found
+    }
+
+    fn is_idle(&self, home: &ReplicaHandle, group: GroupId) -> bool {
+        let Some(replica) = home.node().replicas.get(group) else { return false };
+        let (latest, mut known) = ((replica.published.applied(), Instant::now()), self.0.lock());
+        let seen = known.entry(group).or_insert(latest);
+        if seen.0 != latest.0 {
+            *seen = latest;
+        }
+        seen.1.elapsed() >= IDLE_AFTER
+    }
+}
+
+/// The sessions in which a leader asks its followers for their terms.
+#[derive(Debug, Default)]
+pub(super) struct Followers(BTreeMap<NodeId, PeerSession>);
+
+impl Followers {
+    /// The groups in which a majority is still in the term that this node led.
+    pub(super) async fn confirm(
+        &mut self,
+        home: &ReplicaHandle,
+        led: &RaftPositions,
+    ) -> BTreeSet<GroupId> {
+        let (own, live) = (home.node().identity.node, home.transport.live_nodes());
+        let mut shares = BTreeMap::<NodeId, Vec<GroupId>>::new();
+        for (group, position) in led {
+            let voters = position.membership.voters.iter();
+            for node in voters.filter(|it| **it != own && live.contains(it)) {
+                shares.entry(*node).or_default().push(*group);
+            }
+        }
+        // The rest of the request's time is for barriers.
+        let limit = home.node().config.leader_wait / 4;
+        let (mut sessions, mut asked) = (take(&mut self.0), JoinSet::new());
+        for (node, groups) in shares {
+            let asking = ask(home.clone(), node, sessions.remove(&node), groups);
+            asked.spawn(async move { (node, timeout(limit, asking).await) });
+        }
+        let mut terms = BTreeMap::new();
+        for (node, answer) in asked.join_all().await {
+            match answer.map_err(ArchiveError::from).flatten() {
+                Ok((session, found)) => {
+                    self.0.insert(node, session);
+                    terms.extend(found.into_iter().map(|(group, term)| ((group, node), term)));
+                }
+                Err(error) => tracing::debug!("cannot ask {node} for its terms: {error}"),
+            }
+        }
+        let is_confirmed = |group: GroupId, position: &RaftPosition| {
+            let agrees = |node| node == own || terms.get(&(group, node)) == Some(&position.term);
+            let voters = &position.membership.voters;
+            voters.iter().filter(|node| agrees(**node)).count() > voters.len() / 2
+        };
+        led.iter().filter(|(group, it)| is_confirmed(**group, it)).map(|it| *it.0).collect()
+    }
+}
+
+/// The reply to [`Request::Terms`].
+pub(super) async fn terms(home: &ReplicaHandle, groups: &[GroupId]) -> Bytes {
+    let (found, mut reply) = (positions(home, groups).await, BytesMut::new());
+    groups
+        .iter()
+        .for_each(|group| reply.put_u64_le(found.get(group).map_or(0, |it| it.term.get())));
+    reply.freeze()
+}
+
+async fn ask(
+    home: ReplicaHandle,
+    node: NodeId,
+    session: Option<PeerSession>,
+    groups: Vec<GroupId>,
+) -> Result<(PeerSession, Vec<(GroupId, Term)>), ArchiveError> {
+    let mut session = match session {
+        Some(session) => session,
+        None => PeerSession::open(&home.transport, node, Kind::Archive, |_| ()).await?,
+    };
+    let mut reply = session.ask(&Request::Terms(groups.clone()).encode()).await?;
+    let terms: Vec<u64> = take_all(&mut reply, take_u64)?;
+    Ok((session, groups.into_iter().zip(terms.into_iter().map(Term::new)).collect()))
+}
+
+/// Omits the groups that this node has no replica of.
+async fn positions(home: &ReplicaHandle, groups: &[GroupId]) -> RaftPositions {
+    let answers = Vec::from_iter(groups.iter().map(|group| {
+        let (answer, answered) = oneshot::channel();
+        home.node().inbox.control(Control::Admin(*group, Admin::Position { answer }));
+        (*group, answered)
+    }));
+    let mut found = RaftPositions::new();
+    for (group, answered) in answers {
+        found.extend(answered.await.ok().map(|position| (group, position)));
+    }
+    found
+}
