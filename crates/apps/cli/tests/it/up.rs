@@ -218,7 +218,7 @@ fn nodes_beyond_the_founders_join_and_get_groups() {
         let rows = Vec::from_iter(rows.filter(|it| matches!(it.get(3), Some(&("2730" | "2731")))));
         let hosts = Vec::from_iter(rows.iter().flat_map(|it| it[1].split(',')));
         assert_eq!((rows.len(), hosts.len()), (6, 18), "{shards}");
-        assert_eq!(BTreeSet::from_iter(hosts).len(), NODES.into(), "{shards}");
+        assert_eq!(BTreeSet::from_iter(hosts).len(), usize::from(NODES), "{shards}");
         process.signal(Signal::INT);
         assert_eq!(process.wait(), Some(0));
         reply
