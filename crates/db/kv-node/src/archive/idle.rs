@@ -1,20 +1,18 @@
 //! Linearizable reads of idle groups that do not wake them.
 //!
-//! A read barrier for every cut would keep all groups from quiescing. This is ReadIndex outside the
-//! Raft core instead. A leader that has applied its whole log has every write that was acknowledged
-//! until then, unless a later term had a leader. That is ruled out if a majority is still in its
-//! term afterwards. One request to each peer covers all groups.
+//! A read barrier for every cut would keep all groups from quiescing. This is `ReadIndex` outside
+//! the Raft core instead. A leader that has applied its whole log has every write that was
+//! acknowledged until then, unless a later term had a leader. That is ruled out if a majority is
+//! still in its term afterwards. One request to each peer covers all groups.
 
 use core::mem::take;
-use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use parking_lot::Mutex;
-use stdx::{GroupId, LogIndex, NodeId, Term};
+use stdx::{GroupId, NodeId, Term};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::archive::request::{ArchiveError, Request, take_all};
 use crate::features::level::Feature;
@@ -24,40 +22,21 @@ use crate::node::inbox::{Admin, Control, RaftPosition};
 use crate::transport::frame::{Kind, take_u64};
 use crate::transport::session::PeerSession;
 
-/// A group is idle once it has applied nothing for this long. A barrier is cheaper for a busy one.
-const IDLE_AFTER: Duration = Duration::from_secs(1);
-
 pub(super) type RaftPositions = BTreeMap<GroupId, RaftPosition>;
 
-/// Each group's last applied entry, and when an archiver's request first saw it.
-#[derive(Debug, Default)]
-pub(super) struct Activity(Mutex<BTreeMap<GroupId, (LogIndex, Instant)>>);
-
-impl Activity {
-    /// The positions of those of these groups that are idle, and that this node leads.
-    pub(super) async fn idle_leaders(
-        &self,
-        home: &ReplicaHandle,
-        groups: &[GroupId],
-    ) -> RaftPositions {
-        let is_supported = home.node().features.has_enabled(Feature::Level12);
+/// The positions of those of these groups that are idle, and that this node leads.
+pub(super) async fn leaders(home: &ReplicaHandle, groups: &[GroupId]) -> RaftPositions {
+    let node = home.node();
+    let is_idle = |group: &GroupId| {
         // The home group never quiesces.
-        let groups = groups.iter().copied().filter(|it| is_supported && *it != HOME_GROUP);
-        let idle = Vec::from_iter(groups.filter(|group| self.is_idle(home, *group)));
-        let mut found = positions(home, &idle).await;
-        found.retain(|_, it| it.is_leader && !it.membership.is_joint());
-        found
-    }
-
-    fn is_idle(&self, home: &ReplicaHandle, group: GroupId) -> bool {
-        let Some(replica) = home.node().replicas.get(group) else { return false };
-        let (latest, mut known) = ((replica.published.applied(), Instant::now()), self.0.lock());
-        let seen = known.entry(group).or_insert(latest);
-        if seen.0 != latest.0 {
-            *seen = latest;
-        }
-        seen.1.elapsed() >= IDLE_AFTER
-    }
+        let replica = node.replicas.get(*group).filter(|_| *group != HOME_GROUP);
+        replica.is_some_and(|it| node.archive.is_idle(*group, it.published.applied()))
+    };
+    let is_supported = node.features.has_enabled(Feature::Level12);
+    let idle = Vec::from_iter(groups.iter().copied().filter(|it| is_supported && is_idle(it)));
+    let mut found = positions(home, &idle).await;
+    found.retain(|_, it| it.is_leader && !it.membership.is_joint());
+    found
 }
 
 /// The sessions in which a leader asks its followers for their terms.

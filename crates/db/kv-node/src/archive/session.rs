@@ -205,7 +205,7 @@ async fn read(
     home: &ReplicaHandle,
     groups: &[GroupId],
 ) -> Result<(States, RaftPositions), ArchiveError> {
-    let idle = home.node().archive.activity.idle_leaders(home, groups).await;
+    let idle = idle::leaders(home, groups).await;
     Ok((states(home, groups, &idle).await?, idle))
 }
 

@@ -12,7 +12,6 @@ use shard_core::CONTROLLER;
 use stdx::{ByteSize, GroupId, LogIndex};
 use wal::LogReader;
 
-use crate::archive::idle::Activity;
 use crate::archive::on_demand::OnDemand;
 use crate::archive::request::{Cut, Progress};
 use crate::archive::upload::Uploads;
@@ -20,6 +19,9 @@ use crate::archive::upload::Uploads;
 /// The most cuts that wait for the store, 4.5 hours by default, and the most positions in them.
 const CUTS_MAX: usize = 8_192;
 const POSITIONS_MAX: usize = 1 << 18;
+
+/// A group is idle once it has applied nothing for this long.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct ArchiveState {
@@ -31,7 +33,8 @@ pub(crate) struct ArchiveState {
     cuts: Mutex<VecDeque<(Cut, u64)>>,
     /// What each part of this node's archiver has reported.
     pub(super) problems: Mutex<BTreeMap<&'static str, String>>,
-    pub(super) activity: Activity,
+    /// Each group's last applied entry, and when an archiver's request first saw it.
+    activity: Mutex<BTreeMap<GroupId, (LogIndex, Instant)>>,
     pub(super) uploads: Uploads,
     pub(super) on_demand: Mutex<OnDemand>,
 }
@@ -63,6 +66,16 @@ impl ArchiveState {
 
     pub(super) fn is_enabled(&self) -> bool {
         self.known.lock().is_some()
+    }
+
+    /// Notes a group's last applied entry, and returns whether the group is idle.
+    pub(super) fn is_idle(&self, group: GroupId, applied: LogIndex) -> bool {
+        let (latest, mut activity) = ((applied, Instant::now()), self.activity.lock());
+        let seen = activity.entry(group).or_insert(latest);
+        if seen.0 != applied {
+            *seen = latest;
+        }
+        seen.1.elapsed() >= IDLE_AFTER
     }
 
     pub(super) fn advance(&self, progress: Progress, applied_bytes: u64) {
