@@ -121,10 +121,7 @@ impl Chain {
         let cut = if let Some(cut) = queued.filter(continues) {
             cut
         } else {
-            let is_new = |group: &GroupId| self.tip.is_some() && !starts.contains_key(group);
-            let new = Vec::from_iter(groups.iter().copied().filter(is_new));
-            starts.extend(manifest.add_groups(&new)?);
-            source.cut(groups).map_err(Error::msg)?
+            self.new_cut(groups, &mut manifest, &mut starts)?
         };
         ensure!(has_reached(&cut, &starts), ROLLED_BACK);
         if let Some(full) = self.next_base.take_if(|it| has_reached(&cut, &it.indexes)) {
@@ -139,6 +136,27 @@ impl Chain {
         self.files.source.discard_cuts(handled_ms.max(cut.date_ms));
         self.store_flushes()?;
         Ok(true)
+    }
+
+    /// Takes the snapshots of the groups that the tip lacks, and then a cut.
+    fn new_cut(
+        &self,
+        mut groups: Vec<GroupId>,
+        manifest: &mut Manifest,
+        starts: &mut BTreeMap<GroupId, LogIndex>,
+    ) -> Result<Cut> {
+        let source = &self.files.source;
+        loop {
+            let is_new = |group: &GroupId| self.tip.is_some() && !starts.contains_key(group);
+            let new = Vec::from_iter(groups.iter().copied().filter(is_new));
+            if new.is_empty() {
+                return source.cut(groups).map_err(Error::msg);
+            }
+            starts.extend(manifest.add_groups(&new)?);
+            // A migration may have reached more groups meanwhile. A cut without them would fail,
+            // and the next attempt would have even more snapshots to take.
+            groups = source.groups().map_err(Error::msg)?;
+        }
     }
 
     /// Tells the nodes, and the clients that wait for a full backup, of a stored point.
