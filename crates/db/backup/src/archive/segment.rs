@@ -25,8 +25,8 @@ pub struct Segment {
 pub struct Segments {
     /// The file's own segments. Their items precede those of the file, in this order.
     pub own: Vec<Segment>,
-    /// The number of segments of the file's restore point and all its ancestors. With it, a listing
-    /// shows whether any is missing.
+    /// The [sum](Segment::add_to) of the segments of the file's restore point and all its ancestors.
+    /// With it, a listing shows whether any is missing.
     pub total: u64,
 }
 
@@ -38,6 +38,12 @@ impl Segment {
     #[must_use]
     pub fn hour_of(time_ms: u64) -> String {
         format!("{:013}", time_ms - time_ms % HOUR_MS)
+    }
+
+    /// Adds this segment to a checksum of a set of segments, in any order.
+    #[must_use]
+    pub const fn add_to(&self, sum: u64) -> u64 {
+        sum.wrapping_add((self.id.nonce | 1).wrapping_mul(self.id.nonce.wrapping_add(self.number)))
     }
 
     /// Parses the name of a file in the folder of an hour.

@@ -272,7 +272,8 @@ fn a_missing_segment_is_named_and_leads_to_a_full_backup() {
 
 #[test]
 fn retention_deletes_segments_and_the_leftovers_of_failed_uploads() {
-    let cluster = one_group_on_each_node("--archive archive --archive-retention 500ms", Vec::new());
+    let flags = "--archive archive --archive-retention 500ms";
+    let mut cluster = one_group_on_each_node(flags, Vec::new());
     let root = cluster.dir.path().join("archive");
     set_keys(&cluster);
     full_backup(&cluster);
@@ -289,10 +290,14 @@ fn retention_deletes_segments_and_the_leftovers_of_failed_uploads() {
     }
     let mut restore = String::new();
     eventually("a deletion", || {
+        // The oldest point that is kept then has segments too.
+        set_keys(&cluster);
         restore = full_backup(&cluster);
         old.iter().all(|it| !it.exists())
     });
     restores(&cluster, &restore, &KEYS);
+    cluster.nodes.fill_with(|| None);
+    cluster.run("backup list archive --verify").unwrap();
 }
 
 #[test]

@@ -36,6 +36,8 @@ const DISCONTINUITIES_MAX: u32 = 5;
 /// Failures are logged once they have outlasted an election, and then once per period.
 const WARNING_DELAY: Duration = Duration::from_secs(3);
 const WARNING_PERIOD: Duration = Duration::from_secs(60);
+/// A requested backup outlasts failures for this long, which covers the loss of a frozen leader.
+const BACKUP_PATIENCE: Duration = Duration::from_secs(8);
 
 /// Starts the archiver, if the node has an archive. It ends with the process.
 pub(crate) fn start(handle: &Handle, settings: ArchiveSettings) -> Result<Option<ArchiveSource>> {
@@ -62,6 +64,8 @@ struct Archiver {
 struct Failures {
     /// The failure that has lasted long enough for a warning.
     problem: Option<String>,
+    /// The start of the first failed attempt at a point.
+    began: Option<Instant>,
     count: u32,
     discontinuities: u32,
     warning_due: Option<Instant>,
@@ -123,7 +127,9 @@ impl Archiver {
                 Ok(false) => thread::park_timeout(POLL_INTERVAL),
                 Err(error) => {
                     failures.record(&error, now, self.archive.root.location());
-                    failures.problem.iter().for_each(|it| self.source.fail_backups(it));
+                    if failures.began.get_or_insert(now).elapsed() >= BACKUP_PATIENCE {
+                        failures.problem.iter().for_each(|it| self.source.fail_backups(it));
+                    }
                     due = Instant::now() + failures.backoff(self.settings.archive_interval);
                 }
             }

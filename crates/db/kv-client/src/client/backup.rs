@@ -17,6 +17,8 @@ use tonic::{Request, Status, Streaming};
 use super::channels::Target;
 use super::{Client, Failed, MESSAGE_BYTES_MAX, Outcome, Repeat};
 
+/// How often a full backup is requested, if the nodes that wait for it fail.
+const ARCHIVE_ATTEMPTS_MAX: usize = 3;
 /// The timeout for the first chunk, before which a node writes a checkpoint.
 const FIRST_PIECE_MAX: Duration = Duration::from_secs(300);
 /// The timeout for each later chunk, which the node only has to read.
@@ -61,9 +63,20 @@ impl Client {
         let call = |channel, request| async move {
             ArchiveClient::new(channel).take_full_backup(request).await
         };
-        let begun = self.attempt_write(TakeFullBackupRequest {}, Repeat::Always, call).await;
-        let response = begun.committed()?.message().await.map_err(|it| Failed::new(&it))?;
-        response.ok_or_else(|| Failed::new(&Status::unavailable("the node sent nothing")))
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let begun = self.attempt_write(TakeFullBackupRequest {}, Repeat::Always, call).await;
+            let failed = match begun.committed()?.message().await {
+                Ok(Some(response)) => return Ok(response),
+                Ok(None) => Failed::new(&Status::unavailable("the node sent nothing")),
+                Err(status) => Failed::new(&status),
+            };
+            // A failure without a reason is that of the node or the connection.
+            if !failed.reason.is_empty() || attempts == ARCHIVE_ATTEMPTS_MAX {
+                return Err(failed);
+            }
+        }
     }
 
     /// All nodes in order of preference: followers, the most up to date first, then the leader,

@@ -18,6 +18,8 @@ pub(super) struct OnDemand {
 impl OnDemand {
     /// Asks for a full backup that begins after a date, or after `now_ms` if that is earlier.
     pub(super) fn ask(&mut self, asked_ms: u64, now_ms: u64) -> BackupProgress {
+        // After the clock was set back, an old backup would seem to follow a new request.
+        self.done.take_if(|(began_ms, _)| now_ms < *began_ms && *began_ms <= asked_ms);
         let asked_ms = asked_ms.min(now_ms);
         self.asked_ms = self.asked_ms.max(asked_ms);
         self.progress(asked_ms)

@@ -1,9 +1,10 @@
 //! Runs an upload that an archiver has asked this node for.
 //!
 //! The archiver polls for the result, so a node that hangs is noticed at once, however long an
-//! upload takes. An upload is abandoned when its session ends.
+//! upload takes. An upload is abandoned when its session ends, or when it makes no progress.
 
 use core::fmt;
+use core::sync::atomic::{AtomicBool, Ordering};
 use core::time::Duration;
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread;
@@ -20,9 +21,15 @@ const UPLOADS_MAX: usize = 8;
 /// How long a request waits for the result.
 const POLL_TIME: Duration = Duration::from_millis(500);
 
+/// An upload of logs fails after this long without progress, because all later points wait for it.
+const LOG_STALL_MAX: Duration = Duration::from_secs(20);
+/// The same for snapshots, whose checkpoint and final sync take longer.
+const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(300);
+
 /// Writes segments to the archive that this node's operator has configured. Internal.
 pub trait Uploader: fmt::Debug + Send + Sync {
-    /// Blocks until the segment is durable. It gives up once `is_wanted` returns false.
+    /// Blocks until the segment is durable. It calls `is_wanted` whenever it makes progress, and
+    /// gives up once that returns false.
     ///
     /// # Errors
     ///
@@ -49,26 +56,67 @@ impl Uploads {
         let uploader = uploader.ok_or_else(|| ArchiveError::new("it runs without --archive"))?;
         let permit = Arc::clone(&self.permits).try_acquire_owned();
         let permit = permit.map_err(|_| ArchiveError::new("its earlier uploads still run"))?;
-        let (sender, result) = oneshot::channel();
+        let is_log = upload.tasks.iter().all(|it| it.to.is_some());
+        let stall_max = if is_log { LOG_STALL_MAX } else { SNAPSHOT_STALL_MAX };
+        let ((sender, result), has_progressed) = (oneshot::channel(), Arc::<AtomicBool>::default());
+        let progress = Arc::clone(&has_progressed);
         // At a shutdown, the runtime would wait for a blocking task whose store hangs.
         thread::Builder::new().name("archive-upload".to_owned()).spawn(move || {
-            let uploaded = uploader.upload(&upload, &|| !sender.is_closed());
+            let uploaded = uploader.upload(&upload, &|| {
+                progress.store(true, Ordering::Relaxed);
+                !sender.is_closed()
+            });
             drop(permit);
             // The archiver may have given up.
             drop(sender.send(uploaded));
         })?;
-        Ok(RunningUpload(result))
+        Ok(RunningUpload { result, has_progressed, stalled: Duration::ZERO, stall_max })
     }
 }
 
 /// Dropping it abandons the upload.
 #[derive(Debug)]
-pub(super) struct RunningUpload(oneshot::Receiver<Result<Uploaded, String>>);
+pub(super) struct RunningUpload {
+    result: oneshot::Receiver<Result<Uploaded, String>>,
+    /// Since the last poll.
+    has_progressed: Arc<AtomicBool>,
+    stalled: Duration,
+    stall_max: Duration,
+}
 
 impl RunningUpload {
     /// Waits briefly for the result. It must not be called again once that has arrived.
     pub(super) async fn poll(&mut self) -> Result<Option<Uploaded>, ArchiveError> {
-        let Ok(result) = timeout(POLL_TIME, &mut self.0).await else { return Ok(None) };
-        result?.map(Some).map_err(ArchiveError::new)
+        if let Ok(result) = timeout(POLL_TIME, &mut self.result).await {
+            return result?.map(Some).map_err(ArchiveError::new);
+        }
+        let has_progressed = self.has_progressed.swap(false, Ordering::Relaxed);
+        self.stalled = if has_progressed { Duration::ZERO } else { self.stalled + POLL_TIME };
+        match self.stalled < self.stall_max {
+            true => Ok(None),
+            false => Err(ArchiveError::new("its write to the archive hangs")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_upload_fails_only_once_it_makes_no_progress() {
+        let ((_sender, result), progress) = (oneshot::channel(), Arc::<AtomicBool>::default());
+        let (has_progressed, stall_max) = (Arc::clone(&progress), LOG_STALL_MAX);
+        let mut upload =
+            RunningUpload { result, has_progressed, stalled: Duration::ZERO, stall_max };
+        for _ in 0..100 {
+            progress.store(true, Ordering::Relaxed);
+            assert!(matches!(upload.poll().await, Ok(None)));
+        }
+        let began = tokio::time::Instant::now();
+        while matches!(upload.poll().await, Ok(None)) {
+            assert!(began.elapsed() < LOG_STALL_MAX);
+        }
+        assert_eq!(began.elapsed(), LOG_STALL_MAX);
     }
 }

@@ -1,7 +1,8 @@
 //! Runs [`Evictor`] on a node.
 
-use core::sync::atomic::Ordering;
+use core::sync::atomic::{AtomicBool, Ordering};
 use core::time::Duration;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_core::eviction::{ExpiringKeys, ExpiryCursor, Limit, Pressure, Usage};
@@ -40,11 +41,17 @@ pub(crate) async fn run(home: ReplicaHandle) {
 /// Returns when the settings have changed.
 async fn evict(home: &ReplicaHandle, limit: Limit) {
     let (hub, state) = (&home.node().push, &home.node().push.eviction);
-    let host = Host { home: home.clone(), database: Database::from(home) };
+    let is_complete = Arc::<AtomicBool>::default();
+    let host = Host {
+        home: home.clone(),
+        database: Database::from(home),
+        is_complete: Arc::clone(&is_complete),
+    };
     let mut evictor = Evictor::new(host, limit, stdx::random_id());
     // Each measurement asks all nodes, so a large cluster whose data fits stops until it changes.
     let may_quiesce = || {
         hub.is_large()
+            && is_complete.load(Ordering::Relaxed)
             && home.replica.published.is_leading()
             && state.limit() == limit
             && state.pressure() == Pressure::Admit
@@ -94,6 +101,8 @@ async fn report_changes(home: &ReplicaHandle) {
 struct Host {
     home: ReplicaHandle,
     database: Database,
+    /// Every live node took part in the last measurement.
+    is_complete: Arc<AtomicBool>,
 }
 
 impl Host {
@@ -129,6 +138,8 @@ impl EvictionHost for Host {
         let request = Request::Sizes(step);
         let (responses, own) =
             tokio::join!(self.ask_peers(&request), sizes::report(self.home.node(), step));
+        let is_complete = responses.len() + 1 >= self.home.transport.live_nodes().len();
+        self.is_complete.store(is_complete, Ordering::Relaxed);
         let reports = responses.iter().map(|it| &it.counts).chain([&own]);
         reports.flat_map(|it| sizes::parse(it, step)).collect()
     }

@@ -21,17 +21,17 @@
 //! follow       watch request | hello                             instead of a hello;
 //!                                                                see shards/follow/remote.rs
 //! push         hello, then requests                              instead of a hello; see push/bus.rs
-//! control      hello, then requests                              instead of a hello; see
-//! push/bus.rs probe        hello                                             instead of a hello;
-//! see probe.rs relay        target u64 | hello                                instead of a hello;
-//! see relay.rs verify       group u64 | id u64 | hello                        instead of a hello;
-//! see verify/remote.rs claim        hello                                             instead of a
-//! hello; see streamed.rs archive      hello                                             instead of
-//! a hello; see archive/session.rs clocks       nothing, or 1 u8 | wall clock in ms u64 | cluster
-//! time known u8              | cluster time in ms u64 | is leader u8 levels       nothing, or 3 u8
-//! | length u32 | supported u32 | enabled u32 | pledged u32 | founding u8 proofs       nothing, or
-//! 2 u8 | cache of verified passwords, see passwords::Proofs report       nothing, or 4 u8 | length
-//! u32 | see node/reports.rs
+//! control      hello, then requests                              as push
+//! probe        hello                                             instead of a hello; see probe.rs
+//! relay        target u64 | hello                                instead of a hello; see relay.rs
+//! verify       group u64 | id u64 | hello                        instead of a hello; see verify/remote.rs
+//! claim        hello                                             instead of a hello; see streamed.rs
+//! archive      hello                                             instead of a hello; see archive/session.rs
+//! clocks       nothing, or 1 u8 | wall clock in ms u64 | cluster time known u8
+//!              | cluster time in ms u64 | is leader u8
+//! levels       nothing, or 3 u8 | length u32 | supported u32 | enabled u32 | pledged u32 | founding u8
+//! proofs       nothing, or 2 u8 | cache of verified passwords, see passwords::Proofs
+//! report       nothing, or 4 u8 | length u32 | see node/reports.rs
 //! ```
 //!
 //! A node with data sends its cluster's unique id after its levels: see standing.rs.

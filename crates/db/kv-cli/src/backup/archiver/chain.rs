@@ -200,7 +200,7 @@ impl Chain {
         let id = PointId { time_ms: cut.date_ms, nonce };
         let mut point = Point { id, parent: None, base: self.base, coverage: Coverage::Gap };
         let Some(tip) = &self.tip else {
-            return Ok(Some(Tip { point, positions, segment_count: 0 }));
+            return Ok(Some(Tip { point, positions, segment_sum: 0 }));
         };
         if !self.is_checked {
             self.files.check_history(tip, &positions)?;
@@ -219,7 +219,7 @@ impl Chain {
         } else if is_idle || age <= self.gap_min() {
             point.coverage = Coverage::Step;
         }
-        Ok(Some(Tip { point, positions, segment_count: tip.segment_count }))
+        Ok(Some(Tip { point, positions, segment_sum: tip.segment_sum }))
     }
 
     /// Starts a deletion or a full backup if one is due. Points continue meanwhile.

@@ -42,8 +42,8 @@ impl std::error::Error for Discontinuity {}
 pub(super) struct Tip {
     pub(super) point: Point,
     pub(super) positions: Positions,
-    /// The number of segments of the point and its ancestors.
-    pub(super) segment_count: u64,
+    /// The checksum of the segments of the point and its ancestors.
+    pub(super) segment_sum: u64,
 }
 
 /// A complete full backup.
@@ -111,7 +111,7 @@ impl Files {
         let Some(mut file) = self.folder.open(&point.to_string())? else { return Ok(None) };
         let unreadable = Discontinuity("the last restore point is unreadable");
         let file = FileReader::open(&mut file).map_err(|it| Error::new(it).context(unreadable))?;
-        Ok(Some(Tip { point, positions: file.positions, segment_count: file.segments.total }))
+        Ok(Some(Tip { point, positions: file.positions, segment_sum: file.segments.total }))
     }
 
     /// Detects a cluster that was started from copies of its directories: it has written other
@@ -210,28 +210,33 @@ impl Files {
         if is_intact && let Some(first) = catalog.first_needed(horizon_ms) {
             self.folder
                 .remove(&names, |name| PointId::of_file(name).is_some_and(|id| id < first))?;
-            self.prune_segments(&hours, first.time_ms)?;
+            // A point's segments have the time of its parent.
+            let parent = catalog.ancestry(first).next().and_then(|it| it.parent);
+            self.prune_segments(&hours, parent.unwrap_or(first).time_ms)?;
         }
         Ok(is_intact)
     }
 
-    /// Whether the segments of a point's full backup and of the points since then exist.
+    /// Whether the segments of a point's full backup and of the points since then exist. The late
+    /// write of a failed upload also makes this false, which costs one full backup.
     fn has_all_segments(&self, tip: &Tip, catalog: &Catalog, hours: &[String]) -> Result<bool> {
         let Some(base) = tip.point.base else { return Ok(false) };
         let Some(mut full) = self.folder.open(&base.full_name())? else { return Ok(false) };
         let Ok(full) = FileReader::open(&mut full).map(|it| it.segments) else { return Ok(false) };
         let points = catalog.ancestry(tip.point.id).take_while(|it| it.id > base);
         let nonces = BTreeSet::from_iter(points.map(|it| it.id.nonce));
-        let (mut missing, mut count) = (BTreeSet::from_iter(full.own), full.total);
+        let (mut missing, mut sum) = (BTreeSet::from_iter(full.own), full.total);
         let first_hour = Segment::hour_of(base.time_ms);
         for hour in hours.iter().filter(|it| **it >= first_hour) {
             let names = self.folder.names_in(&format!("{}/{hour}", Segment::FOLDER))?;
             for segment in names.iter().filter_map(|name| Segment::parse(name)) {
                 missing.remove(&segment);
-                count += u64::from(nonces.contains(&segment.id.nonce));
+                if nonces.contains(&segment.id.nonce) {
+                    sum = segment.add_to(sum);
+                }
             }
         }
-        Ok(missing.is_empty() && count >= tip.segment_count)
+        Ok(missing.is_empty() && sum == tip.segment_sum)
     }
 
     /// Deletes the segments before a time, also unfinished ones and those that no file lists.

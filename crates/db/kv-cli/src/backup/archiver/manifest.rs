@@ -78,7 +78,7 @@ impl Manifest {
         Ok(self.indexes.clone())
     }
 
-    /// Stores a point with each group's entries after `starts`, and counts its segments in `tip`.
+    /// Stores a point with each group's entries after `starts`, and adds its segments to `tip`.
     /// Returns the bytes of those entries.
     pub(super) fn write_point(
         mut self,
@@ -93,7 +93,7 @@ impl Manifest {
         let (mut pulled, others): (Vec<_>, _) =
             tasks.partition(|it| self.snapshots.contains_key(&it.group));
         pulled.extend(self.delegate(others)?);
-        tip.segment_count += self.stored.len() as u64;
+        tip.segment_sum = self.stored.iter().fold(tip.segment_sum, |sum, it| it.add_to(sum));
         self.write(&tip.point.to_string(), tip, &tip.positions, &pulled)?;
         Ok(self.log_bytes)
     }
@@ -120,7 +120,7 @@ impl Manifest {
         // A deposed archiver may complete a point, which is brief, but no snapshot.
         let is_wanted = || files.source.is_leader();
         let mut sink = files.folder.create(name, pulled.iter().map(|it| it.data_bytes).sum())?;
-        let segments = Segments { own: self.stored.clone(), total: tip.segment_count };
+        let segments = Segments { own: self.stored.clone(), total: tip.segment_sum };
         let about = files.about_at(tip.point.id);
         let mut file = FileWriter::with_segments(&mut sink, &about, positions, &segments)?;
         for (group, snapshot) in &self.snapshots {

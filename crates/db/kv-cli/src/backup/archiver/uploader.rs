@@ -15,6 +15,8 @@ use crate::backup::folder::Sink;
 /// A log up to this size is returned to the archiver, which spares the store a request and a file.
 const INLINE_BYTES_MAX: usize = 16 << 10;
 
+const GIVEN_UP: &str = "the archiver has given up the upload";
+
 impl Uploader for Archive {
     fn upload(&self, upload: &Upload, is_wanted: &dyn Fn() -> bool) -> Result<Uploaded, String> {
         let uploaded = self.files().and_then(|files| write(&files, upload, is_wanted));
@@ -36,12 +38,12 @@ fn write(files: &Files, upload: &Upload, is_wanted: &dyn Fn() -> bool) -> Result
     // The archiver writes inline data last, but a snapshot must precede its group's log.
     let is_log = upload.tasks.iter().all(|it| it.to.is_some());
     let sink = if is_log { None } else { Some(create()?) };
-    let mut output = Output { inline: Vec::new(), sink, create: &create };
+    let mut output = Output { inline: Vec::new(), sink, create: &create, is_wanted };
     let mut file = FileWriter::new(&mut output, &files.about_at(id), &Positions::new())?;
     let uploaded = files.copy(&upload.tasks, &mut file, is_wanted)?;
     file.finish()?;
     if let Some(sink) = output.sink {
-        ensure!(is_wanted(), "the archiver has given up the upload");
+        ensure!(is_wanted(), GIVEN_UP);
         sink.finish()?;
     }
     Ok(Uploaded { inline: output.inline.into(), ..uploaded })
@@ -52,10 +54,14 @@ struct Output<'a> {
     inline: Vec<u8>,
     sink: Option<Sink>,
     create: &'a dyn Fn() -> Result<Sink>,
+    is_wanted: &'a dyn Fn() -> bool,
 }
 
 impl Write for Output<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if !(self.is_wanted)() {
+            return Err(io::Error::other(GIVEN_UP));
+        }
         if self.sink.is_none() && self.inline.len() + bytes.len() > INLINE_BYTES_MAX {
             let sink = self.sink.insert((self.create)().map_err(io::Error::other)?);
             sink.write_all(&take(&mut self.inline))?;
