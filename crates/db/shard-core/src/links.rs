@@ -132,6 +132,8 @@ impl Peer {
             }
         } else if self.direct.is_none_or(|direct| at > direct.last)
             && Streak::extend(&mut self.indirect, at) >= DETECTION
+            // A peer whose idle link was closed is silent only because it is no longer probed.
+            && self.indirect.is_some_and(|it| self.probed.since(it.first) >= LinkTable::PROBE_PERIOD)
         {
             self.relay = Some((witness, at));
         }

@@ -142,3 +142,18 @@ fn no_pause_of_a_node_and_no_refusal_counts_as_a_broken_link() {
         }
     }
 }
+
+#[test]
+fn a_peer_that_is_no_longer_probed_gets_no_relay() {
+    let ([closed, witness], mut table) = ([2, 3].map(NodeId::new), LinkTable::default());
+    for probe in 0..30 {
+        let now = Instant::EPOCH.after(LinkTable::PROBE_PERIOD * probe);
+        if probe < 10 {
+            table.probing(now, closed);
+            table.answered(now, closed, &[]);
+        }
+        table.probing(now, witness);
+        table.answered(now, witness, &[(closed, Duration::ZERO)]);
+        assert_eq!(table.relay(closed), None);
+    }
+}
