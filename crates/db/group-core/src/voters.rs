@@ -10,7 +10,7 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use raft::{Membership, MembershipChange, PeerProgress, ProgressState, Raft};
+use raft::{Membership, MembershipChange, PeerProgress, ProgressState, Raft, Zone};
 use stdx::{Instant, NodeId};
 
 /// The largest cluster in which every node votes, and is linked to every other.
@@ -35,6 +35,24 @@ pub fn is_large(members: &Membership) -> bool {
 #[must_use]
 pub fn has_enough_voters(members: &Membership) -> bool {
     is_large(members) && members.voters.len() >= voters_max(members)
+}
+
+/// A zone that a majority needs, although a standby in another zone could take one of its votes.
+/// That is so for a moment after a lost zone has returned.
+#[must_use]
+pub fn crowded_zone<'a>(members: &'a Membership, standbys: &BTreeSet<NodeId>) -> Option<&'a Zone> {
+    let zones = &members.zones;
+    let count = |voters: &BTreeSet<NodeId>, zone| {
+        voters.iter().filter(|it| zones.home(**it) == Some(zone)).count()
+    };
+    [&members.voters, &members.outgoing].into_iter().find_map(|voters| {
+        let mut homes = voters.iter().filter_map(|it| zones.home(*it));
+        homes.find(|zone| {
+            let held = count(voters, *zone);
+            let mut spare = standbys.iter().filter_map(|it| zones.home(*it));
+            2 * held >= voters.len() && spare.any(|other| count(voters, other) + 2 <= held)
+        })
+    })
 }
 
 fn voters_max(members: &Membership) -> usize {

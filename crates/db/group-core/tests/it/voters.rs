@@ -3,7 +3,7 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use group_core::voters::{Candidates, has_enough_voters, towards};
+use group_core::voters::{Candidates, crowded_zone, has_enough_voters, towards};
 use raft::{Membership, MembershipChange, PeerProgress, ProgressState, Session};
 use stdx::{Instant, LogIndex, NodeId, Prng};
 
@@ -103,6 +103,23 @@ fn commits_span_their_zones_without_any_two_voters() {
             assert!(zones.span(&voters - &failed) >= commit.into(), "{voters:?} {failed:?}");
         }
     }
+}
+
+#[test]
+fn a_zone_is_crowded_only_until_the_voters_have_settled() {
+    let mut prng = Prng::from_seed(2);
+    for _ in 0..300 {
+        let (zones, mut members) = (prng.range(1..6), cluster(prng.range(3..10), 20, 1));
+        for zone in members.zones.homes.values_mut() {
+            *zone = prng.below(zones).min(prng.below(zones)).to_string().parse().unwrap();
+        }
+        let settled = settle_healthy(members);
+        assert_eq!(crowded_zone(&settled, &settled.learners), None, "{settled:?}");
+    }
+    let voters = ids([1, 2, 3, 4, 5, 7]);
+    let members = Membership { learners: &ids(1..=20) - &voters, voters, ..cluster(5, 20, 3) };
+    assert_eq!(crowded_zone(&members, &members.learners), members.zones.home(LEADER));
+    assert_eq!(crowded_zone(&members, &ids([8, 10])), None);
 }
 
 #[test]

@@ -224,7 +224,8 @@ impl Monitor {
                 .or_else(|| self.missing_zones(&snapshot))
                 .or_else(|| self.link_trouble())
                 .or_else(|| divergence(&self.home))
-                .or_else(|| shared.node.archive.trouble().filter(|_| self.is_leading())),
+                .or_else(|| shared.node.archive.trouble().filter(|_| self.is_leading()))
+                .or_else(|| self.voter_trouble()),
             line: *shared.node.line.lock(),
             doors: shared.node.connections.doors(),
         }

@@ -4,7 +4,9 @@
 
 use std::collections::BTreeSet;
 
+use group_core::voters::crowded_zone;
 use kv_core::SLOT_COUNT;
+use shard_core::CONTROLLER;
 use stdx::{GroupId, NodeId};
 
 use crate::api::monitor::Monitor;
@@ -72,7 +74,7 @@ impl Monitor {
         let degraded = with_data(configuration).into_iter().filter_map(|id| {
             let slots = held.get(&id).into_iter().flatten();
             let slots = slots.map(|(first, last)| usize::from(last - first) + 1).sum();
-            // The home group's replicas are the cluster's voters, which only an operator changes.
+            // The home group's replicas are the cluster's voters, which have no placement.
             let group = configuration.groups.get(&id).filter(|_| id != HOME_GROUP);
             let placement = group.map(|group| {
                 let is_moving = !group.before.is_empty();
@@ -93,6 +95,21 @@ impl Monitor {
         });
         let text = links.collect::<Vec<_>>().join("; ");
         (!text.is_empty()).then(|| format!("{text}: check the network between them").into())
+    }
+
+    /// Says if the cluster would not survive the loss of one zone until its voters have moved.
+    pub(crate) fn voter_trouble(&self) -> Option<Box<str>> {
+        let standbys =
+            self.is_leading().then(|| self.home.standbys()).filter(|it| !it.is_empty())?;
+        [HOME_GROUP, CONTROLLER].into_iter().find_map(|group| {
+            let snapshot = self.home.node().replicas.get(group)?.published.snapshot();
+            let zone = crowded_zone(&snapshot.membership, &standbys)?;
+            let text = format!(
+                "a majority of the voters needs zone {zone}: do not stop it until standbys of other \
+                 zones vote"
+            );
+            Some(text.into())
+        })
     }
 
     /// `placement` is the group's nodes and replica count in the configuration. A local replica

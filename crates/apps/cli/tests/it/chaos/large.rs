@@ -150,12 +150,23 @@ impl Site {
         self.until_voters(ZONES - 1).await;
         let replaced = (all + began.elapsed()).as_secs();
         self.start(0..self.cluster.len());
-        self.until_voters(ZONES).await;
+        self.lose_another_zone((leader + 1) % ZONES, &groups).await;
         format!(
             "Every group accepted a write {one:.1?} after a standby was killed, {first:.1?} after \
              the leader of groups 0 and 1, and {all:.1?} after its whole zone. The zone's voters were \
              replaced after {replaced} s. "
         )
+    }
+
+    /// The next zone may be stopped as soon as `kontiki status` finds no problem.
+    async fn lose_another_zone(&mut self, zone: usize, groups: &[Group]) {
+        let (endpoints, limit) = (self.cluster.endpoints(), format!("{}s", self.limit.as_secs()));
+        let output =
+            block_in_place(|| run(&["status", "--endpoint", &endpoints, "--wait", &limit]));
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+        self.lose((zone..self.cluster.len()).step_by(ZONES).collect(), groups).await;
+        self.start(0..self.cluster.len());
+        self.until_voters(ZONES).await;
     }
 
     /// Recovers without the voters of two zones, which are a majority. Every group has a replica in
