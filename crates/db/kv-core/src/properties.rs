@@ -7,7 +7,7 @@ use crate::command::{Changes, Command};
 use crate::opcode::{Description, Effect, Keys};
 use crate::restore::RestoreStep;
 use crate::shards::{PartStep, ShiftStep, StagedStep};
-use crate::system::{RESTORES, SCRIPTS, SHARDS};
+use crate::system::{COPY, RESTORES, SCRIPTS, SHARDS, STANDBYS};
 use crate::types::databases::DatabaseCommand;
 
 impl<'a> Command<'a> {
@@ -109,11 +109,11 @@ impl<'a> Command<'a> {
                 PartStep::Staged(StagedStep::Add { chunk, .. }) => chunk.adds_nothing(),
                 _ => true,
             },
-            // A worker loads its scripts before it drains a queue. Their total size is bounded.
-            Self::System(change) => change
-                .writes
-                .iter()
-                .all(|(name, _)| [SHARDS, RESTORES, SCRIPTS].iter().any(|it| name.starts_with(it))),
+            // A worker loads its scripts before it drains a queue, and a failed voter is replaced.
+            // The total size of these records is bounded.
+            Self::System(change) => change.writes.iter().all(|(name, _)| {
+                [SHARDS, RESTORES, SCRIPTS, COPY, STANDBYS].iter().any(|it| name.starts_with(it))
+            }),
             Self::Restore(restore) => matches!(
                 restore.step,
                 RestoreStep::Seal | RestoreStep::End { .. } | RestoreStep::Abandon

@@ -32,6 +32,10 @@ pub const LEASES: &[u8] = b"leases/";
 #[doc(hidden)]
 pub const STANDBYS: &[u8] = b"standbys/";
 
+/// The prefix of group 0's copy of the users and the code. Internal.
+#[doc(hidden)]
+pub const COPY: &[u8] = b"copy";
+
 /// The cluster-specific prefix of the outcomes of restores.
 pub const RESTORES: &[u8] = b"restores/";
 

@@ -20,10 +20,10 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf as _, Bytes};
 use kv_core::limits::SYSTEM_NAME_BYTES_MAX;
-use kv_core::system::SCRIPTS;
+use kv_core::system::{COPY, SCRIPTS};
 use kv_core::{SystemChange, SystemRecord, SystemRecords};
 
-const HEADER: &[u8] = b"copy";
+const HEADER: &[u8] = COPY;
 const PREFIX: &[u8] = b"copy/";
 
 /// The prefixes of the copied records.

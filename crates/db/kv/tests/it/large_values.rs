@@ -348,7 +348,7 @@ async fn large_databases_equal_those_of_redis_on_three_groups() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_streamed_reply_shows_one_instant_while_its_key_is_rewritten_or_else_fails() {
+async fn a_streamed_reply_shows_one_instant_while_its_key_is_rewritten_or_flushed() {
     let frontends = Frontends::open().await;
     let (mut client, handle, old) = (frontends.connect(), frontends.handle(), "o".repeat(200));
     let read = [Command::Call(Call::new(Op::named("hvals"), [&b"h"[..]], 0))];
@@ -358,7 +358,7 @@ async fn a_streamed_reply_shows_one_instant_while_its_key_is_rewritten_or_else_f
         let words: Vec<_> = ["HSET", "h"].into_iter().chain(pairs).collect();
         assert!(matches!(client.call(&words), Value::Integer(_)));
     };
-    for (last, is_kept) in [("DEL h", true), ("FLUSHALL", false)] {
+    for last in ["DEL h", "FLUSHALL"] {
         write(&mut client, 12_000, &old);
         let stream = ReplyStream::open(handle.database(), &read, Freshness::Linearizable);
         let (mut stream, mut reply) = (stream.await.unwrap(), Vec::new());
@@ -371,7 +371,7 @@ async fn a_streamed_reply_shows_one_instant_while_its_key_is_rewritten_or_else_f
             reply.extend_from_slice(&part);
         }
         assert!(tokens(&reply).skip(1).all(|it| it == Token::Bulk(old.as_bytes())));
-        assert_eq!(tokens(&reply).count() == 12_001, is_kept);
+        assert_eq!(tokens(&reply).count(), 12_001, "{last}");
     }
     drop(handle);
     frontends.close().await;
