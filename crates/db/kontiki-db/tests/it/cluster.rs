@@ -98,8 +98,9 @@ impl Cluster {
             let (seconds, micros): (u64, u64) = self.ask("TIME");
             seconds * 1_000 + micros / 1_000
         };
-        let time = read() + 1;
-        eventually("the next millisecond", || read() >= time);
+        // The date of a log entry is rounded, and can differ from `TIME` by a millisecond.
+        let time = read() + 2;
+        eventually("a later millisecond", || read() > time);
         Timestamp(time)
     }
 
