@@ -1,5 +1,6 @@
 //! The apply pool and the I/O pool.
 
+use std::collections::BTreeMap;
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
@@ -120,7 +121,13 @@ async fn replicas_without_memory_agree_across_a_crash_and_a_migration() {
         }
     }
     for id in [HOME_GROUP, group(2)] {
-        let replicas = handle.admin().verify(id, &nodes).await.replicas;
+        // A majority serves a new group before its last replica has started.
+        let mut replicas = BTreeMap::new();
+        testkit::clock::eventually(testkit::DEADLINE, "all replicas answer", async || {
+            replicas = handle.admin().verify(id, &nodes).await.replicas;
+            replicas.values().all(Result::is_ok)
+        })
+        .await;
         let agreeing = replicas.values().flatten().filter(|(_, divergence)| divergence.is_empty());
         assert_eq!(agreeing.count(), 3, "{replicas:?}");
     }
