@@ -204,7 +204,7 @@ fn a_job_goes_on_after_its_server_was_killed() {
     let (server, address) = Process::server(&testkit::free_address(), Some(dir.path()));
     let slow = ["worker", &address, "--threads", "1", "--kernel", "portable"];
     let _worker = Process::start(&slow);
-    let words = ["client", &address, "survivor", "6000000", "--progress", "--job-key", "mine"];
+    let words = ["client", &address, "survivor", "20000000", "--progress", "--job-key", "mine"];
     let mut asking = Process::start(&words);
     let mut reports = BufReader::new(asking.0.stderr.take().unwrap());
     wait_for_progress(&mut reports);
@@ -213,7 +213,7 @@ fn a_job_goes_on_after_its_server_was_killed() {
     let (_server, again) = Process::server(&address, Some(dir.path()));
     assert_eq!(again, address);
     // The worker reconnects by itself.
-    assert_eq!(asking.ended(), (result("survivor", 6_000_000), Some(0)));
+    assert_eq!(asking.ended(), (result("survivor", 20_000_000), Some(0)));
 }
 
 #[test]
