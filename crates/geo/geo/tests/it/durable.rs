@@ -59,8 +59,6 @@ async fn the_log_stays_short() {
         client.put(format!("k{}", round % 4), vec![b'v'; 1 << 20]).await.unwrap();
     }
     eventually(Duration::from_secs(10), "the log is cut", async || {
-        // The large writes can all end during one checkpoint, so further ones follow.
-        client.put("k0", "v").await.unwrap();
         dir.path().join("state").exists() && size() <= 320 << 20
     })
     .await;
