@@ -51,15 +51,19 @@ async fn the_log_stays_short() {
     let dir = tempfile::tempdir().unwrap();
     let region = Region::start_in("a", 1, &[], Some(dir.path())).await;
     let client = region.client(0);
+    let first = dir.path().join("log/segment-0000000000000001.wal");
+    assert!(first.exists());
+    // The bound is exactly three segments and two spares, so the identity file must not count.
     let size = || {
-        let files = std::fs::read_dir(dir.path().join("log")).unwrap();
-        files.map(|file| file.unwrap().metadata().unwrap().len()).sum::<u64>()
+        let files = std::fs::read_dir(dir.path().join("log")).unwrap().map(Result::unwrap);
+        let segments = files.filter(|file| file.path().extension() == Some("wal".as_ref()));
+        segments.map(|file| file.metadata().unwrap().len()).sum::<u64>()
     };
     for round in 0..200 {
         client.put(format!("k{}", round % 4), vec![b'v'; 1 << 20]).await.unwrap();
     }
     eventually(Duration::from_secs(10), "the log is cut", async || {
-        dir.path().join("state").exists() && size() <= 320 << 20
+        dir.path().join("state").exists() && !first.exists() && size() <= 320 << 20
     })
     .await;
     drop(region);
