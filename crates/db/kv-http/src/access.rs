@@ -53,7 +53,8 @@ impl<'a> Access<'a> {
     ) -> Result<Self, Refusal> {
         let (admission, peer) = (handle.admission(), request.peer());
         let mut access = Self { handle, request, user: None };
-        if !admission.permissions().are_in_use() && request.is_trusted() {
+        let needs_no_user = || !admission.permissions().are_in_use() && request.is_trusted();
+        if needs_no_user() {
             return Ok(access);
         }
         let applicant = Applicant {
@@ -69,7 +70,10 @@ impl<'a> Access<'a> {
             true => admission.authenticate_for_status(applicant, credentials).await,
             false => admission.authenticate(applicant, credentials).await,
         };
-        access.user = Some(user_of(caller)?);
+        // A node that has just started may have learned only now that the cluster has no users.
+        if !needs_no_user() {
+            access.user = Some(user_of(caller)?);
+        }
         Ok(access)
     }
 
