@@ -14,13 +14,14 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 60
+    timeout-minutes: 120
     permissions: { contents: write }
     container: rust:1.95-bookworm
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
         with: { persist-credentials: false }
-      - run: apt-get update && apt-get install -y --no-install-recommends gh python3
+      - run: apt-get update && apt-get install -y --no-install-recommends gh python3 redis-tools
+      - run: rustup component add llvm-tools # for the profile-guided build
       - run: cargo xtask dist
       - name: Install the package and serve a write
         run: |

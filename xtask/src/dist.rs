@@ -11,7 +11,7 @@ use std::{env, fs};
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
-use xtask::sh;
+use xtask::{profiling, sh};
 
 use self::stage::{Stage, output};
 
@@ -20,7 +20,7 @@ pub(crate) struct DistArgs {
     /// The packages to build [default: all].
     #[arg(value_enum)]
     formats: Vec<Format>,
-    /// Package this program instead of a new release build.
+    /// Package this program instead of a new, profile-guided build.
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
 }
@@ -97,8 +97,7 @@ pub(crate) fn run(args: &DistArgs) -> Result<()> {
     let binary = if let Some(binary) = &args.binary {
         binary.canonicalize().with_context(|| format!("cannot find {}", binary.display()))?
     } else {
-        sh::run_cargo(&["build", "--release", "--locked", "--package", "kontiki"], &[])?;
-        target.join("release/kontiki")
+        build(&target)?
     };
     let program = Program::inspect(binary)?;
     let directory = target.join("dist");
@@ -122,6 +121,17 @@ pub(crate) fn run(args: &DistArgs) -> Result<()> {
         println!("{}", package.display());
     }
     Ok(())
+}
+
+/// Builds the program, with profile-guided optimization if its tools are installed.
+fn build(target: &Path) -> Result<PathBuf> {
+    if let Err(missing) = profiling::find_tools() {
+        eprintln!("warning: building without profile-guided optimization, because {missing}");
+        sh::run_cargo(&["build", "--release", "--locked", "--package", "kontiki"], &[])?;
+        return Ok(target.join("release/kontiki"));
+    }
+    sh::run_cargo(&["run", "--quiet", "--package=xtask-bench", "--", "pgo", "kontiki"], &[])?;
+    Ok(profiling::target_directory().join("release/kontiki"))
 }
 
 fn tarball(program: &Program, directory: &Path) -> Result<PathBuf> {

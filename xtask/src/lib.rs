@@ -7,4 +7,5 @@
 )]
 
 pub mod compat;
+pub mod profiling;
 pub mod sh;

@@ -66,8 +66,8 @@ enum Command {
     /// Build packages of the program into target/dist.
     #[command(visible_alias = "package")]
     Dist(dist::DistArgs),
-    /// Build kontiki-db with profile-guided optimization into target/pgo.
-    Pgo,
+    /// Build a program with profile-guided optimization into target/pgo.
+    Pgo(Forwarded),
     /// Run jobs on a real Slurm or Kubernetes control plane, in a private network namespace.
     Schedulers(schedulers::SchedulersArgs),
     /// Rewrite expected test output; commit the difference only if you can explain it.
@@ -109,7 +109,7 @@ fn main() -> ExitCode {
         Command::Compat(args) => compat::run(&args),
         Command::Demo(args) => suite::demo(&args),
         Command::Dist(args) => dist::run(&args),
-        Command::Pgo => forward("pgo", &[]),
+        Command::Pgo(args) => forward("pgo", &args.words),
         Command::Schedulers(args) => schedulers::run(&args),
         Command::Bless { args } => suite::bless(&args),
         Command::Chart => chart::run(false),

@@ -56,8 +56,8 @@ enum Task {
     Bench(Box<BenchArgs>),
     /// Inject faults into a cluster of real processes, and check linearizability.
     Chaos(chaos::ChaosArgs),
-    /// Build kontiki-db with profile-guided optimization into target/pgo.
-    Pgo,
+    /// Build a program with profile-guided optimization into target/pgo.
+    Pgo(pgo::PgoArgs),
 }
 
 /// Which benchmark.
@@ -177,7 +177,7 @@ fn main() -> ExitCode {
     sh::exit_code(match Task::parse() {
         Task::Bench(args) => run(&args),
         Task::Chaos(args) => chaos::run(&args),
-        Task::Pgo => pgo::run(),
+        Task::Pgo(args) => pgo::run(&args),
     })
 }
 

@@ -1,21 +1,22 @@
-//! `cargo xtask pgo`: builds `kontiki-db` with profile-guided optimization.
+//! `cargo xtask pgo`: builds a program with profile-guided optimization.
 //!
 //! Only the workspace's crates get the flags, through a wrapper of the compiler, so dependencies
 //! are built once. Cargo does not see those flags, so the crates are cleaned between the builds.
+//! The profile always comes from `kontiki-db`, which shares its compiled crates with `kontiki`.
 
+use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::{env, fs};
 
-use anyhow::{Context as _, Result, ensure};
-use xtask::sh;
+use anyhow::{Context as _, Result};
+use clap::Args;
+use xtask::{profiling, sh};
 
 use crate::encryption::Certificates;
 use crate::measure::{RedisLoad, Tools};
 use crate::systems::{Programs, System, ask, clean};
-use crate::version_of;
 
-const PACKAGE: &str = "kontiki-db";
+const DATABASE: &str = "kontiki-db";
 
 const WRAPPER: &str = "#!/bin/sh\nexec \"$@\" \"$KONTIKI_PGO_FLAG\"\n";
 
@@ -65,48 +66,30 @@ const SCRIPT: &str = "redis.call('hincrby', KEYS[1], 'count', 1) \
     redis.call('pexpire', KEYS[1], 60000) \
     return cjson.encode(redis.call('hgetall', KEYS[1]))";
 
-pub(crate) fn run() -> Result<()> {
-    let merger = find_merger()?;
-    let has_client = sh::have("redis-benchmark", &["--version"]);
-    ensure!(has_client, "redis-benchmark is missing: install redis-tools");
-    let target = sh::root().join("target/pgo");
+#[derive(Args, Debug)]
+pub(crate) struct PgoArgs {
+    /// The program to build.
+    #[arg(value_parser = [DATABASE, "kontiki"], default_value = DATABASE)]
+    program: String,
+}
+
+pub(crate) fn run(args: &PgoArgs) -> Result<()> {
+    let (merger, target) = (profiling::find_tools()?, profiling::target_directory());
     let (counts, profile) = (target.join("counts"), target.join("merged.profdata"));
-    let binary = build(&target, &format!("-Cprofile-generate={}", counts.display()))?;
+    let binary = build(&target, DATABASE, &format!("-Cprofile-generate={}", counts.display()))?;
     clean(&counts)?;
     train(binary, &target.join("data"))?;
     // A sparse profile omits the functions that never ran. They are then optimized as usual,
     // instead of for size.
     let merge = ["merge", "--sparse", "-o"].map(Path::new);
     sh::run(&merger, &[&merge[..], &[&*profile, &counts]].concat(), &[])?;
-    let binary = build(&target, &format!("-Cprofile-use={}", profile.display()))?;
+    let binary = build(&target, &args.program, &format!("-Cprofile-use={}", profile.display()))?;
     println!("{}", binary.display());
     Ok(())
 }
 
-/// An `llvm-profdata` that reads the counts of this compiler's LLVM.
-fn find_merger() -> Result<String> {
-    let program = env::var("LLVM_PROFDATA").unwrap_or_else(|_| {
-        let libraries = version_of("rustc", &["--print", "target-libdir"]);
-        format!("{libraries}/../bin/llvm-profdata")
-    });
-    let major = |program: &str, flag: &str| {
-        let output = sh::command(program).arg(flag).output().ok()?.stdout;
-        let text = String::from_utf8(output).ok()?;
-        let version = text.split_once("LLVM version")?.1;
-        let major = version.trim_start_matches([':', ' ']).split('.').next()?;
-        major.parse::<u32>().ok()
-    };
-    let wanted = major("rustc", "-vV").context("rustc names no version of LLVM")?;
-    ensure!(
-        major(&program, "--version") == Some(wanted),
-        "llvm-profdata {wanted} is missing: run `rustup component add llvm-tools`, or name it in \
-         LLVM_PROFDATA"
-    );
-    Ok(program)
-}
-
 /// Rebuilds the workspace's crates with a flag, and returns the binary.
-fn build(target: &Path, flag: &str) -> Result<PathBuf> {
+fn build(target: &Path, program: &str, flag: &str) -> Result<PathBuf> {
     let wrapper = target.join("rustc-wrapper");
     fs::create_dir_all(target).with_context(|| target.display().to_string())?;
     fs::write(&wrapper, WRAPPER)?;
@@ -117,8 +100,8 @@ fn build(target: &Path, flag: &str) -> Result<PathBuf> {
         ("KONTIKI_PGO_FLAG", flag),
     ];
     sh::run_cargo(&["clean", "--release", "--workspace"], &env)?;
-    sh::run_cargo(&["build", "--release", "--locked", "-p", PACKAGE], &env)?;
-    Ok(target.join("release").join(PACKAGE))
+    sh::run_cargo(&["build", "--release", "--locked", "--bin", program], &env)?;
+    Ok(target.join("release").join(program))
 }
 
 /// Loads clusters of one and of three groups. The nodes write their counts when they exit.
@@ -152,10 +135,11 @@ fn train(kontiki: PathBuf, directory: &Path) -> Result<()> {
         if system == System::Kontiki3 {
             run(&LARGE, leader, 16, 120_000, 2_000_000_000)?;
             run(&SMALL, leader, 4, 10_000, 300)?;
-            let script = ask(leader, &["SCRIPT", "LOAD", SCRIPT])?;
-            let line = format!("EVALSHA {script} 1 limit:#");
-            run(&[&line], leader, 1, 10_000, 10)?;
         }
+        let script = ask(leader, &["SCRIPT", "LOAD", SCRIPT])?;
+        let line = format!("EVALSHA {script} 1 limit:#");
+        run(&[&line], leader, 1, 10_000, 10)?;
+        run(&[&line], leader, 8, 50_000, 100_000)?;
         running.shut_down()?;
     }
     Ok(())
