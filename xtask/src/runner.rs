@@ -29,6 +29,8 @@ use crate::runner::report::Report;
 /// The maximum number of real-time tests per core. They mostly wait.
 const WAITING_PER_CORE: usize = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Most tests that only compute take a few milliseconds, and their core idles until the next poll.
+const COMPUTING_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Arguments of `cargo xtask test`.
 #[derive(Args, Debug, Default)]
@@ -122,6 +124,19 @@ impl Width {
             Self::Adaptive(max, load) => (load.has_room() && running < *max) || running == 0,
         }
     }
+
+    fn poll_interval(&self) -> Duration {
+        match self {
+            Self::Fixed(_) => COMPUTING_POLL_INTERVAL,
+            Self::Adaptive(..) => POLL_INTERVAL,
+        }
+    }
+
+    fn test_ended(&mut self, took: Duration) {
+        if let Self::Adaptive(_, load) = self {
+            load.test_ended(took);
+        }
+    }
 }
 
 struct Runner {
@@ -144,12 +159,13 @@ impl Runner {
             {
                 running.push((test, Attempt::start(test, &mut self.scratch)?));
             }
-            thread::sleep(POLL_INTERVAL);
+            thread::sleep(width.poll_interval());
             for (test, mut attempt) in std::mem::take(&mut running) {
                 let Some(outcome) = attempt.poll(self.timeout)? else {
                     running.push((test, attempt));
                     continue;
                 };
+                width.test_ended(outcome.took);
                 self.report.attempt(test, &outcome);
                 if outcome.failure.is_some() {
                     failed.push(test);

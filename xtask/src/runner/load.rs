@@ -14,27 +14,37 @@ pub(super) struct Load {
     cores: usize,
     sampled: Instant,
     previous: Option<Ticks>,
+    /// The test that the last sample admitted has ended, so that its room is free again.
+    is_vacant: bool,
 }
 
 impl Load {
     /// `cores` is how many this process may use, which may be fewer than the machine has.
     pub(super) fn new(cores: usize) -> Self {
-        Self { cores, sampled: Instant::now(), previous: None }
+        Self { cores, sampled: Instant::now(), previous: None, is_vacant: false }
     }
 
-    /// Returns true at most once per sample, if the CPUs had room since the previous one. Without
-    /// `/proc/stat` there is never room.
+    /// Returns true at most once per sample, if the CPUs had room since the previous one, or if the
+    /// test that was given that room has ended. Without `/proc/stat` there is never room.
     pub(super) fn has_room(&mut self) -> bool {
-        if self.sampled.elapsed() < SAMPLE_INTERVAL {
+        let is_vacant = std::mem::take(&mut self.is_vacant);
+        if !is_vacant && self.sampled.elapsed() < SAMPLE_INTERVAL {
             return false;
         }
+        // A replacement restarts the sample too, so that its load is known before another starts.
         self.sampled = Instant::now();
         let text = fs::read_to_string("/proc/stat").unwrap_or_default();
         let now = Ticks::parse(&text);
         let samples = std::mem::replace(&mut self.previous, now).zip(now);
-        samples.is_some_and(|(before, now)| {
+        let is_idle = |(before, now): (Ticks, Ticks)| {
             now.busy_cores_since(before) + IDLE_CORES_MIN <= self.cores as f64
-        })
+        };
+        is_vacant || samples.is_some_and(is_idle)
+    }
+
+    /// Lets another test replace one that has started and ended within the current sample.
+    pub(super) fn test_ended(&mut self, took: Duration) {
+        self.is_vacant |= took < SAMPLE_INTERVAL && took <= self.sampled.elapsed();
     }
 }
 
@@ -69,6 +79,17 @@ impl Ticks {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_test_that_ends_within_its_sample_is_replaced_on_a_busy_machine() {
+        // Without cores no sample has room.
+        let mut load = Load::new(0);
+        load.test_ended(SAMPLE_INTERVAL);
+        assert!(!load.has_room());
+        load.test_ended(Duration::ZERO);
+        assert!(load.has_room());
+        assert!(!load.has_room());
+    }
 
     #[test]
     fn waiting_for_the_disk_and_low_priority_work_count_as_idle() {

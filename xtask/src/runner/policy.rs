@@ -4,7 +4,8 @@ use crate::runner::discover::Test;
 use crate::tidy::CORES;
 
 /// Crates whose integration tests run servers in real time, those with the longest tests first.
-const SERVERS: &[&str] = &["cli", "kv", "mapreduce", "geo", "miner", "market", "mud", "lsp"];
+const SERVERS: &[&str] =
+    &["cli", "kontiki-db", "kv", "mapreduce", "geo", "xtask", "miner", "market", "mud", "lsp"];
 
 /// Crates whose tests need a real disk. All others keep their temporary files in memory.
 const STORAGE: &[&str] = &["backup", "engine", "files", "wal"];
