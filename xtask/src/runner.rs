@@ -28,6 +28,10 @@ use crate::runner::report::Report;
 
 /// The maximum number of real-time tests per core. They mostly wait.
 const WAITING_PER_CORE: usize = 4;
+/// This many more may run for each core, in place of tests that are older than [`LONG_RUNNING`].
+/// Those mostly wait out a timeout, and would leave the CPUs idle once they fill every slot.
+const LONG_RUNNING_PER_CORE: usize = 2;
+const LONG_RUNNING: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Most tests that only compute take a few milliseconds, and their core idles until the next poll.
 const COMPUTING_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -87,7 +91,7 @@ pub(crate) fn run(args: &TestArgs) -> Result<()> {
     let all = (0..args.repeat.map_or(1, NonZeroUsize::get)).flat_map(|_| &tests);
     let (waiting, computing) = all.partition(|test| policy::uses_real_time(test));
     let mut failed = runner.run(computing, Width::Fixed(jobs.unwrap_or(cores)))?;
-    let adaptive = || Width::Adaptive(cores * WAITING_PER_CORE, Load::new(cores));
+    let adaptive = || Width::Adaptive { cores, load: Load::new(cores) };
     failed.extend(runner.run(waiting, jobs.map_or_else(adaptive, Width::Fixed))?);
 
     let is_ci = env::var("CI").is_ok_and(|value| value == "true");
@@ -113,27 +117,34 @@ pub(crate) fn run(args: &TestArgs) -> Result<()> {
 /// How many tests run at once.
 enum Width {
     Fixed(usize),
-    /// One, and more up to this limit while the CPUs are not busy.
-    Adaptive(usize, Load),
+    /// One, and more up to a limit for each core while the CPUs are not busy.
+    Adaptive {
+        cores: usize,
+        load: Load,
+    },
 }
 
 impl Width {
-    fn admits(&mut self, running: usize) -> bool {
+    fn admits(&mut self, running: &[(&Test, Attempt)]) -> bool {
         match self {
-            Self::Fixed(width) => running < *width,
-            Self::Adaptive(max, load) => (load.has_room() && running < *max) || running == 0,
+            Self::Fixed(width) => running.len() < *width,
+            Self::Adaptive { cores, load } => {
+                let long = running.iter().filter(|(_, it)| it.elapsed() > LONG_RUNNING).count();
+                let max = *cores * WAITING_PER_CORE + long.min(*cores * LONG_RUNNING_PER_CORE);
+                (load.has_room() && running.len() < max) || running.is_empty()
+            }
         }
     }
 
     fn poll_interval(&self) -> Duration {
         match self {
             Self::Fixed(_) => COMPUTING_POLL_INTERVAL,
-            Self::Adaptive(..) => POLL_INTERVAL,
+            Self::Adaptive { .. } => POLL_INTERVAL,
         }
     }
 
     fn test_ended(&mut self, took: Duration) {
-        if let Self::Adaptive(_, load) = self {
+        if let Self::Adaptive { load, .. } = self {
             load.test_ended(took);
         }
     }
@@ -154,7 +165,7 @@ impl Runner {
     ) -> Result<Vec<&'a Test>> {
         let (mut running, mut failed) = (Vec::new(), Vec::new());
         while !(queue.is_empty() && running.is_empty()) {
-            while width.admits(running.len())
+            while width.admits(&running)
                 && let Some(test) = queue.pop_front()
             {
                 running.push((test, Attempt::start(test, &mut self.scratch)?));

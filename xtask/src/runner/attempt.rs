@@ -116,9 +116,13 @@ impl Attempt {
         Ok(Self { child, group: Some(group), directory, log, started: Instant::now() })
     }
 
+    pub(super) fn elapsed(&self) -> Duration {
+        self.started.elapsed()
+    }
+
     /// Returns the outcome once the test has exited or has been killed for exceeding `timeout`.
     pub(super) fn poll(&mut self, timeout: Duration) -> Result<Option<Outcome>> {
-        let took = self.started.elapsed();
+        let took = self.elapsed();
         let failure = match self.child.try_wait()? {
             Some(status) => (!status.success()).then(|| status.to_string()),
             None if took > timeout => Some(format!("killed after {timeout:?}")),
