@@ -38,13 +38,25 @@ pub use redis::Redis;
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
 /// Polls a condition that has no event to wait for, until it holds or [`DEADLINE`] has passed.
 #[track_caller]
 pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
-    while !holds() {
-        assert!(start.elapsed() < DEADLINE, "{what}: not within {DEADLINE:?}");
-        thread::sleep(POLL_INTERVAL);
+    loop {
+        let before = start.elapsed();
+        if holds() {
+            return;
+        }
+        let waited = start.elapsed();
+        assert!(waited < DEADLINE, "{what}: not within {DEADLINE:?}");
+        thread::sleep(pause(waited, waited.saturating_sub(before)));
     }
+}
+
+/// The pause between two checks. In a long wait it grows with the cost of a check, because one that
+/// starts a program would otherwise keep half a core busy.
+fn pause(waited: Duration, check: Duration) -> Duration {
+    (check * 4).min(waited / 10).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX)
 }
