@@ -1,6 +1,7 @@
 //! The Python package: its wheel in a new virtual environment, its tests, its linter and types.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -10,14 +11,26 @@ fn source() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../python")
 }
 
+const PROGRAM: &str = env!("CARGO_BIN_EXE_kontiki");
+
+/// How the program gets into the virtual environment.
+#[derive(Clone, Copy, PartialEq)]
+enum Program {
+    /// The wheel contains it. Hashing and copying a debug build takes seconds of CPU time.
+    Packed,
+    /// The wheel contains a small placeholder, which a link to the program then replaces.
+    Linked,
+}
+
 /// Installs the wheel. Its dependencies, and pip, are borrowed from `peer`, so no index is needed.
-fn install(peer: &Path, work: &Workdir) -> PathBuf {
+fn install(peer: &Path, work: &Workdir, program: Program) -> PathBuf {
     let run = |python: &Path, args: &[&str]| {
         let text = expect_code(Command::new(python).args(args).current_dir(work.path("")), 0);
         text.trim().to_owned()
     };
     let script = source().join("build_wheel.py").display().to_string();
-    let wheel = run(peer, &[&script, env!("CARGO_BIN_EXE_kontiki"), "dist", "--no-compress"]);
+    let packed = if program == Program::Packed { PROGRAM } else { "/bin/sh" };
+    let wheel = run(peer, &[&script, packed, "dist", "--no-compress"]);
     run(peer, &["-m", "venv", "--without-pip", "venv"]);
     let python = work.path("venv/bin/python");
     let site = ["-c", "import sysconfig; print(sysconfig.get_path('purelib'))"];
@@ -25,15 +38,24 @@ fn install(peer: &Path, work: &Workdir) -> PathBuf {
     fs::write(Path::new(&run(&python, &site)).join("peer.pth"), borrowed).unwrap();
     run(&python, &["-m", "pip", "install", "--no-index", "--disable-pip-version-check", &wheel]);
     fs::remove_file(work.path(&wheel)).unwrap();
+    if program == Program::Linked {
+        let installed = work.path("venv/bin/kontiki");
+        fs::remove_file(&installed).unwrap();
+        symlink(PROGRAM, installed).unwrap();
+    }
     python
 }
 
-fn passes_its_tests(modules: &str, more: impl FnOnce(&Workdir, &dyn Fn() -> Command)) {
+fn passes_its_tests(modules: &str) {
+    run_tests(Program::Linked, modules, |_, _| {});
+}
+
+fn run_tests(program: Program, modules: &str, more: impl FnOnce(&Workdir, &dyn Fn() -> Command)) {
     let Some(peer) = testkit::peers::python(&["cloudpickle", "pandas", "pip", "sklearn"]) else {
         return;
     };
     let work = Workdir::new();
-    let interpreter = install(&peer, &work);
+    let interpreter = install(&peer, &work, program);
     let python = || {
         let mut command = Command::new(&interpreter);
         command
@@ -54,35 +76,42 @@ fn passes_its_tests(modules: &str, more: impl FnOnce(&Workdir, &dyn Fn() -> Comm
 #[test]
 fn batch_jobs_keep_the_types_of_tables() {
     if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
-        passes_its_tests("test_batches.Tables test_batches.Forks", |_, _| {});
+        passes_its_tests("test_batches.Tables test_batches.Forks");
     }
 }
 
 #[test]
 fn batch_jobs_run_query_engines_and_recompute_lost_output() {
     if testkit::peers::python(&["duckdb", "polars", "pyarrow"]).is_some() {
-        passes_its_tests("test_batches.Engines", |_, _| {});
+        passes_its_tests("test_batches.Engines");
     }
 }
 
 #[test]
 fn batch_jobs_write_one_schema_with_the_types_of_their_input() {
     if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
-        passes_its_tests("test_long_jobs.Schemas test_long_jobs.Types", |_, _| {});
+        passes_its_tests("test_long_jobs.Schemas test_long_jobs.Types");
+    }
+}
+
+#[test]
+fn batch_jobs_keep_large_results_in_their_own_files() {
+    if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
+        passes_its_tests("test_long_jobs.OwnFiles");
     }
 }
 
 #[test]
 fn an_unfinished_batch_job_resumes() {
     if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
-        passes_its_tests("test_long_jobs.Resuming", |_, _| {});
+        passes_its_tests("test_long_jobs.Resuming");
     }
 }
 
 #[test]
 fn workers_share_the_rows_of_slow_jobs_and_load_a_model_once() {
     if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
-        passes_its_tests("test_long_jobs.Workers test_long_jobs.Guides", |_, _| {});
+        passes_its_tests("test_long_jobs.Workers test_long_jobs.Guides");
     }
 }
 
@@ -98,19 +127,19 @@ fn the_guide_embeds_and_clusters_documents_with_its_model() {
         testkit::peers::skip("the model cannot be downloaded from Hugging Face");
         return;
     }
-    passes_its_tests("test_long_jobs.Model", |_, _| {});
+    passes_its_tests("test_long_jobs.Model");
 }
 
 #[test]
 fn the_calls_of_a_batch_job_are_bounded_and_show_progress() {
     if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
-        passes_its_tests("test_long_jobs.Calls", |_, _| {});
+        passes_its_tests("test_long_jobs.Calls");
     }
 }
 
 #[test]
 fn the_wheel_has_the_command_and_runs_mapreduce_jobs() {
-    passes_its_tests("test_mapreduce test_types", |work, python| {
+    run_tests(Program::Packed, "test_mapreduce test_types", |work, python| {
         let version = expect_code(Command::new(work.path("venv/bin/kontiki")).arg("--version"), 0);
         assert!(version.starts_with("kontiki "), "{version}");
         let guide = fs::read_to_string(source().join("../docs/guide/mapreduce.md")).unwrap();
@@ -123,7 +152,7 @@ fn the_wheel_has_the_command_and_runs_mapreduce_jobs() {
 
 #[test]
 fn the_wheel_has_a_scikit_learn_estimator() {
-    passes_its_tests("test_kmeans", |_, _| {});
+    passes_its_tests("test_kmeans");
 }
 
 #[test]
