@@ -103,9 +103,13 @@ async fn a_backup_during_writes_shows_one_moment_and_is_restored_whole() {
                     .unwrap();
             }
         });
-        while round.load(Ordering::Relaxed) < 300 {
+        wait_until("a pair is written", || round.load(Ordering::Relaxed) > 1);
+        loop {
             let (_, errors) = kontiki(&old, &["backup", "--force", &file], 0);
             assert!(errors.contains("records as of revision"), "{errors}");
+            if round.load(Ordering::Relaxed) >= 300 {
+                break;
+            }
         }
         stop.store(true, Ordering::Relaxed);
         writer.join().unwrap();
@@ -157,11 +161,15 @@ async fn a_backup_survives_the_death_of_every_node_that_could_send_it() {
         wait_until("it is in progress", || {
             backup.has_ended() || fs::metadata(&part).is_ok_and(|part| part.len() > 1 << 20)
         });
-        // On a fast machine it may have finished already.
+        // On a fast machine it may have finished already, or have all that it needs to finish.
         if !backup.has_ended() {
             backup.signal(Signal::STOP);
-            break backup;
+            if fs::metadata(&part).is_ok_and(|part| part.len() < 40 << 20) {
+                break backup;
+            }
+            backup.signal(Signal::CONT);
         }
+        assert_eq!(backup.wait(), Some(0));
     };
     for at in 0..3 {
         cluster.kill_node(at);
