@@ -100,6 +100,14 @@ impl Chromium {
         self.tab(&person, address)
     }
 
+    /// A tab for a new visitor, at the page to which an address redirects.
+    pub(crate) fn redirected_person(&mut self, address: &str) -> Tab {
+        let tab = self.person("about:blank");
+        self.send(&tab, "Page.navigate", &json!({"url": address}));
+        self.expect(&tab, "location.href != 'about:blank' && document.readyState == 'complete'");
+        tab
+    }
+
     /// Opens another tab for the same visitor.
     pub(crate) fn tab(&mut self, person: &str, address: &str) -> Tab {
         self.open(person, address, "newWindow")

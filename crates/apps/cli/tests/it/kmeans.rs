@@ -186,7 +186,7 @@ fn children(of: u32) -> Vec<i32> {
 
 /// Waits until a process has `count` children; `None` if it exits first.
 fn wait_for_children(process: &mut Child, count: usize) -> Option<Vec<i32>> {
-    let deadline = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + testkit::DEADLINE;
     loop {
         let found = children(process.id());
         if found.len() >= count {
@@ -195,8 +195,8 @@ fn wait_for_children(process: &mut Child, count: usize) -> Option<Vec<i32>> {
         if process.try_wait().unwrap().is_some() {
             return None;
         }
-        assert!(Instant::now() < deadline, "only {found:?} after 20 s");
-        std::thread::yield_now();
+        assert!(Instant::now() < deadline, "only {found:?} have started");
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 
@@ -253,7 +253,7 @@ fn disturb(what: Signal, since: Since, arguments: &[&str], hits: usize) {
             && children(master.id()).iter().all(|id| workers.contains(id))
         {
             assert!(Instant::now() < deadline, "the worker was not replaced");
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_millis(1));
         }
     }
     succeeds(&master.wait_with_output().unwrap());

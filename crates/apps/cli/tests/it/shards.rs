@@ -221,15 +221,16 @@ fn wait_for_quiescence(cluster: &Cluster, groups: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_groups_quiesce_and_elect_new_leaders_without_requests() {
     let directory = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(directory.path(), 3);
+    // A group quiesces after four times this long.
+    let mut cluster = Cluster::start_with(directory.path(), 3, &["--election-timeout=500ms"]);
     let urls: Vec<String> = (0..3).map(|at| cluster.resp_url(at)).collect();
     shard(&cluster, &["plan", "join", "2", "--count", "9"]);
     shard(&cluster, &["join", "2", "--count", "9"]);
     wait_for_quiescence(&cluster, 9);
     cluster.kill_node(1);
     wait_for_quiescence(&cluster, 9);
-    for key in 0..50 {
-        assert_eq!(ask(&urls, 0, &["INCR", &key.to_string()]).await, 1);
+    for key in (0..50).map(|it| it.to_string()) {
+        assert_eq!(ask(&urls, 0, &["KONTIKI.ONCE", &key, "INCR", &key]).await, 1);
     }
     cluster.start_node(1);
     cluster.wait_ready(1);

@@ -217,7 +217,7 @@ fn a_guest_and_a_buyer_who_signs_in_by_email_reach_the_providers_page() {
     browser.press(&anna, "Sign up", 1);
     browser.see(&anna, "Orders");
 
-    let guest = browser.person(&shop);
+    let guest = browser.person(&format!("{shop}/"));
     let [by_guest, by_anna] = [&guest, &anna].map(|buyer| {
         browser.go(buyer, &format!("{shop}/items/1"));
         browser.press(buyer, "Add to cart", 1);
@@ -229,7 +229,7 @@ fn a_guest_and_a_buyer_who_signs_in_by_email_reach_the_providers_page() {
     });
     // Both pay on another device.
     for (pay, signs_in) in [(by_guest, false), (by_anna, true)] {
-        let device = browser.person(pay.as_str().unwrap());
+        let device = browser.redirected_person(pay.as_str().unwrap());
         if signs_in {
             browser.see(&device, "E-mail address or name");
             browser.fill(&device, &[("name", ADDRESS[0].1), password]);

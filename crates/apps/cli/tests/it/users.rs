@@ -162,7 +162,7 @@ fn a_lost_zone_can_be_given_up_although_users_cannot_be_confirmed() {
     succeeds("member transfer 3");
     cluster.kill_node(2);
     wait_until("a leader that cannot commit", || {
-        String::from_utf8_lossy(&ran("status").stdout).contains("writes wait")
+        String::from_utf8_lossy(&ran("status --timeout 2").stdout).contains("writes wait")
     });
     let refused = ran("cluster zones prefer a --timeout 2");
     assert!(!refused.status.success(), "{refused:?}");

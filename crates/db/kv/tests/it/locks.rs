@@ -288,10 +288,7 @@ async fn redis_clients_have_locks_and_fences() {
 async fn services_hold_locks_of_their_store() {
     let frontends = Frontends::open().await;
     let dir = tempfile::tempdir().unwrap();
-    for location in [
-        Location::Directory(dir.path().join("state")),
-        Location::Cluster(vec![frontends.grpc.to_string()]),
-    ] {
+    let check = async |location: Location| {
         let store = Store::open(&location).await.unwrap();
         // Long enough that a renewal is in time on an overloaded machine.
         let options = LockOptions { ttl: Duration::from_secs(4), ..LockOptions::default() };
@@ -319,7 +316,11 @@ async fn services_hold_locks_of_their_store() {
         let kept = store.lock(b"job", &options).await.unwrap().unwrap();
         within("a store's end", store.close()).await.unwrap();
         drop(kept);
-    }
+    };
+    tokio::join!(
+        check(Location::Directory(dir.path().join("state"))),
+        check(Location::Cluster(vec![frontends.grpc.to_string()])),
+    );
     frontends.close().await;
 }
 

@@ -3,12 +3,15 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use kv::client::{Client, Expiry, Options};
 use kv::shards::Health;
 use kv_core::{Batch, Command};
 use kv_proto::kv::v1 as pb;
 use stdx::{ByteSize, Prng};
+use testkit::DEADLINE;
+use testkit::clock::eventually;
 use tonic::Code;
 
 use crate::cluster::{TestCluster, n, within, write};
@@ -97,8 +100,13 @@ async fn grpc_deletes_are_accepted_on_a_full_disk() {
     let transaction = pb::TxnRequest { success: vec![delete], ..pb::TxnRequest::default() };
     done(client.txn(transaction).await);
     assert_eq!(cluster.handle(n(1)).database().view().len(), 0);
-    let refused = client.put("a", "value", Expiry::Never).await.committed();
-    assert_eq!(&*refused.unwrap_err().reason, "DISK_FULL");
+    // The client retries until its timeout, which on a busy machine may pass without any reply.
+    let client = client.with_timeout(Duration::from_secs(1));
+    let is_refused = async || {
+        let refused = client.put("a", "value", Expiry::Never).await.committed();
+        &*refused.unwrap_err().reason == "DISK_FULL"
+    };
+    eventually(DEADLINE, "a write is refused with DISK_FULL", is_refused).await;
 }
 
 /// Files may vanish while they are counted.

@@ -72,12 +72,15 @@ async fn scripts_of_a_group_without_a_quorum_hold_up_no_others() {
     let mut site = Site::sharded().await;
     let [a, _, c] = site.key_per_group().await;
     let set = |key: &str| format!("EVAL return(redis.call('set',KEYS[1],7)) 1 {key}");
-    site.kill(n(1));
-    let mut config = site.cluster.config(n(1));
-    config.leader_wait = Duration::from_secs(2);
-    let node = site.cluster.try_start_with(config).await.unwrap();
-    site.cluster.nodes.insert(n(1), node);
-    site.listen(n(1));
+    // Node 1 forwards the third group's requests to node 2, which waits for a leader as well.
+    for id in [n(1), n(2)] {
+        site.kill(id);
+        let mut config = site.cluster.config(id);
+        config.leader_wait = Duration::from_secs(2);
+        let node = site.cluster.try_start_with(config).await.unwrap();
+        site.cluster.nodes.insert(id, node);
+        site.listen(id);
+    }
     // The third group has only two replicas.
     site.kill(n(3));
     let mut client = site.connect(n(1)).await;

@@ -68,7 +68,9 @@ async fn a_long_transaction_causes_no_election() {
         took = began.elapsed();
         // The follower applies it after the leader, and must answer in spite of that.
         site.cluster.assert_agreement().await;
-        count *= if took < LONG / 8 { 8 } else { 2 };
+        // The next one aims at a quarter more than is needed.
+        let percent = LONG.as_millis() * 125 / took.as_millis().max(1);
+        count = (count * usize::try_from(percent.min(800)).unwrap()).div_ceil(100);
     }
     assert_eq!(client.call("SET after 1").await, "OK");
     assert_eq!(term(), first_term);
