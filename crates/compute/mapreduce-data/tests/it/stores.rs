@@ -27,6 +27,15 @@ type Objects = BTreeMap<String, Vec<u8>>;
 /// connection by returning `false`.
 type Gate = Box<dyn Fn(&mut Request) -> bool + Send + Sync>;
 
+/// When the body of a response follows its headers.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(crate) enum Latency {
+    /// After their delayed acknowledgement, which takes up to 40 ms.
+    Nagle,
+    /// At once.
+    None,
+}
+
 /// A running store. Its listener thread runs until the process exits.
 pub(crate) struct Store {
     address: SocketAddr,
@@ -43,6 +52,13 @@ struct Shared {
 
 impl Store {
     pub(crate) fn start(gate: impl Fn(&mut Request) -> bool + Send + Sync + 'static) -> Self {
+        Self::start_with(Latency::Nagle, gate)
+    }
+
+    pub(crate) fn start_with(
+        latency: Latency,
+        gate: impl Fn(&mut Request) -> bool + Send + Sync + 'static,
+    ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let store = Self {
             address: listener.local_addr().unwrap(),
@@ -58,7 +74,7 @@ impl Store {
         thread::spawn(move || {
             for stream in listener.incoming() {
                 let shared = Arc::clone(&shared);
-                thread::spawn(move || serve(&stream.unwrap(), &shared));
+                thread::spawn(move || serve(&stream.unwrap(), latency, &shared));
             }
         });
         store
@@ -127,7 +143,10 @@ impl Request {
 }
 
 /// Serves a connection until the client closes it.
-fn serve(stream: &TcpStream, shared: &Shared) {
+fn serve(stream: &TcpStream, latency: Latency, shared: &Shared) {
+    if stream.set_nodelay(latency == Latency::None).is_err() {
+        return;
+    }
     let mut reader = BufReader::new(stream);
     while let Some(mut request) = read_request(&mut reader) {
         if !(shared.gate)(&mut request) {

@@ -11,7 +11,7 @@ use stdx::Prng;
 use testkit::{DEADLINE, eventually};
 
 use crate::cluster::{Cluster, connect};
-use crate::stores::{FAIL_AFTERWARDS, Store};
+use crate::stores::{FAIL_AFTERWARDS, Latency, Store};
 
 const URL: &str = "s3://data/archive";
 
@@ -19,7 +19,7 @@ const URL: &str = "s3://data/archive";
 fn unreliable_store() -> (Store, Arc<AtomicBool>) {
     let is_down = Arc::new(AtomicBool::new(false));
     let seen = Arc::clone(&is_down);
-    let store = Store::start(move |request| {
+    let store = Store::start_with(Latency::None, move |request| {
         // The client would retry other failures, with pauses.
         if seen.load(Ordering::SeqCst) {
             request.headers.remove("authorization");
@@ -255,7 +255,7 @@ fn a_group_without_a_majority_shows_as_lag_and_as_a_gap_at_the_end() {
 #[test]
 fn a_backup_that_was_stored_but_answered_with_an_error_succeeds() {
     let has_failed = AtomicBool::new(false);
-    let store = Store::start(move |request| {
+    let store = Store::start_with(Latency::None, move |request| {
         let publishes = match request.method.as_str() {
             "PUT" => request.headers.contains_key("if-none-match"),
             "POST" => request.headers.get("content-length").is_some_and(|it| it != "0"),
@@ -438,7 +438,7 @@ fn a_request_that_hangs_is_repeated() {
     let (_release, released) = mpsc::sync_channel::<()>(0);
     let (is_armed, released) = (Arc::new(AtomicBool::new(false)), Mutex::new(released));
     let seen = Arc::clone(&is_armed);
-    let store = Store::start(move |request| {
+    let store = Store::start_with(Latency::None, move |request| {
         let hangs = request.method == "PUT"
             && request.path.ends_with(".exact")
             && seen.swap(false, Ordering::SeqCst);

@@ -9,7 +9,7 @@ use stdx::Prng;
 use testkit::{DEADLINE, eventually};
 
 use crate::cluster::{Cluster, Environment, connect};
-use crate::stores::{Request, Store};
+use crate::stores::{Latency, Request, Store};
 
 const URL: &str = "s3://data/archive";
 const MIB: usize = 1 << 20;
@@ -41,7 +41,7 @@ fn recording_store(
 ) -> (Store, Arc<Mutex<Vec<Put>>>) {
     let puts = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&puts);
-    let store = Store::start(move |request| {
+    let store = Store::start_with(Latency::None, move |request| {
         if let Some(put) = Put::of(request) {
             before(&put, request);
             seen.lock().unwrap().push(put);
