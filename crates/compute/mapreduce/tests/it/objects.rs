@@ -11,7 +11,7 @@ use crate::lab::{Lab, Process, count, eventually, failed, succeeded};
 #[path = "../../../mapreduce-data/tests/it/stores.rs"]
 pub(crate) mod stores;
 
-use stores::{Request, Store};
+use stores::{Latency, Request, Store};
 
 const OUTPUT: &str = "s3://lab/out";
 
@@ -135,7 +135,7 @@ fn a_result_is_whole_also_where_copies_end_later_or_fail() {
 fn a_job_is_published_once_whichever_process_is_killed() {
     let (manifest, name) = (Trap::new("manifest.json"), Trap::new("out/mr-out-1"));
     let traps = [Arc::clone(&manifest), Arc::clone(&name)];
-    let store = Store::start(move |request| {
+    let store = Store::start_with(Latency::None, move |request| {
         traps.iter().for_each(|trap| trap.pass(request));
         true
     });
@@ -153,6 +153,8 @@ fn a_job_is_published_once_whichever_process_is_killed() {
     manifest.wait();
     cluster.restart();
     name.wait();
+    // A coordinator opens the history in the background.
+    eventually("its start is recorded", || cluster.logs(&job).matches("begins").count() == 2);
     cluster.restart();
     cluster.wait(&job);
     let published = store.get("lab/out/_kontiki/manifest.json").unwrap();
