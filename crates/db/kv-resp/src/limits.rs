@@ -28,8 +28,8 @@ pub(super) const READ_AHEAD_BYTES_MAX: usize = 1 << 20;
 /// the client has read them.
 pub(super) const OUTPUT_BYTES_MAX: usize = 256 << 10;
 
-/// Bytes of requests that are buffered while a client does not read its replies. Beyond this, or
-/// beyond its memory quota, its connection is closed.
+/// Bytes of requests that are buffered while a client is blocked or does not read its replies.
+/// Beyond this, or beyond its memory quota, its connection is closed.
 pub(super) const BACKLOG_BYTES_MAX: usize = 512 << 20;
 
 /// For how long a socket must take no reply before requests are buffered. A client that reads while

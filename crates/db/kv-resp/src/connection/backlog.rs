@@ -1,4 +1,4 @@
-//! Input that is read while replies cannot be sent.
+//! Input that is read while replies cannot be sent, or while a command blocks.
 //!
 //! Many clients write a whole pipeline before they read. If the node stopped reading until its
 //! replies were taken, both sides would wait for ever. It buffers the requests rather than their
@@ -27,6 +27,10 @@ pub(super) struct Backlog {
 impl Backlog {
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    pub(super) const fn has_ended(&self) -> bool {
+        self.has_ended
     }
 
     /// Returns true if the next input must come from the socket.

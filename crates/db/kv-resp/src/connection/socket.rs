@@ -56,6 +56,26 @@ impl Socket {
         self.held.as_mut().map_or(Ok(()), |held| held.set(self.backlog.bytes() + bytes))
     }
 
+    /// Reads requests into the backlog, beside the bytes that are `buffered` elsewhere. Ready, with
+    /// the reason, once they exceed a limit.
+    pub(super) fn poll_backlog(
+        &mut self,
+        context: &mut Context<'_>,
+        buffered: usize,
+    ) -> Poll<String> {
+        loop {
+            let stream = self.stream.as_mut().expect("no keepalive is running");
+            ready!(self.backlog.poll_read(context, stream));
+            if self.backlog.bytes() > limits::BACKLOG_BYTES_MAX {
+                let mebibytes = limits::BACKLOG_BYTES_MAX >> 20;
+                return Poll::Ready(format!("more than {mebibytes} MiB are waiting"));
+            }
+            if let Err(error) = self.hold(buffered) {
+                return Poll::Ready(error.to_string());
+            }
+        }
+    }
+
     /// Bytes that the next read asks for; `None` if the pending request needs authentication first.
     pub(super) fn read_size(
         &self,
@@ -114,16 +134,8 @@ impl Sender<'_> {
         }
         let timer = self.stall.get_or_insert_with(|| Box::pin(sleep(limits::BACKLOG_DELAY)));
         ready!(timer.as_mut().poll(context));
-        let reason = loop {
-            let stream = self.socket.stream.as_mut().expect("no keepalive is running");
-            ready!(self.socket.backlog.poll_read(context, stream));
-            if self.socket.backlog.bytes() > limits::BACKLOG_BYTES_MAX {
-                break format!("more than {} MiB are waiting", limits::BACKLOG_BYTES_MAX >> 20);
-            }
-            if let Err(error) = self.socket.hold(self.request_bytes + self.output.bytes()) {
-                break error.to_string();
-            }
-        };
+        let buffered = self.request_bytes + self.output.bytes();
+        let reason = ready!(self.socket.poll_backlog(context, buffered));
         // An error reply would not be read, and could fall into the middle of another.
         let peer = self.client.peer;
         tracing::warn!(

@@ -221,7 +221,7 @@ pub(super) async fn with_keepalive(
 }
 
 /// The bytes of the unanswered input and of any open transaction.
-fn request_bytes(connection: &Connection) -> usize {
+pub(super) fn request_bytes(connection: &Connection) -> usize {
     let Connection { input, done, transaction, .. } = connection;
     input.len() - done + transaction.as_ref().map_or(0, |it| it.bytes)
 }

@@ -395,3 +395,22 @@ async fn the_id_plus_reads_the_last_entry_or_waits_for_one() {
     }
     assert_eq!(reader.call("XREAD COUNT 5 STREAMS s absent + +").await, "[[s [[2-0 [f b]]]]]");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_pipeline_behind_a_blocking_command_does_not_hide_a_disconnection() {
+    let site = Site::of(1).await;
+    let mut producer = site.connect(n(1)).await;
+    let value = "v".repeat(1 << 20);
+    let mut workers = Vec::new();
+    for key in ["dead", "live"] {
+        let mut worker = blocked(&site, n(1), "BLPOP q 0").await;
+        for _ in 0..4 {
+            within("the node to read", worker.send_words(&["APPEND", key, &value])).await;
+        }
+        workers.push(worker);
+    }
+    drop(workers.remove(0));
+    producer.until("INFO clients", "connected_clients:2\r").await;
+    producer.write("RPUSH q job").await;
+    workers[0].expect(&["[q job]", "1048576", "2097152", "3145728", "4194304"]).await;
+}
