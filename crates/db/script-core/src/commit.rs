@@ -67,6 +67,7 @@ impl<C: Cluster, O: Observer> Committer<'_, C, O> {
     pub(crate) async fn commit_staged(
         &self,
         locks: Option<C::Locks>,
+        has_keyspace_lock: bool,
     ) -> Option<Vec<Correction<C::Error>>> {
         let overlay = self.overlay;
         if locks.is_none() && !overlay.exceeds(&self.cluster.staging_limits()?) {
@@ -82,8 +83,14 @@ impl<C: Cluster, O: Observer> Committer<'_, C, O> {
             None => None,
             // Its parts have timed out.
             Some(Ok(Reply::Error(ReplyError::Held))) => Some(Err(Stop::Conflict)),
-            // An ordinary commit can ask for a waiver.
-            Some(reply) if Self::is_disk_full(&reply) && overlay.adds_nothing(&units) => None,
+            // An ordinary commit can ask for a waiver, but it would not notice a phantom.
+            Some(reply)
+                if Self::is_disk_full(&reply)
+                    && !has_keyspace_lock
+                    && overlay.adds_nothing(&units) =>
+            {
+                None
+            }
             Some(reply) => Some(self.verdict(reply)),
         };
         if let Some(pending) = pending {

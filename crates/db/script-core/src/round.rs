@@ -47,6 +47,7 @@ pub struct Round {
     began: Instant,
     /// See [`ISOLATION_TIME`].
     isolated_until: Instant,
+    has_keyspace_lock: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -96,6 +97,7 @@ impl Round {
             && first.needs.is_slow
             && let Some(locks) = cluster.lock(job).await
         {
+            self.has_keyspace_lock = first.lists;
             return Some(locks);
         }
         let contended = jobs.iter().flat_map(|it| it.state().contended.iter().cloned());
@@ -147,7 +149,7 @@ impl Round {
         let committer = Committer { cluster, observer, overlay, tokens };
         // A leader would give priority to a whole batch that releases a reservation.
         let may_batch = self.reserved.is_empty();
-        let staged = committer.commit_staged(locks).await;
+        let staged = committer.commit_staged(locks, self.has_keyspace_lock).await;
         let commits = match staged {
             Some(_) => EncodedCommits::default(),
             None => overlay.encode_commits(&mut self.reserved),

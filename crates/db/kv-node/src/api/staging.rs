@@ -42,6 +42,11 @@ impl<'a> ScriptLocks<'a> {
         LocalReads::under(self.locks.holder())
     }
 
+    /// See [`KeyLocks::waive_space`].
+    pub const fn waive_space(&mut self) {
+        self.locks.waive_space();
+    }
+
     /// Unlocks the keys.
     #[must_use]
     pub fn release(self) -> Boxed<'a, ()> {

@@ -102,7 +102,12 @@ impl<'a> Cluster for NodeCluster<'a> {
         head: &Batch,
         tail: &Overlay,
     ) -> Result<Option<Reply>, CommandError> {
-        let committing = Staging(self.0).commit(locks.map(|it| it.keys), head, tail);
+        let mut locks = locks.map(|it| it.keys);
+        // A job with locks is the only unit of its round.
+        if let Some(locks) = locks.as_mut().filter(|_| tail.adds_nothing(&[0])) {
+            locks.waive_space();
+        }
+        let committing = Staging(self.0).commit(locks, head, tail);
         committing.await.map_err(CommandError::of_execute)
     }
 }

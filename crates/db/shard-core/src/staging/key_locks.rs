@@ -78,6 +78,12 @@ impl<'a, C: Coordinator> KeyLocks<'a, C> {
         self.holder.clone()
     }
 
+    /// Has a commit under the keyspace lock admitted on a full disk. A refusal would end the lock,
+    /// and no other commit can tell whether a listing is still current.
+    pub const fn waive_space(&mut self) {
+        self.session.waives_space = self.holder.has_keyspace();
+    }
+
     /// The groups, and the step that each must get within every [`crate::STAGED_IDLE_MAX`].
     #[must_use]
     pub fn renewal(&self) -> (Vec<GroupId>, Batch) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use kv_core::limits::{ANSWER_KEPT_BYTES_MAX, BATCH_COMMANDS_MAX, LOGGED_REPLY_BYTES_MAX};
+use kv_core::overlay::Overlay;
 use kv_core::pinned::Handle;
 use kv_core::shards::{Decision, PartStep, StagedStep, staged_id};
 use kv_core::staging::StagingLimits;
@@ -105,6 +106,8 @@ pub(super) struct Session<'a, C> {
     /// The configuration, and the number of earlier attempts, that place the keys.
     placement: (Arc<Known>, usize),
     locks_slots: bool,
+    /// Its chunks are admitted on a full disk.
+    pub(super) waives_space: bool,
     /// The groups that were not asked to open a part yet.
     pub(super) unopened: BTreeMap<GroupId, SlotSet>,
     parts: BTreeMap<GroupId, Upload>,
@@ -140,6 +143,7 @@ impl<'a, C: Coordinator> Session<'a, C> {
             unopened: footprint.place(known.at(attempts))?,
             placement: (known, attempts),
             locks_slots: footprint.is_keyspace_wide,
+            waives_space: false,
             parts: BTreeMap::new(),
             scratch: BytesMut::new(),
         })
@@ -256,11 +260,17 @@ impl<'a, C: Coordinator> Session<'a, C> {
                 // A command exceeds a limit of the codec.
                 return Err(Ok(Reply::Error(ReplyError::TooLarge)));
             }
-            let chunk = Box::new(Transaction { then, ..Transaction::default() });
+            let key = then.iter().find_map(Command::first_key);
+            let waiver = key.filter(|_| self.waives_space).map(space_waiver);
+            let compares = match waiver.as_ref().and_then(|it| it.each().next()) {
+                Some((Command::Transaction(waived), _)) => waived.compares,
+                _ => Vec::new(),
+            };
+            let chunk = Box::new(Transaction { compares, then, ..Transaction::default() });
             let add = PartStep::Staged(StagedStep::Add { number, chunk });
             steps.insert(*group, batch_of(&self.id, add));
         }
-        // A chunk has no comparisons, so only a delta that does not fit fails it.
+        // A waiver always holds, so only a delta that does not fit fails a chunk.
         if !steps.is_empty() && self.prepare_all(&steps).await?.contains(&Reply::Integer(0)) {
             return Err(Ok(kv_core::overlay::CONFLICT));
         }
@@ -439,6 +449,13 @@ impl<'a, C: Coordinator> Session<'a, C> {
     fn step(&self, step: StagedStep<'_>) -> Batch {
         batch_of(&self.id, PartStep::Staged(step))
     }
+}
+
+/// A transaction on a key, whose comparison has a leader admit a chunk on a full disk.
+fn space_waiver(key: &[u8]) -> Batch {
+    let (then, mut batch) = (vec![Command::GetDelete { key }], Batch::new());
+    batch.push(&Command::Transaction(Box::new(Transaction { then, ..Transaction::default() })));
+    Overlay::waive_space(&batch)
 }
 
 /// How many of the first comparisons make a chunk: at least one.

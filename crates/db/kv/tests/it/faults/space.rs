@@ -292,3 +292,31 @@ async fn several_groups_on_a_full_disk_serve_pipelined_reads_and_blocked_clients
     assert_eq!(client.line("BLPOP {a}from {b}to 0"), "*2 $5 {b}to $3 job");
     within("the frontend's end", frontend.shutdown()).await;
 }
+
+/// Each script counts the keys and adds its own, so no two may get the same count.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scripts_that_list_keys_on_a_full_disk_are_serializable() {
+    let mut cluster = TestCluster::started(1).await;
+    crate::staging::enabled(&cluster).await;
+    let frontend = crate::topology::listen(cluster.handle(n(1)), Options::default());
+    assert_eq!(Client::connect(frontend.local_addr()).line("RPUSH jobs 1 2 3 4 5 6 7 8 9"), ":9");
+    within("the frontend's end", frontend.shutdown()).await;
+    cluster.shut_down(n(1)).await;
+    cluster.tune = first_is_full;
+    cluster.start(n(1)).await;
+    cluster.until("a look at the disk", |nodes| nodes[0].trouble.is_some()).await;
+    crate::staging::enabled(&cluster).await;
+    let frontend = crate::topology::listen(cluster.handle(n(1)), Options::default());
+    let count_and_add = "local n = redis.call('dbsize') redis.call('set', KEYS[1], n) return n";
+    let take_job = format!("redis.call('lpop', 'jobs') {count_and_add}");
+    let mut clients = [(); 8].map(|()| Client::connect(frontend.local_addr()));
+    for (nth, client) in clients.iter_mut().enumerate() {
+        client.send(format!("EVAL \"{take_job}\" 1 k{nth}\r\n").as_bytes());
+    }
+    let mut counts = clients.each_mut().map(|it| crate::frontends::show(&it.receive()));
+    counts.sort();
+    assert_eq!(counts, [":1", ":2", ":3", ":4", ":5", ":6", ":7", ":8"]);
+    let refusal = clients[0].line(&format!("EVAL \"{count_and_add}\" 1 new"));
+    assert!(refusal.starts_with("-OOM"), "{refusal}");
+    within("the frontend's end", frontend.shutdown()).await;
+}
