@@ -1,9 +1,7 @@
 //! The task that observes the cluster and the process once a second.
 
 use core::time::Duration;
-use std::sync::Arc;
 
-use shard_core::Known;
 use tokio::time::{Instant, sleep};
 
 use super::timeline::Observation;
@@ -17,12 +15,9 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub(crate) async fn run(home: ReplicaHandle) {
     let recorder = &home.node().recorder;
     let cpu_time = || CpuTime::read().map(|it| (Instant::now(), it.user + it.system));
-    let (mut before, mut shards) = (cpu_time(), None);
+    let mut before = cpu_time();
     loop {
-        let known = home.node().shards.known();
-        let has_changed = known.as_ref().map(Arc::as_ptr) != shards.as_ref().map(Arc::as_ptr);
-        let observation = observe(&home, known.as_deref(), has_changed);
-        shards = known;
+        let observation = observe(&home);
         recorder.timeline.lock().observe(home.replica.date_ms(), observation);
         sleep(PERIOD).await;
         recorder.tick();
@@ -35,10 +30,11 @@ pub(crate) async fn run(home: ReplicaHandle) {
     }
 }
 
-fn observe(home: &ReplicaHandle, known: Option<&Known>, have_slots_changed: bool) -> Observation {
+fn observe(home: &ReplicaHandle) -> Observation {
     let (node, live) = (home.node(), home.transport.live_nodes());
     let members = home.replica.published.snapshot().membership.members().into_iter();
-    let groups = known.into_iter().flat_map(|it| it.configuration.groups.keys().copied());
+    let known = node.shards.known();
+    let groups = known.iter().flat_map(|it| it.configuration.groups.keys().copied());
     let leaders = groups.chain([HOME_GROUP]).filter_map(|group| {
         let Some(replica) = node.replicas.get(group) else {
             return Some((group, (node.leader_of(group)?, None)));
@@ -49,7 +45,6 @@ fn observe(home: &ReplicaHandle, known: Option<&Known>, have_slots_changed: bool
     Observation {
         members: members.map(|it| (it, live.contains(&it))).collect(),
         leaders: leaders.collect(),
-        slots: known.filter(|_| have_slots_changed).map(|it| it.configuration.held_by_each()),
         evicted_keys: node.push.eviction.evicted_keys(),
     }
 }

@@ -2,10 +2,11 @@
 
 use core::cell::Cell;
 use core::sync::atomic::{AtomicU32, Ordering};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use kv_core::Batch;
+use kv_core::{Batch, SlotSet};
 use parking_lot::Mutex;
+use stdx::GroupId;
 use tokio::time::Instant;
 
 use super::hot_keys::HotKeys;
@@ -65,6 +66,11 @@ impl Recorder {
         RANDOM.set(random);
         let mask = self.mask.load(Ordering::Relaxed);
         (random & mask == 0).then_some(mask + 1)
+    }
+
+    /// Takes the slots of each group in a new configuration. Sampling them would miss moves.
+    pub(crate) fn note_slots(&self, at_ms: u64, slots: BTreeMap<GroupId, SlotSet>) {
+        self.timeline.lock().observe_slots(at_ms, slots);
     }
 
     /// Adds the keys of a sampled request.

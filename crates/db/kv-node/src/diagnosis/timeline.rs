@@ -22,8 +22,6 @@ pub(super) struct Observation {
     pub(super) members: BTreeMap<NodeId, bool>,
     /// The groups that have a leader, with the term if the node has a replica.
     pub(super) leaders: BTreeMap<GroupId, (NodeId, Option<Term>)>,
-    /// The slots of each group, if they may have changed.
-    pub(super) slots: Option<BTreeMap<GroupId, SlotSet>>,
     pub(super) evicted_keys: u64,
 }
 
@@ -50,6 +48,7 @@ struct Entry {
 pub(super) struct Timeline {
     /// The latest value of everything that was ever observed.
     known: Observation,
+    slots: BTreeMap<GroupId, SlotSet>,
     entries: VecDeque<Entry>,
 }
 
@@ -75,17 +74,17 @@ impl Timeline {
         for (leader, groups) in elected {
             self.add(now_ms, Change::Elected(leader, groups), 0);
         }
-        if let Some(slots) = new.slots {
-            let old = self.known.slots.take().unwrap_or_default();
-            for ((from, to), count) in moves(&old, &slots) {
-                self.add(now_ms, Change::Moved(from, to), count);
-            }
-            self.known.slots = Some(slots);
-        }
         if let count @ 1.. = new.evicted_keys.saturating_sub(self.known.evicted_keys) {
             self.add(now_ms, Change::Evicted, count);
             self.known.evicted_keys = new.evicted_keys;
         }
+    }
+
+    pub(super) fn observe_slots(&mut self, now_ms: u64, slots: BTreeMap<GroupId, SlotSet>) {
+        for ((from, to), count) in moves(&self.slots, &slots) {
+            self.add(now_ms, Change::Moved(from, to), count);
+        }
+        self.slots = slots;
     }
 
     fn add(&mut self, now_ms: u64, change: Change, count: u64) {
@@ -114,7 +113,7 @@ fn moves(
 ) -> BTreeMap<(GroupId, GroupId), u64> {
     let changed: BTreeSet<_> = new.keys().filter(|it| old.get(it) != new.get(it)).collect();
     let mut moves = BTreeMap::new();
-    for (from, slots) in old {
+    for (from, slots) in old.iter().filter(|(group, slots)| new.get(group) != Some(slots)) {
         for slot in slots.iter().filter(|it| !new.get(from).is_some_and(|now| now.contains(*it))) {
             if let Some(to) = changed.iter().find(|it| new[**it].contains(slot)) {
                 *moves.entry((*from, **to)).or_default() += 1;
@@ -159,12 +158,9 @@ mod tests {
     #[test]
     fn each_change_is_one_event_and_the_first_observation_is_none() {
         let ([a, b], [one, two]) = ([1, 2].map(NodeId::new), [1, 2].map(GroupId::new));
-        let slots =
-            |split| Some([(one, (0..split).collect()), (two, (split..100).collect())].into());
         let mut now = Observation {
             members: [(a, true), (b, false)].into(),
             leaders: [(one, (a, Some(Term::new(1)))), (two, (a, None))].into(),
-            slots: slots(100),
             evicted_keys: 0,
         };
         let steps: [Step<'_>; 10] = [
@@ -173,8 +169,8 @@ mod tests {
             (2, &|it| it.members.extend([(b, false)])),
             (3, &|it| it.leaders.extend([(one, (a, Some(Term::new(2))))])),
             (4, &|it| it.leaders.extend([(one, (b, None)), (two, (b, None))])),
-            (5, &|it| (it.slots, it.evicted_keys) = (slots(90), 7)),
-            (6, &|it| (it.slots, it.evicted_keys) = (slots(85), 9)),
+            (5, &|it| it.evicted_keys = 7),
+            (6, &|it| it.evicted_keys = 9),
             (7, &|it| it.leaders.clear()),
             (8, &|it| it.members.extend([(b, true)])),
             (70, &|it| it.evicted_keys = 10),
@@ -189,10 +185,24 @@ mod tests {
             "2000 node 2 stopped answering",
             "3000 node 1 was elected in group 1",
             "4000 node 2 was elected in groups 1, 2",
-            "5000 15 slots moved from group 1 to group 2 in 2 s",
             "5000 eviction removed 9 keys in 2 s",
             "8000 node 2 answered again",
             "70000 eviction removed 1 key in 1 s",
+        ];
+        assert_eq!(Vec::from_iter(lines), expected);
+    }
+
+    #[test]
+    fn moves_are_summed_and_one_that_is_undone_at_once_is_listed() {
+        let ([one, two], mut timeline) = ([1, 2].map(GroupId::new), Timeline::default());
+        for (now_ms, split) in [(0, 100), (5_000, 90), (6_000, 85), (6_001, 90)] {
+            let slots = [(one, (0..split).collect()), (two, (split..100).collect())];
+            timeline.observe_slots(now_ms, slots.into());
+        }
+        let lines = timeline.events().into_iter().map(|it| format!("{} {}", it.at_ms, it.text));
+        let expected = [
+            "5000 15 slots moved from group 1 to group 2 in 2 s",
+            "6001 5 slots moved from group 2 to group 1 in 1 s",
         ];
         assert_eq!(Vec::from_iter(lines), expected);
     }

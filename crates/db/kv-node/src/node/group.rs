@@ -79,7 +79,12 @@ impl Shell {
             }
             CONTROLLER => {
                 let records = replica.system_records();
-                replica.node.shards.controller_applied(&records);
+                if let Some(known) = replica.node.shards.controller_applied(&records) {
+                    // The time of the entry, because a restart applies old ones again.
+                    let time = replica.data.blocking_view().time();
+                    let slots = known.configuration.held_by_each();
+                    replica.node.recorder.note_slots(time.date_of(time.now_ms()), slots);
+                }
                 if let Some(copy) = replica.node.metadata.applied(&records) {
                     replica.node.permissions.applied(&copy);
                 }

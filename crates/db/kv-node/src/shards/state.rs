@@ -124,22 +124,23 @@ impl Shards {
         }
     }
 
-    /// Updates the configuration after group 0 has applied entries.
-    pub(crate) fn controller_applied(&self, system: &SystemRecords) {
+    /// Updates the configuration after group 0 has applied entries, and returns it if it is new.
+    pub(crate) fn controller_applied(&self, system: &SystemRecords) -> Option<Arc<Known>> {
         let known = self.known.read().as_ref().map(|known| known.version);
         if system.get(RECORD).map(|record| record.version) == known {
-            return;
+            return None;
         }
-        let Some(next) = read(system) else { return };
+        let next = Arc::new(read(system)?);
         // With automatic sizing, even a single group's commands go through the router, which counts
         // them.
         let is_sharded = next.configuration.groups.len() > 1 || next.configuration.sizing.is_some();
         let mut known = self.known.write();
-        *known = Some(Arc::new(next));
+        *known = Some(Arc::clone(&next));
         self.is_sharded.fetch_or(is_sharded, Ordering::AcqRel);
         self.was_sharded.store(true, Ordering::Release);
         drop(known);
         self.news.send_replace(());
+        Some(next)
     }
 
     #[inline]
