@@ -78,6 +78,8 @@ impl Child {
             // Not passed as a flag, which the user's `serve` arguments may already contain.
             .env("KONTIKI_LOG_LEVEL", &log.log_level)
             .envs(log.log_json.then_some(("KONTIKI_LOG_JSON", "true")))
+            // The console then suggests `kontiki up` for a node that is down.
+            .env("KONTIKI_STARTED_BY_UP", "true")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             // Only the parent gets Ctrl-C, so the children receive a single shutdown request.

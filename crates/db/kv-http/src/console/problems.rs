@@ -84,8 +84,7 @@ fn describe(problem: &Problem, status: &NodeStatus, slots: u64) -> (bool, String
             }
             let member = status.members.iter().find(|it| it.node_id.get() == *id);
             let host = member.and_then(|it| it.address.as_deref()).map(listen::host_of);
-            let is_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
-            return (false, text, start_command(host, is_pod));
+            return (false, text, start_command(host, Deployment::detect()));
         }
     };
     (is_severe, text, STATUS.to_owned())
@@ -103,16 +102,40 @@ fn lost_data(id: u64, has_leader: bool) -> (bool, String, String) {
     (true, text, "kontiki recover --help".to_owned())
 }
 
+/// What has started this node.
+#[derive(Clone, Copy)]
+enum Deployment {
+    Up,
+    Kubernetes,
+    Other,
+}
+
+impl Deployment {
+    fn detect() -> Self {
+        if std::env::var_os("KONTIKI_STARTED_BY_UP").is_some() {
+            Self::Up
+        } else if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
+            Self::Kubernetes
+        } else {
+            Self::Other
+        }
+    }
+}
+
 /// The command that restarts the node on `host`, inferred from how this node is deployed.
-fn start_command(host: Option<&str>, is_pod: bool) -> String {
+fn start_command(host: Option<&str>, deployment: Deployment) -> String {
     let host = host.unwrap_or("its machine");
-    if is_pod {
-        let pod = host.split_once('.').map_or(host, |(pod, _)| pod);
-        format!("kubectl describe pod {pod}")
-    } else if host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) {
-        "kontiki up  # again, after Ctrl-C; or the node's own `kontiki serve`".to_owned()
-    } else {
-        format!("systemctl start kontiki  # on {host}; or start its container")
+    let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    match deployment {
+        Deployment::Up => "kontiki up  # again, after Ctrl-C".to_owned(),
+        Deployment::Kubernetes => {
+            let pod = host.split_once('.').map_or(host, |(pod, _)| pod);
+            format!("kubectl describe pod {pod}")
+        }
+        Deployment::Other if is_local => "kontiki serve  # with that node's flags".to_owned(),
+        Deployment::Other => {
+            format!("systemctl start kontiki  # on {host}; or start its container")
+        }
     }
 }
 
@@ -122,13 +145,14 @@ mod tests {
 
     #[test]
     fn the_start_command_fits_the_deployment() {
-        for (host, is_pod, start) in [
-            ("kontiki-1.peers.db.svc", true, "kubectl describe pod kontiki-1"),
-            ("127.0.0.1", false, "kontiki up"),
-            ("::1", false, "kontiki up"),
-            ("b.example", false, "systemctl start kontiki"),
+        for (host, deployment, start) in [
+            ("kontiki-1.peers.db.svc", Deployment::Kubernetes, "kubectl describe pod kontiki-1"),
+            ("127.0.0.1", Deployment::Up, "kontiki up"),
+            ("127.0.0.1", Deployment::Other, "kontiki serve"),
+            ("::1", Deployment::Other, "kontiki serve"),
+            ("b.example", Deployment::Other, "systemctl start kontiki"),
         ] {
-            let command = start_command(Some(host), is_pod);
+            let command = start_command(Some(host), deployment);
             assert_eq!(command.split("  #").next(), Some(start));
         }
     }
