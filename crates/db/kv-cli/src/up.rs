@@ -22,6 +22,7 @@ use crate::log::LogArgs;
 use crate::serve::{self, READY};
 
 mod child;
+mod first_start;
 mod greeting;
 mod groups;
 mod leader;
@@ -203,8 +204,11 @@ impl Cluster {
                 announced = true;
                 let prepared = async {
                     let led = lead_from_first(plan.client()).await;
-                    if let Err(error) = groups::begin(plan).await {
-                        note!("could not apply --groups: {error:#}");
+                    match groups::begin(plan).await {
+                        Err(error) => note!("could not apply --groups: {error:#}"),
+                        // A node that has not served yet may not have announced its zone.
+                        Ok(()) if self.ready.len() < plan.count().into() && plan.has_zones() => {}
+                        Ok(()) => plan.complete_first_start().unwrap_or_else(|it| note!("{it:#}")),
                     }
                     led
                 };

@@ -13,6 +13,7 @@ use crate::cert::{Authority, Holder, Validity};
 use crate::cluster::Policy;
 use crate::error::Hint;
 use crate::up::UpArgs;
+use crate::up::first_start::{self, FirstStart};
 use crate::up::lock::{Claim, LOCK_FILES};
 
 /// The file that marks a cluster's directory.
@@ -107,14 +108,14 @@ impl Plan {
             (claim, shape)
         } else {
             check_ports(args, wanted)?;
-            make(&args.data_dir, wanted)?
+            make(args, wanted)?
         };
         let UpArgs { resp_port, grpc_port, http_port, line_port, .. } = *args;
         if args.tls {
             make_certificates(&args.data_dir.join(TLS_DIR))?;
         }
         let (directory, serve_args) = (args.data_dir.clone(), args.serve_args.clone());
-        let zones = args.zones.clone();
+        let FirstStart { groups, zones } = FirstStart::resume(args)?;
         Ok(Self {
             claim,
             shape,
@@ -124,11 +125,16 @@ impl Plan {
             http_port,
             line_port,
             lease: args.lease,
-            groups: args.groups,
+            groups,
             zones,
             tls: args.tls,
             serve_args,
         })
+    }
+
+    /// Records that the cluster has its groups and zones.
+    pub(crate) fn complete_first_start(&self) -> Result<()> {
+        FirstStart::complete(&self.directory)
     }
 
     pub(crate) fn count(&self) -> u16 {
@@ -168,6 +174,10 @@ impl Plan {
     /// The directory with the CA certificate for clients, if TLS is enabled.
     pub(crate) fn tls_dir(&self) -> Option<PathBuf> {
         self.tls.then(|| self.directory.join(TLS_DIR))
+    }
+
+    pub(crate) const fn has_zones(&self) -> bool {
+        !self.zones.is_empty()
     }
 
     /// The zone of a node, if zones are configured.
@@ -259,7 +269,8 @@ fn make_certificates(dir: &Path) -> Result<()> {
 }
 
 /// Initializes a directory for a cluster.
-fn make(directory: &Path, nodes: u16) -> Result<(Claim, Shape)> {
+fn make(args: &UpArgs, nodes: u16) -> Result<(Claim, Shape)> {
+    let directory = &args.data_dir;
     let failed = || {
         Hint::new(
             format!("cannot make {}", directory.display()),
@@ -276,6 +287,7 @@ fn make(directory: &Path, nodes: u16) -> Result<(Claim, Shape)> {
             "run the same command again to start that cluster"
         )
     );
+    FirstStart::begin(args).with_context(failed)?;
     let shape = Shape {
         version: SHAPE_VERSION,
         nodes,
@@ -321,10 +333,12 @@ fn read_shape(directory: &Path) -> Result<Option<Shape>> {
             });
         }
     };
-    // A start that was interrupted may have left its locks.
-    let is_lock = |entry: &fs::DirEntry| LOCK_FILES.iter().any(|name| entry.file_name() == *name);
+    // A start that was interrupted may have left its locks and flags.
+    let is_left_over = |entry: &fs::DirEntry| {
+        LOCK_FILES.iter().chain([&first_start::FILE]).any(|name| entry.file_name() == *name)
+    };
     ensure!(
-        entries.flatten().all(|entry| is_lock(&entry)),
+        entries.flatten().all(|entry| is_left_over(&entry)),
         Hint::new(
             format!("{} is not empty, and is not a cluster of `kontiki up`", directory.display()),
             "choose another --data-dir; a single node's directory is for `kontiki serve`"
@@ -382,6 +396,19 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         drop(Claim::new(directory.path()).unwrap());
         Plan::new(&args(directory.path())).unwrap();
+    }
+
+    #[test]
+    fn groups_and_zones_are_remembered_until_the_first_start_is_complete() {
+        let directory = tempfile::tempdir().unwrap();
+        let (plain, zones) = (args(directory.path()), vec!["a".to_owned(), "b".to_owned()]);
+        drop(Plan::new(&UpArgs { groups: Some(4), zones: zones.clone(), ..plain }).unwrap());
+        let repeated = Plan::new(&args(directory.path())).unwrap();
+        assert_eq!((repeated.groups, &repeated.zones), (Some(4), &zones));
+        repeated.complete_first_start().unwrap();
+        drop(repeated);
+        let later = Plan::new(&args(directory.path())).unwrap();
+        assert_eq!((later.groups, later.zones.len()), (None, 0));
     }
 
     #[test]
