@@ -60,6 +60,7 @@ pub(crate) struct Progress {
     /// Replicated commands that failed at the target, and whose keys the comparison repairs.
     pub(crate) refusals: u64,
     pub(crate) copied_again: u64,
+    unverified: u64,
 }
 
 impl Report {
@@ -100,6 +101,10 @@ impl Report {
 
     pub(crate) fn copy_again(&self, text: &str) {
         self.list("copied again", text, |it| &mut it.copied_again);
+    }
+
+    pub(crate) fn leave_unverified(&self, key: &str) {
+        self.list("unverified", &format!("key {key}"), |it| &mut it.unverified);
     }
 
     /// Counts a line, and prints it unless there have been too many.

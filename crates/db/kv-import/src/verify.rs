@@ -6,8 +6,9 @@
 //!
 //! Once expiry is enabled, the target can expire a key just before the command that extends its
 //! life arrives. That command notes the key, so the comparison finds it, and copies it again.
+//! If the import fails first, it names the keys that were still waiting for their comparison.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,12 +19,14 @@ use parking_lot::Mutex;
 
 use crate::changes::Changes;
 use crate::compare::{Action, Repair, Sides};
+use crate::deadlines::now_ms;
 use crate::endpoint::Endpoint;
 use crate::error::{Error, Result};
 use crate::keys::SCAN_COUNT;
 use crate::live::{Positions, Replay, SharedReplay};
 use crate::release::release_page;
-use crate::report::{Report, Stage};
+use crate::report::{Report, Stage, counted};
+use crate::request::quoted;
 use crate::subscription::Tracker;
 
 /// The pause between two comparisons of the changed keys.
@@ -83,15 +86,44 @@ impl<'a> Verifier<'a> {
     }
 
     /// The names of all keys that may differ, unless any key may. The writes must have ended.
-    pub(crate) async fn finish(self) -> Result<Option<HashSet<Bytes>>> {
-        let State { tracker, epoch, is_complete, round, mut suspects, .. } =
-            self.state.into_inner();
+    pub(crate) async fn finish(&self) -> Result<Option<HashSet<Bytes>>> {
+        let (tracker, is_complete) = {
+            let mut state = self.state.lock();
+            (state.tracker.take(), state.is_complete)
+        };
         let Some(tracker) = tracker.filter(|_| is_complete) else {
             return Ok(None);
         };
         let is_tracked = tracker.finish().await?;
-        suspects.extend(round.into_iter().chain(self.changes.take()));
-        Ok(Some(suspects).filter(|_| is_tracked && epoch == self.changes.epoch()))
+        let names = self.unverified();
+        Ok(Some(names).filter(|_| is_tracked && self.is_ready()))
+    }
+
+    /// Names the keys that the target may have expired too early, for an import that has failed and
+    /// so cannot copy them again.
+    pub(crate) async fn report_unverified(&self) {
+        if !self.replay.lock().await.holds.may_have_expired(now_ms()) {
+            return;
+        }
+        let names = BTreeSet::from_iter(self.unverified());
+        names.iter().for_each(|name| self.report.leave_unverified(&quoted(name)));
+        let keys = match self.is_ready() {
+            true if names.is_empty() => return,
+            true => counted(names.len() as u64, "unverified key"),
+            false => "any key with a time to live".to_owned(),
+        };
+        self.report.warn(&format!(
+            "{keys} may be missing or incomplete: the cluster may have expired one just before the \
+             source extended its life. --compare-all rules that out"
+        ));
+    }
+
+    /// The keys that have not been found equal since they last changed.
+    fn unverified(&self) -> HashSet<Bytes> {
+        let mut state = self.state.lock();
+        let round = std::mem::take(&mut state.round);
+        state.suspects.extend(round.into_iter().chain(self.changes.take()));
+        state.suspects.clone()
     }
 
     /// Waits until the target has every write that the source has accepted so far.

@@ -496,3 +496,19 @@ fn status_warns_after_an_import_was_killed_and_expiry_can_be_enabled_without_the
     run(status(), 0);
     assert!((1..=600).contains(&call::<i64>(&mut it.target, "TTL session")));
 }
+
+#[test]
+fn a_key_that_expired_too_early_is_named_if_the_source_is_lost_before_it_is_copied_again() {
+    let Some(mut it) = Following::start("--timeout 3s") else { return };
+    assert!(it.import.wait_for_line("ready").is_some());
+    // Without `DUMP`, the importer cannot copy a key again.
+    it.write("ACL SETUSER default -dump|SET brief 1 PX 1000|SET session 1 EX 600");
+    wait_until("the key arrives", || call(&mut it.target, "EXISTS session"));
+    call::<()>(&mut it.target, "PEXPIRE session 0");
+    it.write("EXPIRE session 900|SET last 1");
+    wait_until("the target has caught up", || call(&mut it.target, "EXISTS last"));
+    redis::cmd("SHUTDOWN").arg("NOSAVE").exec(&mut it.source).unwrap_err();
+    let (status, log) = (it.import.wait(), it.dir.read("import.log"));
+    assert_eq!(status, Some(2), "{log}");
+    assert!(log.contains("unverified: key \"session\""), "{log}");
+}

@@ -123,32 +123,51 @@ impl Import {
             }
             self.close(&mut streams, &mut *replay.lock().await, followed.is_err()).await
         };
-        if let Err(error) = signals.interrupt_unless_hung_up(cut_over).await {
-            let is_holding = replay.lock().await.target.is_holding();
-            let hint = if is_holding { UNRELEASED } else { OUTDATED };
-            return Err(followed.err().unwrap_or(error).with_hint(hint));
+        let closed = signals.interrupt_unless_hung_up(cut_over).await;
+        let outcome = async {
+            if let Err(error) = closed {
+                let is_holding = replay.lock().await.target.is_holding();
+                let hint = if is_holding { UNRELEASED } else { OUTDATED };
+                return Err(followed.err().unwrap_or(error).with_hint(hint));
+            }
+            followed.map_err(|it| it.with_hint(OUTDATED))?;
+            if has_hung_up {
+                return Err(Error::new("the terminal was closed").with_hint(OUTDATED));
+            }
+            if args.no_compare {
+                return Ok(());
+            }
+            self.compare_rest(&it, (&verifier, &changes), (streams, &positions), signals).await
+        };
+        let outcome = Box::pin(outcome).await;
+        if outcome.is_err() {
+            verifier.report_unverified().await;
         }
-        followed.map_err(|it| it.with_hint(OUTDATED))?;
-        if has_hung_up {
-            return Err(Error::new("the terminal was closed").with_hint(OUTDATED));
-        }
-        if args.no_compare {
-            return Ok(());
-        }
+        outcome
+    }
+
+    /// Compares the keys that the verifier has left to the cut-over.
+    async fn compare_rest(
+        &self,
+        it: &Loaded<'_>,
+        (verifier, changes): (&Verifier<'_>, &Changes),
+        (mut streams, positions): (Vec<Stream>, &Positions),
+        signals: &mut Signals,
+    ) -> Result {
         let names = signals.interrupt(verifier.finish()).await;
         let Some(names) = names.map_err(|it| it.with_hint(UNCOMPARED))? else {
             drop(streams);
-            self.compare(&it, None, signals).await?;
-            return self.conclude(&it, false).await;
+            self.compare(it, None, signals).await?;
+            return self.conclude(it, false).await;
         };
         let (epoch, listed) = (changes.epoch(), Vec::from_iter(names.iter().cloned()));
-        self.compare(&it, Some(&listed), signals).await?;
+        self.compare(it, Some(&listed), signals).await?;
         let late = async {
-            follow(&mut streams, replay, watching(shards, positions.catch_up())).await?;
-            self.compare_late(&it, (&changes, epoch), &names).await
+            follow(&mut streams, it.replay, watching(it.shards, positions.catch_up())).await?;
+            self.compare_late(it, (changes, epoch), &names).await
         };
         signals.interrupt(late).await.map_err(|it| it.with_hint(UNCOMPARED))?;
-        self.conclude(&it, true).await
+        self.conclude(it, true).await
     }
 
     async fn load_dumps(
