@@ -100,6 +100,17 @@ mod tests {
     }
 
     #[test]
+    fn a_pinned_reply_counts_as_large_although_its_handle_is_short() {
+        let handle = [&b"\x08\x1aERR the reply was not sent\x20"[..], &[0; 9]].concat();
+        let handle = Reply::Output(handle.into());
+        assert!(Handle::is_in(&handle));
+        let mut window = ReplyWindow::default();
+        assert!(window.admit() && window.admit());
+        window = window.after(&[Reply::Ok, handle]);
+        assert_eq!([window.admit(), window.admit()], [true, false]);
+    }
+
+    #[test]
     fn small_replies_do_not_open_the_whole_window_to_writes() {
         let window = &mut ReplyWindow::default();
         assert!(batches(window, 10_000, 10).contains(&4_096));

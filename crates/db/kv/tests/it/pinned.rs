@@ -85,3 +85,25 @@ async fn the_long_reply_of_a_pop_outlives_the_leader() {
     handle.database().execute(in_session(2, no_op(b"list"))).await.unwrap();
     assert_eq!(PinnedReplies::unclaimed_count(handle.database()), 0);
 }
+
+/// The limit of a command counts nine bytes for each element, far more than these take.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reply_of_many_tiny_elements_is_saved_for_a_retry() {
+    const COUNT: usize = 300_000;
+    let cluster = TestCluster::started(1).await;
+    enabled(&cluster).await;
+    let handle = cluster.handle(n(1));
+    for _ in 0..6 {
+        let arguments = [&b"list"[..]].into_iter().chain(vec![&b"e"[..]; COUNT / 6]);
+        let push = Call::new(Op::named("rpush"), arguments, 0);
+        handle.database().execute(batch(&Command::Call(push))).await.unwrap();
+    }
+    let command = Command::Call(Call::new(Op::named("lpop"), [&b"list"[..], b"300000"], 0));
+    let name = RequestName { bytes: b"token", sequence: 0, previous: None, keep_ms: 600_000 };
+    let pop = batch(&Command::Once(Box::new(Once { name, command })));
+    for _ in 0..2 {
+        let replies = handle.database().execute(pop.clone()).await.unwrap();
+        let [Reply::Output(output)] = &replies[..] else { panic!("{replies:?}") };
+        assert_eq!(tokens(output).filter(|it| *it == Token::Bulk(b"e")).count(), COUNT);
+    }
+}
