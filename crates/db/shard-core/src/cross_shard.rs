@@ -131,6 +131,12 @@ pub trait Coordinator: Sync {
         false
     }
 
+    /// Whether a request was refused because a disk is full. Internal.
+    #[doc(hidden)]
+    fn is_disk_full(_error: &Self::Error) -> bool {
+        false
+    }
+
     /// A globally unique id.
     fn unique(&self) -> [u8; 16];
 

@@ -102,6 +102,10 @@ impl Coordinator for Router {
         self.node().shards.routing()
     }
 
+    fn is_disk_full(error: &ExecuteError) -> bool {
+        *error == ExecuteError::DiskFull
+    }
+
     fn supports_slot_locks(&self) -> bool {
         self.node().features.supports(Feature::ScopedRequests)
     }

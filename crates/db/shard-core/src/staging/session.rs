@@ -416,6 +416,8 @@ impl<'a, C: Coordinator> Session<'a, C> {
     }
 
     /// Repeats a step while it fails or waits for a lock. Each repetition renews some other parts.
+    /// Only steps before the decision do that, and a full disk ends those at once, because other
+    /// clients wait for their locks.
     async fn ask(
         &self,
         group: GroupId,
@@ -434,7 +436,8 @@ impl<'a, C: Coordinator> Session<'a, C> {
             is_repeated = true;
             let replies = join_all(asked).await.swap_remove(0);
             let outcome = replies.and_then(|mut it| it.pop().ok_or(C::UNKNOWN));
-            if outcome.as_ref().is_ok_and(|it| *it != RETRY) {
+            let is_refused = !renewed.is_empty() && outcome.as_ref().is_err_and(C::is_disk_full);
+            if is_refused || outcome.as_ref().is_ok_and(|it| *it != RETRY) {
                 return outcome;
             }
             if !self.coordinator.wait(&mut backoff).await {
