@@ -178,6 +178,13 @@ impl<H: Host> Group<H> {
         }
     }
 
+    /// Whether one client seems to write alone: its entry is in flight, and nothing is queued.
+    #[must_use]
+    pub fn has_lone_writer(&self) -> bool {
+        self.held.submissions.is_empty()
+            && self.proposals.oldest().is_some_and(|it| it.parts.len() == 1)
+    }
+
     fn pack(&mut self, now: Instant, submissions: Vec<(H::Writer, Batch)>) {
         let mut waiting: Vec<(H::Writer, Batch)> = Vec::with_capacity(submissions.len());
         let (mut bytes, mut commands) = (0, 0);

@@ -40,6 +40,19 @@ fn what_arrives_behind_an_entry_shares_the_next_and_each_gets_its_own_replies() 
 }
 
 #[test]
+fn a_writer_is_alone_only_while_nothing_is_queued_behind_its_entry() {
+    let mut trio = Trio::new(CONFIG);
+    assert!(!trio.groups[0].has_lone_writer());
+    trio.submit(0, 1, 3);
+    assert!(trio.groups[0].has_lone_writer());
+    trio.submit(0, 2, 1);
+    assert!(!trio.groups[0].has_lone_writer());
+    trio.pass(CONFIG.entry_delay);
+    trio.groups[0].propose(trio.now, [3, 4].map(|writer| (writer, increments(1))));
+    assert!(!trio.groups[0].has_lone_writer());
+}
+
+#[test]
 fn nothing_gathers_beyond_the_delay_and_no_entry_beyond_its_target() {
     let mut trio = Trio::new(Config { entry_target: 1, ..CONFIG });
     trio.away = Some(0);

@@ -107,7 +107,9 @@ impl Groups {
             group.age_log_cache(now);
             let (due, enough) = (group.next_look(now), group.enough(now));
             self.timers.extend(due.map(|due| (due, id)));
-            self.batching.extend((enough > 1).then_some((id, enough)));
+            // Batching needs a timer, which a lone writer would set and cancel for every commit.
+            let is_batching = enough > 1 && !group.has_lone_writer();
+            self.batching.extend(is_batching.then_some((id, enough)));
             self.timed.extend(group.needs_true_time().then_some(id));
             self.outdated.insert(id);
             self.asleep.insert(id, (group, due));
