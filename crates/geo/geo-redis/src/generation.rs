@@ -181,8 +181,18 @@ impl<'a> View<'a> {
         claims.chunk_by(|a, b| a.generation == b.generation).filter_map(combine).collect()
     }
 
-    /// The deadline of a key that exists: the latest among its visible generations.
+    /// The deadline of a key that exists: the latest among its visible generations. In a large
+    /// collection it can overlook a generation that has no claim.
     pub(crate) fn deadline(self, key: &[u8]) -> Option<i64> {
+        self.deadline_among(key, DEADLINE_ELEMENTS)
+    }
+
+    /// As [`deadline`](Self::deadline), from all elements, for a command that gives it to them all.
+    pub(crate) fn exact_deadline(self, key: &[u8]) -> Option<i64> {
+        self.deadline_among(key, usize::MAX)
+    }
+
+    fn deadline_among(self, key: &[u8], elements_min: usize) -> Option<i64> {
         let generations = self.generations(key);
         let parts = self.visible_parts(&Counter::of(key), &generations);
         let string = generations.live_string();
@@ -192,9 +202,7 @@ impl<'a> View<'a> {
             for (count, (_, generation)) in self.visible_elements(key, None).enumerate() {
                 latest = latest.max(Some(generation));
                 let deadline_ms = latest.map(|it| it.deadline_ms);
-                if deadline_ms == Some(FOREVER)
-                    || count >= DEADLINE_ELEMENTS && deadline_ms >= longest
-                {
+                if deadline_ms == Some(FOREVER) || count >= elements_min && deadline_ms >= longest {
                     break;
                 }
             }

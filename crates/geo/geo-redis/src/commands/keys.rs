@@ -119,13 +119,13 @@ pub(super) fn rename(
     is_conditional: bool,
 ) -> Outcome {
     let (source, target, view) = (&arguments[0], &arguments[1], call.keys.view());
-    let deadline = view.deadline(source);
     let applies = source != target && !(is_conditional && view.exists(target));
     match view.content(source) {
         Content::Missing => return Err("ERR no such key".into()),
         _ if !applies => {}
-        Content::Hash | Content::Set => move_collection(call.keys, source, target, deadline)?,
+        Content::Hash | Content::Set => move_collection(call.keys, source, target)?,
         Content::Text(_) | Content::Number(_) => {
+            let deadline = view.deadline(source);
             let value = owned_text(call, source)?.unwrap_or_default();
             call.keys.set(target, &value, deadline)?;
             call.keys.delete(source)?;
@@ -140,12 +140,7 @@ pub(super) fn rename(
 }
 
 /// Moves the fields and members of a key. Only deleting the target may take several batches.
-fn move_collection(
-    keys: &mut Keyspace<'_>,
-    source: &[u8],
-    target: &[u8],
-    deadline: Option<i64>,
-) -> Outcome {
+fn move_collection(keys: &mut Keyspace<'_>, source: &[u8], target: &[u8]) -> Outcome {
     let view = keys.view();
     let fields = view.fields(source, None).map(|(name, (text, _))| (name, Some(text.into_owned())));
     let members = view.members(source, None).map(|(name, _)| (name, None));
@@ -158,6 +153,7 @@ fn move_collection(
         }
         elements.push((name.to_vec(), text));
     }
+    let deadline = view.exact_deadline(source);
     keys.delete(target)?;
     let generation = keys.start(target, FOREVER)?;
     for (name, text) in elements {

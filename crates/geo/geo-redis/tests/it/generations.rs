@@ -223,6 +223,17 @@ fn hashes_and_sets_are_renamed_with_their_expiry() {
 }
 
 #[test]
+fn renaming_a_large_set_gives_no_expiry_to_a_member_that_has_none() {
+    let members: Vec<_> = (0..200).map(|it| format!("m{it}")).collect();
+    let (mut eu, mut us) = (Region::new(0), Region::new(1));
+    eu.run(0, &format!("SADD k {}; EXPIRE k 60", members.join(" ")));
+    us.run(5, "SADD k z");
+    heal(&mut [&mut eu, &mut us]);
+    assert_eq!(eu.run(10, "RENAME k renamed; SCARD renamed"), "OK; 201");
+    assert_eq!(eu.run(70_000, "SISMEMBER renamed z"), "1");
+}
+
+#[test]
 #[expect(clippy::redundant_closure_for_method_calls, reason = "a path would fix the lifetime")]
 fn a_large_store_is_counted_in_steps() {
     let mut eu = Region::new(0);
