@@ -38,8 +38,7 @@ pub(super) fn run(args: &BenchArgs) -> Result<Table> {
         title: "Many simulated nodes",
         method: "Simulated nodes run the real migration and transaction code. Each group has\n\
             three nodes of its own, 200 keys and eight clients, and serves 250 requests\n\
-            per second. This shows how the protocol scales, not hardware performance. A\n\
-            real cluster has at most 16 nodes.\n\
+            per second. This shows how the protocol scales, not hardware performance.\n\
             \n\
             ![Throughput and rebalancing time by nodes](../images/groups.svg)"
             .to_owned(),
