@@ -105,6 +105,8 @@ fn a_node_that_lost_its_data_is_replaced() {
     let [replace] = commands(RECOVERY, "A node that lost its data");
     let said = follow(&cluster, &format!("{replace} --timeout 60"));
     assert!(said.contains("node 3 is replaced: it has caught up and votes again"), "{said}");
+    let status = cluster.run("status").unwrap();
+    assert!(!status.contains("catching up"), "{status}");
 }
 
 #[test]

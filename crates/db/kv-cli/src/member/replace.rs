@@ -89,6 +89,7 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
         it.before.is_empty() && (!is_short || it.nodes.contains(&id))
     };
     wait_for_groups(&client, is_restored).await?;
+    wait_until_applied(&args.client.connect_to(&address)?).await;
     let role = if is_standby(&client, id).await { "is a standby" } else { "votes again" };
     say!("node {id} is replaced: it has caught up and {role}");
     Ok(())
@@ -188,6 +189,15 @@ async fn promote(client: &Client, id: u64) -> Result<()> {
                 None => bail!("node {id} was removed from the cluster in the meantime"),
             }
         }
+        sleep(POLL_PERIOD).await;
+    }
+}
+
+/// A learner is promoted once it has stored the log, which it may still be applying. Only the node
+/// itself knows that, so this returns at once if this host cannot reach it.
+async fn wait_until_applied(node: &Client) {
+    let is_behind = |it: StatusResponse| it.trouble.contains("is catching up");
+    while node.status_of_all().await.into_iter().any(|(_, it)| it.is_ok_and(is_behind)) {
         sleep(POLL_PERIOD).await;
     }
 }

@@ -160,7 +160,7 @@ impl Display {
         let mut moving = groups.filter(|group| !group.before.is_empty());
         let changing = moving.clone().count() as u64;
         if changing > 0 {
-            words.push(format!("{} to other nodes", counted(changing, "group")));
+            words.push(format!("changing the replicas of {}", counted(changing, "group")));
         }
         if self.moved.0 != (all.slots, all.bytes, changing) {
             self.moved = ((all.slots, all.bytes, changing), Instant::now());
