@@ -72,7 +72,7 @@ poll(async (state) => {
   });
   const chosen = state.jobs.find((it) => encodeURIComponent(it.id) == view().argument)
     ?? state.jobs.find((it) => it.state == "running") ?? state.jobs[0];
-  const heads = ["Job", "Name", "State", "Maps", "Reduces", "Failed attempts", "Time", "Submitted"];
+  const heads = ["Job", "Name", "State", "Maps", "Reduces", "Failures", "Time", "Submitted"];
   show("jobs", table(heads, state.jobs.map((it) => jobRow(it, chosen)), "No job yet. Submit one with kontiki mr submit."));
   const workers = state.workers.toSorted((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
   show("workers", table(["Name", "Address", "Slots"], workers.map((it) => [it.name, it.address, count(it.slots)]),
