@@ -144,7 +144,7 @@ impl Cluster {
                 .filter(|(name, clients)| clients.active + clients.dropped > 0 && *name != "line");
             let listeners: Vec<String> = listeners
                 .map(|(name, Clients { active, dropped })| {
-                    format!("{active} {name} ({dropped} dropped)")
+                    format!("{active} {name} ({dropped} closed)")
                 })
                 .collect();
             (!listeners.is_empty()).then(|| format!("node {}: {}", node.id, listeners.join(", ")))

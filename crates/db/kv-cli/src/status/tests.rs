@@ -95,7 +95,7 @@ fn the_clients_of_each_listener_are_counted() {
     let (mut first, second) = (status(1, Role::Leader, 3), status(2, Role::Follower, 3));
     first.1.1.doors = vec![listener("redis", 2, 7), listener("grpc", 1, 0), listener("http", 0, 0)];
     let text = summarise(&BTreeMap::from([first, second]), &BTreeMap::new()).table();
-    let expected = "\nclients  node 1: 1 grpc (0 dropped), 2 redis (7 dropped)\n";
+    let expected = "\nclients  node 1: 1 grpc (0 closed), 2 redis (7 closed)\n";
     assert!(text.contains(expected), "{text}");
 }
 
