@@ -194,7 +194,7 @@ async fn promote(client: &Client, id: u64) -> Result<()> {
 }
 
 /// A learner is promoted once it has stored the log, which it may still be applying. Only the node
-/// itself knows that, so this returns at once if this host cannot reach it.
+/// itself knows that, so this does not wait for a node that this host cannot reach.
 async fn wait_until_applied(node: &Client) {
     let is_behind = |it: StatusResponse| it.trouble.contains("is catching up");
     while node.status_of_all().await.into_iter().any(|(_, it)| it.is_ok_and(is_behind)) {
