@@ -205,7 +205,6 @@ pub enum Error {
     #[error("cannot write the output")]
     Output(#[from] io::Error),
     /// A flag's value cannot be used.
-    #[doc(hidden)]
     #[error("cannot use {0}")]
     Flag(String, #[source] Box<dyn std::error::Error + Send + Sync>),
 }

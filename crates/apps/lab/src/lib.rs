@@ -15,7 +15,6 @@
 
 pub mod cli;
 mod exercises;
-#[doc(hidden)]
 pub mod fuzz;
 pub mod gallery;
 mod history;

@@ -6,6 +6,5 @@ pub mod goods;
 pub mod listing;
 pub mod picture;
 pub mod reserved;
-#[doc(hidden)]
 pub mod stock;
 pub mod wish;

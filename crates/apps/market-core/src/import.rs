@@ -20,12 +20,9 @@ use thiserror::Error;
 pub use self::apply::{Applied, Target, apply, apply_checked};
 pub use self::columns::{Column, Mapping};
 pub use self::entries::plan;
-#[doc(hidden)]
 pub use self::entries::plan_update;
-#[doc(hidden)]
 pub use self::identity::{Handle, Known, NameOwner};
 pub use self::table::Row;
-#[doc(hidden)]
 pub use self::table::check_file_type;
 use crate::edit::checked_or_sold_out;
 use crate::goods::{Category, Change, Goods, normal_name};
@@ -128,7 +125,6 @@ impl Entry {
 }
 
 /// The form in which the names of sellers and files are compared. Internal.
-#[doc(hidden)]
 #[must_use]
 pub fn comparable(name: &str) -> String {
     normal_name(name).to_lowercase()

@@ -43,11 +43,9 @@ mod storage;
 mod values;
 
 pub use batcher::{Action, Batcher, Commit, Decided, Request, request};
-#[doc(hidden)]
 pub use catalogue::stock;
 pub use catalogue::{category, edit, goods, listing, picture, reserved, wish};
 #[expect(deprecated, reason = "former names")]
-#[doc(hidden)]
 pub use compat::{Desk, Draft};
 pub use key::Key;
 pub use moment::Moment;
@@ -56,10 +54,8 @@ pub use ordering::{
     address, cart, checkout, classic, coupon, delivery, order, report, sale, shipping, words,
 };
 pub use party::Party;
-#[doc(hidden)]
 pub use payments::reversal;
 pub use payments::{payment, refund, stripe};
-#[doc(hidden)]
 pub use people::guest;
 pub use people::{mail, member, notice, seller};
 pub use refusal::Refusal;

@@ -2,6 +2,5 @@
 
 pub mod payment;
 pub mod refund;
-#[doc(hidden)]
 pub mod reversal;
 pub mod stripe;

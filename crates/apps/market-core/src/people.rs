@@ -1,6 +1,5 @@
 //! Accounts, guests and sellers, and the notifications and e-mail that they get.
 
-#[doc(hidden)]
 pub mod guest;
 pub mod mail;
 pub mod member;

@@ -48,7 +48,6 @@ pub trait Storage: fmt::Debug + Send + Sync {
     /// # Errors
     ///
     /// If it cannot be listed.
-    #[doc(hidden)]
     fn children(&self, folder: &str) -> Result<Vec<String>, StorageError> {
         self.entries(folder, |_| false)
     }
@@ -65,7 +64,6 @@ pub trait Storage: fmt::Debug + Send + Sync {
     /// # Errors
     ///
     /// If that cannot be determined.
-    #[doc(hidden)]
     fn exists(&self, name: &str) -> Result<bool, StorageError> {
         Ok(self.open(name)?.is_some())
     }

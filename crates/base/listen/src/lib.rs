@@ -42,7 +42,6 @@ mod x509;
 pub use address::{Reach, allowed, host_of, is_here, resolve};
 pub use admission::{Arrivals, HTTP_REFUSAL, ListenerPolicy};
 pub use certificates::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, TlsError, check_issued};
-#[doc(hidden)]
 #[expect(deprecated, reason = "the old path must keep working")]
 pub use compat::{Door, Entrance, Guests, Speech, TooMuch};
 pub use error::Error;

@@ -63,7 +63,6 @@ impl<'a> Encoder<'a> {
     }
 
     /// Everything written after `len`. Internal.
-    #[doc(hidden)]
     #[must_use]
     #[inline]
     pub fn since(&self, len: usize) -> &[u8] {

@@ -1,4 +1,3 @@
 //! Former names of public items.
 
-#[doc(hidden)]
 pub use crate::FaultTarget as Who;

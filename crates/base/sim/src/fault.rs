@@ -9,7 +9,6 @@ use core::time::Duration;
 
 use stdx::{NodeId, Prng};
 
-#[doc(hidden)]
 pub use crate::compat::Who;
 use crate::network::NetworkOptions;
 use crate::process::Process;

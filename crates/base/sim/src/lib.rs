@@ -30,7 +30,6 @@ mod network;
 mod process;
 mod queue;
 pub mod replay;
-#[doc(hidden)]
 pub mod sandbox;
 pub mod scenario;
 mod shrink;
@@ -38,7 +37,6 @@ mod trace;
 mod world;
 
 pub use clock::NodeClock;
-#[doc(hidden)]
 pub use compat::Who;
 pub use disk::{Disk, DiskError, DiskOptions, SyncId};
 pub use failure::{Failure, Violation};

@@ -66,7 +66,6 @@ pub trait Process: Sized {
         View::default()
     }
     /// The end of its election timeout in a replay, on its own clock. Internal.
-    #[doc(hidden)]
     fn election_timer(&self) -> Option<Instant> {
         None
     }

@@ -208,7 +208,6 @@ impl Replay {
     }
 
     /// Records the end of a node's election timeout, if it has changed. Internal.
-    #[doc(hidden)]
     pub fn timer(&mut self, at: Instant, node: NodeId, end: Option<Instant>) {
         // Converting a deadline from a drifting clock rounds it differently each time.
         let millis = |end: Option<Instant>| end.map(|it| it.as_nanos() / 1_000_000);
@@ -219,7 +218,6 @@ impl Replay {
     }
 
     /// Each time at which a node's election timer changed, with its new end. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn timers(&self, node: NodeId) -> &[(Instant, Option<Instant>)] {
         self.timers.get(&node).map_or(&[], Vec::as_slice)

@@ -7,7 +7,6 @@
 
 mod compiled;
 
-#[doc(hidden)]
 pub use self::compiled::Glob;
 
 /// The steps of a plain search for each byte of its input, after which a faster one is prepared.

@@ -70,7 +70,6 @@ mod text;
 pub use check::{Checked, CheckedGroup, Copied, check, open_copy};
 pub use dump::{DumpError, dump, dump_on};
 pub use error::{CorruptError, OpenError, PoisonCause, ReadError, WalError};
-#[doc(hidden)]
 pub use fuzz::{fuzz_recover, fuzz_samples};
 pub use log::{Append, Base, Log, LogEntry, LogReader, Opened, Recovered, Spares, Usage, Vote};
 pub use open::{format, identity, open, open_on};

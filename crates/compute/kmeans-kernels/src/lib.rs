@@ -39,7 +39,6 @@ mod points;
 mod quantized;
 mod rounding;
 mod simd;
-#[doc(hidden)]
 pub mod sparse;
 mod state;
 

@@ -150,7 +150,6 @@ impl Report {
 
 impl Job {
     /// The digest of each finished map's input, in order. Internal.
-    #[doc(hidden)]
     pub fn map_inputs(&self) -> impl Iterator<Item = Digest> {
         self.tasks.maps.iter().filter_map(|task| {
             match &task.winner.as_ref().or(task.lost.as_ref())?.report {

@@ -44,7 +44,6 @@ pub trait Mapper {
     /// # Errors
     ///
     /// As for [`Mapper::map`].
-    #[doc(hidden)]
     fn map_records(
         &mut self,
         records: &[Record<'_>],
@@ -56,26 +55,22 @@ pub trait Mapper {
 
     /// The columns to pass to [`Mapper::map_batch`], if the mapper takes Parquet rows that way. For
     /// the built-in table jobs.
-    #[doc(hidden)]
     fn batch_columns(&self) -> Option<&[String]> {
         None
     }
 
     /// The positions of the only batches that can change the result. Others may be left out.
-    #[doc(hidden)]
     fn needed_batches(&self) -> Option<BTreeSet<u64>> {
         None
     }
 
     /// The columns to pass to [`Mapper::map_row_group`], if the mapper decodes Parquet itself.
-    #[doc(hidden)]
     fn row_group_columns(&self) -> Option<Vec<String>> {
         None
     }
 
     /// Whether [`Mapper::map_row_group`] may get the absolute path of a large file instead of its
     /// bytes. The mapper then removes that file.
-    #[doc(hidden)]
     fn takes_row_group_paths(&self) -> bool {
         false
     }
@@ -85,7 +80,6 @@ pub trait Mapper {
     /// # Errors
     ///
     /// As for [`Mapper::map`].
-    #[doc(hidden)]
     fn map_row_group(
         &mut self,
         rows: u64,
@@ -101,7 +95,6 @@ pub trait Mapper {
     /// # Errors
     ///
     /// As for [`Mapper::map`].
-    #[doc(hidden)]
     fn map_batch(
         &mut self,
         batch: &Batch,
@@ -163,7 +156,6 @@ pub trait Emit {
 
     /// Gives the mapper most of the task's memory for the rest of the task, and returns how many
     /// bytes that is. For mappers that aggregate.
-    #[doc(hidden)]
     fn lend_memory(&mut self) -> usize {
         0
     }
@@ -233,7 +225,6 @@ pub trait Output {
     /// # Errors
     ///
     /// If the task must stop. Propagate the error.
-    #[doc(hidden)]
     fn write_parts(&mut self, parts: &[&[u8]]) -> Result<(), Stopped> {
         self.write_line(&parts.concat())
     }
@@ -244,7 +235,6 @@ pub trait Output {
     /// # Errors
     ///
     /// When the task can't go on, or this output is not a file.
-    #[doc(hidden)]
     fn write_binary(&mut self, bytes: &[u8], records: u64) -> Result<(), Stopped> {
         let _ = (bytes, records);
         Err(Stopped)
@@ -379,7 +369,6 @@ pub trait Job: Debug + Send + Sync {
 
     /// The columns that a planned job reads from Parquet files, unless it reads all. The input
     /// digests of its map tasks cover only these. For the built-in table jobs.
-    #[doc(hidden)]
     fn columns_read(&self) -> Option<Vec<String>> {
         None
     }
@@ -391,13 +380,11 @@ pub trait Job: Debug + Send + Sync {
     }
 
     /// The columns of that table, with their types. For the built-in table jobs.
-    #[doc(hidden)]
     fn output_fields(&self) -> Option<Vec<table::Field>> {
         None
     }
 
     /// How the mappers write output files themselves, if they do. Internal.
-    #[doc(hidden)]
     fn result_format(&self) -> Option<crate::result_files::ResultFormat> {
         None
     }

@@ -38,7 +38,6 @@ mod map;
 mod planning;
 mod prefetch;
 mod reduce;
-#[doc(hidden)]
 pub mod result_files;
 mod run;
 pub mod settings;

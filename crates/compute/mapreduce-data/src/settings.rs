@@ -21,26 +21,20 @@ pub const SCHEMA: &str = "mapreduce_input_schema";
 /// The decimal separator of numbers in CSV tables: `point` or `comma`.
 pub const DECIMAL: &str = "mapreduce_input_decimal";
 /// Makes a streaming job exchange batches. Each line lists the columns of one table, or is `*`.
-#[doc(hidden)]
 pub const BATCHES: &str = "mapreduce_job_batches";
 /// The number of map tasks, in a job with [`BATCHES`].
-#[doc(hidden)]
 pub const MAPS: &str = "mapreduce_job_maps";
 /// The CSV text that means null, in a streaming job that reads a table.
-#[doc(hidden)]
 pub const NULL: &str = "mapreduce_input_null";
 /// If set, a streaming job's program runs one task after another, and so keeps what it has loaded.
 pub(crate) const RESIDENT: &str = "mapreduce_job_resident";
 /// The side files that are too large to travel with the job, as JSON: each name and digest.
-#[doc(hidden)]
 pub const LARGE_FILES: &str = "mapreduce_job_large_files";
 /// The prefix of the settings for checkpoints, which are not arguments of a job's own code.
 pub(crate) const CHECKPOINT_PREFIX: &str = "mapreduce_job_checkpoint";
 /// The map tasks of a batch job that share a row group, as JSON: each first task and their number.
-#[doc(hidden)]
 pub const ROW_RANGES: &str = "mapreduce_job_row_ranges";
 /// The map tasks of a job without a reducer write a result of this many bytes to a file of its own.
-#[doc(hidden)]
 pub const RESULT_BYTES_MIN: &str = "mapreduce_job_result_bytes_min";
 /// For a join, the arguments of the `groupby` that alone reads its output, as JSON.
 pub(crate) const NEXT_GROUPBY: &str = "mapreduce_job_next_groupby";
@@ -70,7 +64,6 @@ pub const FILES_DIRECTORY: &str = "files";
 pub const STDERR_FILE: &str = "stderr";
 
 /// Which of how many equal ranges of its split's rows a map task takes, given [`ROW_RANGES`].
-#[doc(hidden)]
 #[must_use]
 pub fn row_range(setting: Option<&str>, task: u32) -> Option<(u32, u32)> {
     let shared: Vec<(u32, u32)> = serde_json::from_str(setting?).ok()?;

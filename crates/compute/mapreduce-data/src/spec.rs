@@ -118,7 +118,6 @@ impl FunctionSpec {
     }
 
     /// Whether this is a streaming job whose programs exchange batches. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_batches(&self) -> bool {
         matches!(self, Self::Streaming(spec) if spec.env.contains_key(settings::BATCHES))
@@ -140,7 +139,6 @@ impl FunctionSpec {
     }
 
     /// Whether the job has, or asks for, a table's schema. Internal: not part of the API.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_schema(&self) -> bool {
         let names = [
@@ -155,7 +153,6 @@ impl FunctionSpec {
 
     /// Whether the job has a resident program, large side files, a null marker or result files, or
     /// has checkpoints although it is not a streaming job. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_program_settings(&self) -> bool {
         if let Self::Builtin { args, .. } | Self::Native { args, .. } = self {

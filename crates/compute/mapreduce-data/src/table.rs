@@ -44,7 +44,6 @@ pub(crate) use batch::{Dictionary, Entries, Vector};
 pub(crate) use cell::LONE_EMPTY_TEXTS;
 pub use cell::{Cell, Dialect, Row};
 pub use decoder::Decoder;
-#[doc(hidden)]
 pub use field::Field;
 #[cfg(feature = "parquet")]
 pub(crate) use json::cell as json_cell;

@@ -19,12 +19,10 @@
 //! Reading and writing need memory for one or two blocks, regardless of the backup's size.
 
 mod about;
-#[doc(hidden)]
 pub mod archive;
 mod contents;
 mod copy;
 mod error;
-#[doc(hidden)]
 pub mod export;
 mod format;
 pub mod fuzz;

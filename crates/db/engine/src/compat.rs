@@ -6,16 +6,13 @@ use crate::yielder::Yielder;
 
 pub(crate) type LockCallback = Box<dyn Fn(&Passed) + Send + Sync>;
 
-#[doc(hidden)]
 #[deprecated(note = "use `Subscriber`")]
 pub type LockBell = LockCallback;
 
-#[doc(hidden)]
 #[deprecated(note = "renamed to `Yielder`")]
 pub type Courtesy = Yielder;
 
 impl Yielder {
-    #[doc(hidden)]
     #[deprecated(note = "renamed to `yield_if_due`")]
     pub fn give_way(&mut self) {
         self.yield_if_due();

@@ -47,13 +47,11 @@ pub trait Engine: Send + Sync {
     fn view(&self) -> ReadView<'_>;
 
     /// As [`Self::view`], unless that would wait for longer than `timeout`. Internal.
-    #[doc(hidden)]
     fn view_within(&self, _timeout: Duration) -> Option<ReadView<'_>> {
         Some(self.view())
     }
 
     /// A view in which no entry is half applied. It waits for the current one. Internal.
-    #[doc(hidden)]
     fn view_between_entries(&self) -> ReadView<'_> {
         self.view()
     }
@@ -147,7 +145,6 @@ pub trait Engine: Send + Sync {
         self.history().subscribe(subscriber);
     }
 
-    #[doc(hidden)]
     #[deprecated(note = "use `subscribe`")]
     fn on_lock_passed(&self, tell: LockBell) {
         self.subscribe(Box::new(move |effects: &Effects| {
@@ -169,7 +166,6 @@ pub trait Engine: Send + Sync {
     /// # Errors
     ///
     /// When the storage cannot be read.
-    #[doc(hidden)]
     fn expiring_keys(&self, _from: ExpiryCursor) -> Result<ExpiringKeys, EngineError> {
         Ok(ExpiringKeys::default())
     }
@@ -189,21 +185,18 @@ pub trait Engine: Send + Sync {
     }
 
     /// `None` if all records were in memory after the last entry or eviction. Never blocks. Internal.
-    #[doc(hidden)]
     fn cold_records(&self) -> Option<ColdRecords<'_>> {
         None
     }
 
     /// Whether a tick at this cluster time should move no records of a swap, because the disk holds
     /// too many of their old copies. Never blocks. Internal.
-    #[doc(hidden)]
     fn pauses_moves(&self, _now_ms: u64) -> bool {
         false
     }
 
     /// From now on, the reply of a command may be a [`kv_core::pinned::Handle`] that names this
     /// node. `None` if this engine has no pins. Internal.
-    #[doc(hidden)]
     fn pin_replies(&self, _node: u64) -> Option<Arc<UnclaimedReplies>> {
         None
     }

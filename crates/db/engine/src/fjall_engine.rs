@@ -181,7 +181,6 @@ impl FjallEngine {
     }
 
     /// For tests: checkpoints find the disk full after writing this many more bytes.
-    #[doc(hidden)]
     pub fn set_checkpoint_budget(&self, bytes: Option<u64>) {
         let state = self.state.read();
         let budget = state.store.disk.budget();
@@ -189,7 +188,6 @@ impl FjallEngine {
     }
 
     /// For tests: the look-ups of commands and sweeps that no fetch had done for them.
-    #[doc(hidden)]
     pub fn unfetched_reads(&self) -> u64 {
         self.state.read().store.disk.lsm().map_or(0, |it| it.tables.unfetched_reads())
     }

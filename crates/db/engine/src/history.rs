@@ -148,7 +148,6 @@ impl History {
     /// # Errors
     ///
     /// When some of the revisions are no longer retained.
-    #[doc(hidden)]
     pub fn across_flushes_since(
         &self,
         from: LogIndex,

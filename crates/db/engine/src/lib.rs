@@ -106,14 +106,11 @@ mod view;
 mod warm_up;
 mod yielder;
 
-#[doc(hidden)]
 pub use cold::{ColdRecords, Fetch};
 #[expect(deprecated, reason = "former names stay importable")]
 pub use compat::{Courtesy, LockBell};
 pub use deferred::DeferredReplies;
-#[doc(hidden)]
 pub use digest::{Digest, Divergence};
-#[doc(hidden)]
 pub use disk::manifest::fuzz::{fuzz_manifest, fuzz_manifest_samples};
 pub use engine::{Engine, EngineStats};
 pub use error::EngineError;
@@ -123,30 +120,22 @@ pub use fjall_engine::FjallEngine;
 pub use found::{Found, ScanPage};
 pub use history::{History, HistoryFile, Subscriber};
 pub use kv_core::{ListItem, ListPage};
-#[doc(hidden)]
 pub use long_reads::ViewTimer;
-#[doc(hidden)]
 pub use marker::marker;
 pub use memory::MemoryEngine;
 pub use options::{Budget, Options};
-#[doc(hidden)]
 pub use pin::PinError;
-#[doc(hidden)]
 pub use pinned_view::PinnedView;
 pub use preparation::Preparation;
-#[doc(hidden)]
 pub use read_latency::is_disk_slow;
 pub use rendezvous::Waiting;
 pub use slots::KeyHash;
 pub use snapshot::{SnapshotReader, SnapshotSource};
-#[doc(hidden)]
 pub use sweep_cursor::SweepCursor;
-#[doc(hidden)]
 pub use unclaimed::UnclaimedReplies;
 pub use union::Union;
 pub use view::{ReadView, cursor_of_slot, slot_of_cursor};
 pub use warm_up::is_warming_up;
 pub use yielder::Yielder;
 
-#[doc(hidden)]
 pub use snapshot::compress_snapshot;

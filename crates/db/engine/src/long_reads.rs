@@ -56,7 +56,6 @@ impl ReadView<'_> {
     /// # Errors
     ///
     /// When storage cannot be read.
-    #[doc(hidden)]
     pub fn answer_batch_briefly(
         &self,
         engine: &Arc<dyn Engine>,

@@ -29,7 +29,6 @@ pub struct Options {
     /// Memory for the latest changes, from which watches resume. Default 64 MiB.
     pub history_bytes_max: ByteSize,
     /// Whether a new generation compresses checkpoints and level 1, like the lower levels. Internal.
-    #[doc(hidden)]
     pub compresses_all_levels: bool,
 }
 

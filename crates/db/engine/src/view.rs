@@ -129,7 +129,6 @@ impl ReadView<'_> {
     }
 
     /// The bytes of all keys, values and pages, without saved replies and migrating slots. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn user_bytes(&self) -> u64 {
         delegate!(self, source => source.user_bytes(&self.migrating()))
@@ -186,7 +185,6 @@ impl ReadView<'_> {
     }
 
     /// Whether a read of a key is certain not to reach the disk. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_in_memory(&self, key: &[u8]) -> bool {
         match &self.0 {
@@ -196,7 +194,6 @@ impl ReadView<'_> {
     }
 
     /// The type of a key that is larger than its record, if that is in memory. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn paged_kind(&self, key: &[u8]) -> Option<kv_core::Kind> {
         let Source::Fjall(view) = &self.0 else { return None };

@@ -62,33 +62,28 @@ pub trait Host {
 
     /// Reserves the node for a sweep of expired keys, after those of its other groups. Returns the
     /// start of that turn.
-    #[doc(hidden)]
     fn reserve_sweep(&mut self, now: Instant, _length: core::time::Duration) -> Instant {
         now
     }
 
     /// Whether a sweep may have to read the disk. Entries then sweep only the keys that they name.
-    #[doc(hidden)]
     fn is_cold(&self) -> bool {
         false
     }
 
     /// The keys that a tick of a cold replica names: those that have been read ahead since the last
     /// call. `None` asks for an ordinary sweep. It must not block.
-    #[doc(hidden)]
     fn take_swept_keys(&mut self) -> Option<Vec<Box<[u8]>>> {
         None
     }
 
     /// Whether a tick should move no records of a swap. It must not block.
-    #[doc(hidden)]
     fn pauses_moves(&self) -> bool {
         false
     }
 
     /// Shows readers of system records the changes of a committed entry before it is applied, and
     /// after those of all earlier entries. Returns false if that is not possible.
-    #[doc(hidden)]
     fn publish_system_changes(&mut self, _index: LogIndex, _changes: &[SystemChange<'_>]) -> bool {
         false
     }

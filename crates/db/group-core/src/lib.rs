@@ -36,12 +36,10 @@ mod host;
 mod in_flight;
 mod keepalives;
 mod limbo;
-#[doc(hidden)]
 pub mod neighbours;
 mod reads;
 mod reservations;
 mod slow_disk;
-#[doc(hidden)]
 pub mod voters;
 
 pub use batch_window::GATHERED_BYTES_MAX;
@@ -49,21 +47,15 @@ pub use config::Config;
 pub use contact::Contact;
 pub use error::{AdminError, ExecuteError, ReadError};
 pub use group::Group;
-#[doc(hidden)]
 pub use group::propose::{pause_proposals, transfer_time};
 pub use group::publish::{Leadership, Publication};
-#[doc(hidden)]
 pub use group::read::read_system;
-#[doc(hidden)]
 pub use group::task::ApplyTask;
 pub use host::{Host, Notice, Outcome};
 pub use in_flight::InFlight;
-#[doc(hidden)]
 pub use keepalives::{Keepalives, ThreadState};
-#[doc(hidden)]
 pub use limbo::Inheritance;
 pub use limbo::index_entry;
 pub use reads::Freshness;
-#[doc(hidden)]
 pub use reads::{Basis, Evidence, ReadSet};
 pub use reservations::Reservations;

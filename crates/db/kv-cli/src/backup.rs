@@ -37,7 +37,6 @@ use crate::serve::Signals;
 use crate::status;
 use folder::Folder;
 pub use place::Place;
-#[doc(hidden)]
 pub use restore::chunks_keeping_deadlines;
 pub use restore::{Checked, check, chunks};
 use writer::INTERRUPTED;

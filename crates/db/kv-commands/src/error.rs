@@ -27,7 +27,6 @@ impl CommandError {
     pub const REPLY_TOO_LARGE: Self =
         Self::fixed("ERR the reply exceeds 512 MiB; ask for less at a time");
     /// A reply does not fit one buffer. That of a read can be streamed instead.
-    #[doc(hidden)]
     pub const ANSWER_TOO_LARGE: Self =
         Self::fixed("ERR the answers exceed 32 MiB; ask for less at a time");
     /// A write does not fit a log entry.

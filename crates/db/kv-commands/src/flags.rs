@@ -53,10 +53,8 @@ impl Flags {
     /// It runs in the log, and its reply has stored values: see [`crate::ReplyWindow`].
     pub const FETCHES: Self = Self(1 << 22);
     /// It reads only metadata, which does not protect a key from eviction.
-    #[doc(hidden)]
     pub const NO_TOUCH: Self = Self(1 << 28);
     /// It reads the accesses to its key, which all nodes record.
-    #[doc(hidden)]
     pub const READS_ACCESSES: Self = Self(1 << 29);
 
     const NAMES: [(Self, &'static str); 12] = [

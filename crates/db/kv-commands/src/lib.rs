@@ -35,7 +35,6 @@ pub mod unknown;
 mod window;
 
 pub use call::has_malformed_key;
-#[doc(hidden)]
 pub use commands::strings_write::has_valid_lengths;
 pub use error::CommandError;
 pub use flags::{Flags, Keys};
@@ -44,7 +43,6 @@ pub use read::{AccessCounts, Context, Hits, Placement, Read, Source, returns_val
 pub use reply::{REPLY_BYTES_MAX, Shape, write_list, write_reply};
 pub use role::{LibraryAction, Role, ScriptAction};
 pub use spec::{Control, Growth, Handler, ListingHandler, Spec, WriteHandler};
-#[doc(hidden)]
 pub use streamed::StreamedReply;
 pub use table::{Command, CommandTable, Lookup, catalogue};
 pub use window::ReplyWindow;

@@ -121,7 +121,6 @@ impl Listing {
     }
 
     /// Returns true if scans are its cheapest method. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_scan(&self) -> bool {
         !matches!(self.goal, Goal::Count | Goal::Keys)
@@ -274,7 +273,6 @@ impl Walk {
     }
 
     /// Whether a scan that returns this cursor has passed all of the walk's slots. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn ends_at(&self, next: u64) -> bool {
         next == 0 || self.position_from(next).is_none()

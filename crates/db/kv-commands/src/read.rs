@@ -61,7 +61,6 @@ pub struct Hits {
 }
 
 /// The source of `OBJECT FREQ` and `IDLETIME`. Internal.
-#[doc(hidden)]
 pub trait AccessCounts {
     /// The recent accesses to a key; `None` if they are not counted.
     fn frequency(&self, key: &[u8]) -> Option<u64>;
@@ -95,7 +94,6 @@ impl<'c> Context<'c> {
     }
 
     /// The same with access counts. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_accesses(self, accesses: &'c dyn AccessCounts) -> Self {
         Self { accesses, ..self }

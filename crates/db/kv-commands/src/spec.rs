@@ -261,7 +261,6 @@ impl Spec {
     }
 
     /// Whether it is a read whose whole reply is its key's string, or a part of that. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub const fn returns_one_string(&self) -> bool {
         matches!(self.streamed, Some(Streamed::Value))

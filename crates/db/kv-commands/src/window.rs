@@ -53,7 +53,6 @@ impl ReplyWindow {
     }
 
     /// As [`Self::admit`], for a write. Internal.
-    #[doc(hidden)]
     #[inline]
     pub const fn admit_write(&mut self) -> bool {
         self.used < WRITES_MAX && self.admit()

@@ -209,7 +209,6 @@ impl Batch {
 
     /// Whether it is known, without decoding, that all commands are valid and list no keys.
     /// Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_checked(&self) -> bool {
         self.checked_bytes == self.bytes.len()
@@ -335,7 +334,6 @@ impl PayloadHeader {
 }
 
 /// The keys that an entry names for its sweep. Internal.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct SweptKeys<'a>(&'a [u8]);
 
@@ -378,7 +376,6 @@ impl<'a> SweptKeys<'a> {
 
 /// Makes the sweep of a tick take no step of a [remap](crate::remap). Needs [`Rules::Level12`].
 /// Internal.
-#[doc(hidden)]
 pub const fn pause_moves(header: &mut [u8]) {
     header[0] |= WITHOUT_MOVES;
 }
@@ -436,7 +433,6 @@ pub fn encode_replies(replies: &[Reply], buf: &mut BytesMut) {
 /// A batch of one large put, whose value is a range of `buffer` instead of `put.value`. Internal.
 ///
 /// It takes over the buffer, unless there is no room for the key before the value.
-#[doc(hidden)]
 #[must_use]
 pub fn large_put_in(mut buffer: BytesMut, value: Range<usize>, put: Put<'_>) -> Batch {
     let (mut head, mut key) = (BytesMut::new(), BytesMut::new());
@@ -458,7 +454,6 @@ pub fn large_put_in(mut buffer: BytesMut, value: Range<usize>, put: Put<'_>) -> 
 }
 
 /// `prefix` and then the bytes of [`encode_replies`], as segments that share the values. Internal.
-#[doc(hidden)]
 #[must_use]
 pub fn encode_replies_shared(mut prefix: BytesMut, replies: &[Reply]) -> Vec<Bytes> {
     let mut segments = Vec::new();

@@ -57,7 +57,6 @@ mod streams;
 pub use self::blocking::parse_timeout;
 pub use self::call::Call;
 pub(crate) use self::call::transact;
-#[doc(hidden)]
 pub use self::dump::for_each_element;
 pub use self::failure::{Done, Failure, integer, is};
 pub use self::head::{alarm_date_ms, is_whole};
@@ -65,18 +64,14 @@ pub(crate) use self::keyspace::strings::{
     Content, begin_fill, fill, length, set_large, with_content, write_large,
 };
 pub use self::keyspace::{Collection, Direction, Keyspace, MAPS_MAX, Map};
-#[doc(hidden)]
 pub use self::op::Blocking;
 pub use self::op::{Args, KeySpec, Op, Run};
 pub use self::output::{Group, Output, Token, take_short_bulk, take_token, tokens};
 pub(crate) use self::output::{begin_bulk, bulk_reply, refusal};
-#[doc(hidden)]
 pub use self::page_copy::{CopiedRecord, PageCopy};
 pub use self::pages::is_reserved;
 pub(crate) use self::pages::{alarm_key, is_alarm};
-#[doc(hidden)]
 pub use self::pages::{page_count, split_page_key};
-#[doc(hidden)]
 pub use self::reclaim::dry_run_removal;
 pub(crate) use self::run::run_length;
 pub(crate) use self::spill::PIECE_BYTES;

@@ -278,7 +278,6 @@ pub enum AppendReturning {
     OldValue,
     /// As `NewLength`, and the string may grow beyond [`crate::limits::VALUE_BYTES_MAX`], where only
     /// Redis commands can read it. Needs feature level 11. Internal.
-    #[doc(hidden)]
     LargeLength,
 }
 

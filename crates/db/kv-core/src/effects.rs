@@ -83,7 +83,6 @@ impl Effects {
     }
 
     /// Whether the entry fired a keyspace event, which it can without changing a key. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_keyspace_events(&self) -> bool {
         Event::all(&self.changes).next().is_some()

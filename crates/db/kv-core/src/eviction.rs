@@ -11,7 +11,6 @@ use core::time::Duration;
 use bytes::Bytes;
 
 pub use self::access::{AccessTable, Usage, hash_key};
-#[doc(hidden)]
 pub use self::size::{DataSize, FlushGuard};
 use crate::command::Command;
 use crate::system::{MAXMEMORY, SystemRecords};
@@ -174,7 +173,6 @@ impl Limit {
     }
 
     /// The bytes that a node may write before it needs a newer decision. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn credit(self, used_bytes: u64) -> Option<u64> {
         let slack = self.bytes / SLACK_PART;

@@ -237,7 +237,6 @@ impl History {
     /// # Errors
     ///
     /// When some of the revisions are no longer kept.
-    #[doc(hidden)]
     pub fn across_flushes_since(
         &self,
         from: LogIndex,

@@ -48,15 +48,12 @@ mod changes;
 pub mod codec;
 pub mod collections;
 pub mod command;
-#[doc(hidden)]
 pub mod cost;
 pub mod database;
-#[doc(hidden)]
 pub mod delta;
 mod edits;
 pub mod effects;
 mod events;
-#[doc(hidden)]
 pub mod eviction;
 mod execution;
 mod extended;
@@ -71,31 +68,25 @@ pub mod machine;
 mod map_table;
 pub mod matching;
 pub mod number;
-#[doc(hidden)]
 pub mod offline;
 pub mod once;
 pub mod opcode;
 mod options;
 pub mod overlay;
 mod patched;
-#[doc(hidden)]
 pub mod pinned;
 pub mod planted;
 mod properties;
-#[doc(hidden)]
 pub mod remap;
 pub mod reply;
 mod reply_pins;
 pub mod restore;
-#[doc(hidden)]
 pub mod rollout;
 mod rules;
 pub mod shards;
 pub mod slot;
 mod slot_set;
-#[doc(hidden)]
 pub mod staging;
-#[doc(hidden)]
 pub mod streamed;
 pub mod system;
 pub mod table;
@@ -123,7 +114,6 @@ pub use history::{
 };
 pub use listing::{KeyPattern, ListItem, ListPage, ListQuery};
 pub use lock::{Claimant, Fence, Fenced, HeldLock, LockCommand, Passed, Turn};
-#[doc(hidden)]
 pub use machine::staged_lock_bytes;
 pub use machine::{ApplyError, StateMachine};
 pub use map_table::MapTable;
@@ -147,5 +137,4 @@ pub use value::{Kind, Meta};
 pub use view::{ShardRead, View};
 
 /// LZ4's block format, for the engine's snapshots. Internal.
-#[doc(hidden)]
 pub use lz4_flex::block as lz4;

@@ -12,7 +12,6 @@ pub const KEY_BYTES_MAX: usize = 65_536 - 64;
 pub const VALUE_BYTES_MAX: usize = (16 << 20) - (KEY_BYTES_MAX + 1_024);
 
 /// The longest string of a Redis client, from feature level 11.
-#[doc(hidden)]
 pub const STRING_BYTES_MAX: usize = 512 << 20;
 
 /// The longest encoded batch of commands, in bytes; also the longest log entry, excluding its
@@ -23,15 +22,12 @@ pub const BATCH_BYTES_MAX: usize = 16 << 20;
 pub const BATCH_COMMANDS_MAX: usize = 1 << 16;
 
 /// The most comparisons, and commands of a branch, in a transaction that is staged.
-#[doc(hidden)]
 pub const STAGED_COMMANDS_MAX: usize = 1 << 24;
 
 /// The most keys of a staged transaction in one group. Every checkpoint writes their hashes.
-#[doc(hidden)]
 pub const STAGED_KEYS_MAX: usize = 1 << 23;
 
 /// The most keys that an entry names for its sweep.
-#[doc(hidden)]
 pub const SWEPT_KEYS_MAX: usize = 2_048;
 
 /// The most keys that one `Delete` or `MultiPut` names.
@@ -49,7 +45,6 @@ pub const ANSWER_BYTES_MAX: usize = 32 << 20;
 
 /// The most bytes that a write returns from feature level 11. At that level, it also limits a
 /// transaction that writes.
-#[doc(hidden)]
 pub const LOGGED_REPLY_BYTES_MAX: usize = 1 << 30;
 
 /// The bytes of values after which the remaining reads of a batch are refused.
@@ -95,15 +90,12 @@ pub const REQUEST_NAME_BYTES_MAX: usize = 256;
 
 /// A group remembers a removed key, for `WATCH`, until it has removed at least this many others or
 /// this many milliseconds have passed.
-#[doc(hidden)]
 pub const REMOVALS_KEPT_MIN: usize = 1 << 15;
 /// See [`REMOVALS_KEPT_MIN`].
-#[doc(hidden)]
 pub const REMOVALS_KEPT_MS: u64 = 300_000;
 
 /// The most records, hidden ones included, of a group whose keys are remembered one by one when it
 /// is cleared. Clearing a larger one counts as removing every key that is watched.
-#[doc(hidden)]
 pub const CLEARED_RECORDS_NOTED_MAX: usize = 4_096;
 
 /// Below feature level 11, the most saved replies of idempotent requests, and their bytes. Further

@@ -75,7 +75,6 @@ impl KeyPattern {
     }
 
     /// [`Self::matches`] for many keys. It takes up to 32 times the pattern's memory.
-    #[doc(hidden)]
     pub fn compile(&self) -> impl Fn(&[u8]) -> bool {
         let glob = Glob::for_keys(&self.pattern);
         move |key| glob.matches(key) && self.covers(key)

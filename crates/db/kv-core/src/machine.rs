@@ -97,7 +97,6 @@ impl StateMachine {
     }
 
     /// The rules of the last entry that it has applied since it was opened. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub const fn rules(&self) -> Rules {
         self.allowance.rules
@@ -240,7 +239,6 @@ impl StateMachine {
 
     /// The flush or swap whose records are not all settled. Entries must follow until they are, and
     /// a snapshot cannot serve as a backup before. Internal.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn remap(&self) -> Option<&Remap> {
@@ -248,7 +246,6 @@ impl StateMachine {
     }
 
     /// The size of the records that the last entry has moved to another database. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub const fn moved_bytes(&self) -> u64 {
         self.allowance.moved_bytes
@@ -483,7 +480,6 @@ impl StateMachine {
 }
 
 /// Whether a prepared transaction has `KEYS`, so that its commit may take long. Internal.
-#[doc(hidden)]
 #[must_use]
 pub fn has_prepared_matching(machine: &StateMachine) -> bool {
     machine.shards.as_deref().is_some_and(Shards::has_prepared_matching)

@@ -162,7 +162,6 @@ pub trait Records {
 
     /// The version floor of a missing key's slot, unless the key may have been removed with a
     /// version above `since`. Internal.
-    #[doc(hidden)]
     fn floor_if_missing_since(&self, _key: &[u8], _since: u64) -> Option<u64> {
         Some(0)
     }
@@ -173,13 +172,11 @@ pub trait Records {
     }
 
     /// The largest reply of one command. Internal.
-    #[doc(hidden)]
     fn output_bytes_max(&self) -> usize {
         crate::limits::OUTPUT_BYTES_MAX
     }
 
     /// Whether a long value must be copied into its reply. Internal.
-    #[doc(hidden)]
     fn is_reply_wanted(&self) -> bool {
         true
     }

@@ -30,9 +30,7 @@ use stdx::Prng;
 
 use self::absent::AbsentKeys;
 pub use self::commit::Commit;
-#[doc(hidden)]
 pub use self::encode::{EncodedCommit, EncodedCommits};
-#[doc(hidden)]
 pub use self::layers::DatabaseChanges;
 use self::layers::{Change, Layer};
 use self::table::{OverlayTable, is_user_key};
@@ -222,7 +220,6 @@ impl Overlay {
     }
 
     /// Makes it equal to a [new](Self::new) overlay, but keeps the memory of its tables. Internal.
-    #[doc(hidden)]
     pub fn reset(&mut self, date_ms: u64, seed: u64) {
         let mut old = core::mem::replace(self, Self::new(date_ms, seed));
         if old.entries.capacity() <= REUSED_ENTRIES_MAX {
@@ -247,7 +244,6 @@ impl Overlay {
     }
 
     /// Lets a commit exceed a log entry, and use the newest formats. Needs feature level 11. Internal.
-    #[doc(hidden)]
     pub const fn allow_staging(&mut self) {
         (self.size_max, self.held_bytes_max) = (STAGED_SIZE_MAX, STAGED_HELD_BYTES_MAX);
         self.rules = Rules::RecentRemovals;
@@ -255,7 +251,6 @@ impl Overlay {
 
     /// After [`Self::allow_staging`], lets an element exceed a record, allows flushes and swaps, and
     /// commits collections as deltas. Needs feature level 12. Internal.
-    #[doc(hidden)]
     pub const fn allow_level_12(&mut self) {
         self.rules = Rules::Level12;
     }
@@ -408,7 +403,6 @@ impl Overlay {
     /// # Errors
     ///
     /// When the key cannot be read.
-    #[doc(hidden)]
     pub fn is_unchanged(
         &mut self,
         source: &mut dyn Source,

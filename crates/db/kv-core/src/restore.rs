@@ -43,7 +43,6 @@ pub fn copy_records(records: &[u8], age_ms: u64, out: &mut Vec<u8>) {
 }
 
 /// As [`copy_records`], but every deadline is moved back, and so keeps its date. Internal.
-#[doc(hidden)]
 pub fn copy_records_keeping_deadlines(records: &[u8], age_ms: u64, out: &mut Vec<u8>) {
     copy_moving_back(records, age_ms, |_| true, out);
 }

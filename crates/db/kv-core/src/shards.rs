@@ -40,7 +40,6 @@ use crate::reply::Reply;
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
 use crate::transaction::Transaction;
-#[doc(hidden)]
 pub use crate::versions::SlotRemovals;
 
 /// The random bytes with which a transaction's id begins.
@@ -100,7 +99,6 @@ pub enum ShiftStep<'a> {
         versions: Vec<(u16, u64)>,
     },
     /// `Seal`, from a source that remembers its recent removals. Needs feature level 11. Internal.
-    #[doc(hidden)]
     SealWithRemovals {
         /// The slots' version floors.
         versions: Vec<(u16, u64)>,
@@ -238,13 +236,11 @@ pub enum PartStep<'a> {
         answers: [&'a [u8]; 2],
     },
     /// A step of a part that exceeds one entry. Needs feature level 11. Internal.
-    #[doc(hidden)]
     Staged(StagedStep<'a>),
 }
 
 /// A step of a staged part, which also restarts its timeout. Steps are idempotent. The reply is
 /// `Nil` if the part has ended, or the step is out of turn. Internal.
-#[doc(hidden)]
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum StagedStep<'a> {
     /// Prepares an empty part. Reply: `Ok`; `Held` while its slot lock is queued; `Elsewhere` if the
@@ -275,14 +271,12 @@ pub enum StagedStep<'a> {
 }
 
 /// The id of a staged transaction. Internal.
-#[doc(hidden)]
 #[must_use]
 pub fn staged_id(unique: [u8; UNIQUE_BYTES]) -> Vec<u8> {
     unique.into_iter().chain([STAGED]).collect()
 }
 
 /// Whether an id is that of a staged transaction. Internal.
-#[doc(hidden)]
 #[must_use]
 pub fn is_staged(id: &[u8]) -> bool {
     matches!(id.get(UNIQUE_BYTES..), Some([STAGED]))

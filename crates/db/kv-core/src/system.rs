@@ -24,16 +24,13 @@ pub const DOORS: &[u8] = b"doors/";
 /// The record with the value of `notify-keyspace-events`.
 pub const KEYSPACE_EVENTS: &[u8] = b"doors/notify-keyspace-events";
 /// The records with the values of `maxmemory` and `maxmemory-policy`.
-#[doc(hidden)]
 pub const MAXMEMORY: [&[u8]; 2] = [b"doors/maxmemory", b"doors/maxmemory-policy"];
 /// The cluster-specific prefix of the roster of nodes that hold read leases.
 pub const LEASES: &[u8] = b"leases/";
 /// The cluster-specific prefix of the marks of the learners that may become voters. Internal.
-#[doc(hidden)]
 pub const STANDBYS: &[u8] = b"standbys/";
 
 /// The prefix of group 0's copy of the users and the code. Internal.
-#[doc(hidden)]
 pub const COPY: &[u8] = b"copy";
 
 /// The cluster-specific prefix of the outcomes of restores.
@@ -42,7 +39,6 @@ pub const RESTORES: &[u8] = b"restores/";
 /// The prefix of loaded scripts and function libraries, which backups include.
 pub const SCRIPTS: &[u8] = b"scripts/";
 /// The prefix of the function libraries among those.
-#[doc(hidden)]
 pub const LIBRARY: &[u8] = b"scripts/library/";
 
 /// An atomic change of several system records.
@@ -76,7 +72,6 @@ struct Records {
 
 impl SystemRecords {
     /// A copy of some records of another state machine, at its revision. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn copied(revision: u64, by_name: BTreeMap<Bytes, SystemRecord>) -> Self {
         let bytes = by_name.iter().map(|(name, record)| name.len() + record.value.len()).sum();
@@ -162,7 +157,6 @@ impl SystemRecords {
 
     /// Changes records if all have the expected versions. Reply: `Version`, the revision of the
     /// change; or the version that was found instead. Internal.
-    #[doc(hidden)]
     pub fn change(&mut self, change: &SystemChange<'_>) -> Reply {
         for (name, version) in &change.expected {
             let current = self.get(name).map_or(0, |record| record.version);

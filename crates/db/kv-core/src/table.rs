@@ -18,7 +18,6 @@ use crate::slot_set::SlotSet;
 use crate::value::Meta;
 
 /// A record that may be a copy. Internal.
-#[doc(hidden)]
 pub type Uncached<'a> = Option<(Meta, Cow<'a, [u8]>)>;
 
 /// A record borrowed from the table.
@@ -31,7 +30,6 @@ pub struct Record<'a> {
 }
 
 /// The keys of some databases in some slots, ordered by slot and name. Internal.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct KeyRange<'a> {
     /// The slots, ascending.
@@ -102,7 +100,6 @@ pub trait Table {
     /// # Errors
     ///
     /// When the storage can't be read.
-    #[doc(hidden)]
     fn list_unexpired(
         &mut self,
         query: &ListQuery<'_>,
@@ -118,7 +115,6 @@ pub trait Table {
     fn answers(&self) -> (u64, u64);
 
     /// The number of all records, hidden ones included; the maximum if it is unknown. Internal.
-    #[doc(hidden)]
     fn records(&self) -> u64 {
         u64::MAX
     }
@@ -147,13 +143,11 @@ pub trait Table {
     }
 
     /// Whether [`Self::clear`] takes constant time. Internal.
-    #[doc(hidden)]
     fn clears_at_once(&self) -> bool {
         true
     }
 
     /// The slots that [`Self::count_databases`] covers. Internal.
-    #[doc(hidden)]
     fn scope(&self) -> SlotSet {
         SlotSet::all()
     }
@@ -163,7 +157,6 @@ pub trait Table {
     /// # Errors
     ///
     /// When the storage can't be read.
-    #[doc(hidden)]
     fn first_keys(
         &mut self,
         range: &KeyRange<'_>,
@@ -330,7 +323,6 @@ pub trait Table {
     /// # Errors
     ///
     /// When the storage can't be read.
-    #[doc(hidden)]
     fn due_keys(&mut self, _now_ms: u64, _count_max: usize) -> Result<Vec<Box<[u8]>>, Self::Error> {
         Ok(Vec::new())
     }
@@ -349,19 +341,16 @@ pub trait Table {
     /// # Errors
     ///
     /// When the storage can't be read.
-    #[doc(hidden)]
     fn get_uncached(&mut self, key: Self::Key<'_>) -> Result<Uncached<'_>, Self::Error> {
         Ok(self.get(key)?.map(|it| (it.meta, it.value.into())))
     }
 
     /// The largest reply of one command. Internal.
-    #[doc(hidden)]
     fn output_bytes_max(&self) -> usize {
         crate::limits::OUTPUT_BYTES_MAX
     }
 
     /// `None` if large replies must be built in memory. Internal.
-    #[doc(hidden)]
     fn reply_pins(&self) -> Option<&dyn ReplyPins> {
         None
     }
@@ -374,7 +363,6 @@ pub trait Table {
 
     /// Learns that a key's records here differ from those that a script has read on another replica
     /// at the same version. A table that wraps another must forward it. Internal.
-    #[doc(hidden)]
     fn report_divergence(&self, _key: &[u8]) {}
 
     /// Receives an effect that no other method implies. Storage ignores it; [`crate::Recorded`]
@@ -388,13 +376,11 @@ pub trait Table {
         }
     }
 
-    #[doc(hidden)]
     #[deprecated(note = "use `emit` with `Effect::LockGranted`")]
     fn lock_passed(&mut self, passed: Passed) {
         drop(passed);
     }
 
-    #[doc(hidden)]
     #[deprecated(note = "use `emit` with `Effect::SlotsServed`")]
     fn serves(&mut self, slots: &SlotSet, change: Option<Change<'_>>) {
         let _unused = (slots, change);

@@ -81,7 +81,6 @@ pub enum Operand<'a> {
     Value(&'a [u8]),
     /// Equal if the key is missing, and has not existed since its slot had this version floor;
     /// otherwise greater. Needs feature level 11. Internal.
-    #[doc(hidden)]
     Missing(u64),
 }
 

@@ -27,7 +27,6 @@ pub enum Kind {
     LazySortedSet = 9,
     /// A string above [`crate::limits::VALUE_BYTES_MAX`], which is stored as a collection. Needs
     /// feature level 11. Compare it by [`Self::data_type`].
-    #[doc(hidden)]
     LargeString = 10,
 }
 

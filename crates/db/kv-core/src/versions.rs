@@ -34,7 +34,6 @@ pub(crate) struct Versions {
 }
 
 /// The recent removals in some slots, which migrate with them. Internal.
-#[doc(hidden)]
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct SlotRemovals(Box<Removals>);
 

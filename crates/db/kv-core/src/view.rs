@@ -92,7 +92,6 @@ pub trait View {
     }
 
     /// Runs a collection command that only reads. Internal.
-    #[doc(hidden)]
     fn call(&self, command: &Command<'_>) -> Result<Reply, Self::Error>
     where
         Self: Sized,
@@ -136,7 +135,6 @@ pub fn answer<V: View>(view: &V, command: &Command<'_>) -> Result<Option<Reply>,
 /// # Errors
 ///
 /// When storage cannot be read.
-#[doc(hidden)]
 pub fn reply_bytes<V: View>(
     view: &V,
     command: &Command<'_>,

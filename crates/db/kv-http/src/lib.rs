@@ -59,7 +59,6 @@ impl HttpServer {
 
     /// Whether the console shows keys and activity to every trusted client, not only to local ones.
     /// A container needs it: clients of a published port seem to come from another machine.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_insecure_console(mut self, is_insecure: bool) -> Self {
         self.is_console_insecure = is_insecure;

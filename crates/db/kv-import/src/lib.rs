@@ -44,6 +44,5 @@ mod target;
 mod translate;
 mod verify;
 
-#[doc(hidden)]
 pub use deadlines::HOLD_KEY;
 pub use error::Error;

@@ -23,37 +23,27 @@ mod staging;
 
 use std::sync::Arc;
 
-#[doc(hidden)]
 pub use crate::archive::{
     ArchiveError, ArchiveSource, ArchivedBackup, Cut, GroupSnapshot, GroupState, Upload,
     UploadTask, Uploaded, Uploader,
 };
 use crate::node::handle::ReplicaHandle;
-#[doc(hidden)]
 pub use crate::node::working_memory::WorkingMemory;
 pub use crate::shards::supply::SupplyError;
-#[doc(hidden)]
 pub use crate::transport::reply::{ReplyBatch, ReplySender};
-#[doc(hidden)]
 pub use crate::verify::Comparison;
 pub use admin::Admin;
 pub use admission::Admission;
 pub use backup::BackupSource;
 pub use database::{ANSWER_KEPT, Database};
-#[doc(hidden)]
 pub use group_core::{Freshness, ReadSet};
 pub use leased_reads::LeasedReads;
 pub use local_reads::LocalReads;
 pub use monitor::{GroupStatus, Monitor, NodeReport};
-#[doc(hidden)]
 pub use pinned_replies::PinnedReplies;
-#[doc(hidden)]
 pub use pipeline::Pipeline;
-#[doc(hidden)]
 pub use reads::{Fallback, PipelineGuard, QueryError, Reads};
-#[doc(hidden)]
 pub use reply_stream::ReplyStream;
-#[doc(hidden)]
 pub use staging::{ScriptLocks, Staging};
 
 /// A cloneable handle to a running node.
@@ -120,15 +110,12 @@ impl Handle {
 
 // What else the frontends use. Each item is documented where it is defined.
 
-#[doc(hidden)]
 pub use crate::node::watches::{Watch, WatchError, is_watched};
-#[doc(hidden)]
 pub use crate::node::{
     ASTRAY_MS, AdminError, ExecuteError, Feature, HOME_GROUP, LineStatus, LockError, MemberStatus,
     NodeStatus, ReadError, Role, Scope, describe_error, locks,
 };
 
-#[doc(hidden)]
 pub mod accounts {
     pub use crate::accounts::{
         AGE_MAX, Applicant, Bounds, Busy, Caller, DEFAULT_USER, Denied, Forbidden, Known,
@@ -137,17 +124,14 @@ pub mod accounts {
     };
 }
 
-#[doc(hidden)]
 pub mod activity {
     pub use crate::activity::{ClientDetails, Reporter, SlowCommand, Traffic};
 }
 
-#[doc(hidden)]
 pub mod config {
     pub use crate::config::is_address;
 }
 
-#[doc(hidden)]
 pub mod diagnosis {
     pub use crate::diagnosis::report::{
         Diagnosis, ErrorCount, Event, Flush, HotKey, LargeKey, NodeLoad, SlowCommand,
@@ -156,31 +140,26 @@ pub mod diagnosis {
     pub use crate::diagnosis::survey::Viewer;
 }
 
-#[doc(hidden)]
 pub mod exposition {
     pub use crate::exposition::{Collector, Exposition};
 }
 
-#[doc(hidden)]
 pub mod health {
     pub use crate::health::{
         Facts, GroupFacts, NodeFacts, Presence, Problem, Replication, Severity, problems,
     };
 }
 
-#[doc(hidden)]
 pub mod process {
     pub use crate::process::{CpuTime, Memory};
 }
 
-#[doc(hidden)]
 pub mod push {
     pub use crate::eviction::state::{Eviction, OverLimit};
     pub use crate::node::push::{PushLimits, PushQueue};
     pub use crate::push::{Awaited, Cluster, Kind, Mailbox, Message, Notice, Outages, Waiting};
 }
 
-#[doc(hidden)]
 pub mod shards {
     pub use shard_core::is_shareable;
 
@@ -191,7 +170,6 @@ pub mod shards {
     };
 }
 
-#[doc(hidden)]
 pub mod visitors {
     pub use crate::visitors::{
         CLIENTS_MAX, ConnectionCounts, Connections, CountedStream, CountsByFrontend, Entry,

@@ -53,7 +53,6 @@ pub struct GroupSnapshot {
 
 impl Admin {
     /// Makes this node retain up to `backlog_max` of log that is not archived yet. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn archive_source(&self, backlog_max: ByteSize) -> ArchiveSource {
         self.home.node().archive.enable(backlog_max);
@@ -66,7 +65,6 @@ impl Admin {
 
     /// Has the archiver take a full backup now, and waits until it can be restored. It has every
     /// write that was acknowledged before. It needs feature level 12. Internal.
-    #[doc(hidden)]
     pub async fn backup_to_archive(&self) -> Result<ArchivedBackup, ArchiveError> {
         Client::new(self.home.clone()).backup().await
     }
@@ -74,7 +72,6 @@ impl Admin {
 
 impl Monitor {
     /// Appends the archive's lag, if this node has an archive. Internal.
-    #[doc(hidden)]
     pub fn collect_archive(&self, text: &mut Exposition) {
         if let Some(lag) = self.home.node().archive.lag() {
             let help = "Age of the latest restore point that this node knows, or else its uptime.";
@@ -107,14 +104,12 @@ impl ArchiveSource {
     }
 
     /// The groups that a cut must include now.
-    #[doc(hidden)]
     pub fn groups(&self) -> Result<Vec<GroupId>, ArchiveError> {
         let client = self.client.clone();
         self.run(async move { cut::groups(&client).await })
     }
 
     /// The state of these groups at one instant during the call.
-    #[doc(hidden)]
     pub fn cut(&self, groups: Vec<GroupId>) -> Result<Cut, ArchiveError> {
         let (client, is_open) = (self.client.clone(), Arc::clone(&self.is_open));
         self.run(async move {
@@ -154,7 +149,6 @@ impl ArchiveSource {
     }
 
     /// The flushes that this node has learnt of, from a number on, with their numbers.
-    #[doc(hidden)]
     #[must_use]
     pub fn flushes_from(&self, first: u64) -> Vec<(u64, Flush)> {
         self.client.home.node().recorder.flushes_from(first)
@@ -168,7 +162,6 @@ impl ArchiveSource {
 
     /// The payloads of at least one of the committed entries `from..=to`. `None` if every live
     /// replica has compacted the first.
-    #[doc(hidden)]
     pub fn entries(
         &self,
         group: GroupId,
@@ -180,7 +173,6 @@ impl ArchiveSource {
     }
 
     /// Opens a snapshot that contains the entry `from`.
-    #[doc(hidden)]
     pub fn snapshot(&self, group: GroupId, from: LogIndex) -> Result<GroupSnapshot, ArchiveError> {
         let client = self.client.clone();
         let (index, link) = self.run(async move { client.snapshot(group, from).await })?;
@@ -188,7 +180,6 @@ impl ArchiveSource {
     }
 
     /// The next chunk of a snapshot. The last one is empty.
-    #[doc(hidden)]
     pub fn chunk(&self, snapshot: &GroupSnapshot) -> Result<Bytes, ArchiveError> {
         let (home, link) = (self.client.home.clone(), Arc::clone(&snapshot.link));
         self.run(async move { link.lock().await.ask(&home, Request::Chunk).await })
@@ -207,7 +198,6 @@ impl ArchiveSource {
     }
 
     /// Runs these uploads at the same time, and returns their results in order.
-    #[doc(hidden)]
     #[must_use]
     pub fn upload(&self, uploads: &[(NodeId, Upload)]) -> Vec<Result<Uploaded, ArchiveError>> {
         let tasks = Vec::from_iter(uploads.iter().cloned().map(|(node, upload)| {

@@ -19,7 +19,6 @@ use crate::features::level::Feature;
 use crate::node::{BoundedClock, KernelClock};
 pub use listen::{Allowance, Demand, Reach, Tls, TlsError};
 pub use raft::Zone;
-#[doc(hidden)]
 pub use threads::Threads;
 
 /// A node's configuration.
@@ -75,7 +74,6 @@ pub struct Config {
     /// (`checkpoint_dirty`). Default 4 GiB, but at most half of the machine's or cgroup's memory.
     pub engine_memory: ByteSize,
     /// Whether new engines compress all tables, and snapshots for followers are compressed. Internal.
-    #[doc(hidden)]
     pub engine_compression: bool,
     /// Memory for the latest changes, from which watches resume. Default 64 MiB.
     pub watch_history: ByteSize,
@@ -85,7 +83,6 @@ pub struct Config {
     /// data set is checkpointed sooner. It bounds what a restart replays. Default 256 MiB.
     pub checkpoint_log: ByteSize,
     /// The sizes of the thread pools. Internal.
-    #[doc(hidden)]
     pub threads: Threads,
     /// The configuration of the consensus core.
     pub raft: raft::Config,

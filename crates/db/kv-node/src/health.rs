@@ -25,11 +25,9 @@ pub struct Facts {
 
 impl Facts {
     /// A cluster with more members is shown as a summary, so that it fits one screen. Internal.
-    #[doc(hidden)]
     pub const DETAILED_NODES_MAX: usize = 16;
 
     /// Lists the first ids, and counts the others. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn abridge(ids: &[u64]) -> String {
         const LISTED_MAX: usize = 8;
@@ -178,7 +176,6 @@ impl Problem {
     }
 
     /// The node that it concerns, and what is said of several such nodes. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub const fn subject(&self) -> Option<(u64, &'static str)> {
         Some(match *self {
@@ -195,7 +192,6 @@ impl Problem {
 
     /// Condenses the result of [`problems`] for a large cluster, the most severe first. A problem
     /// of several nodes appears once, after a sentence that names them. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn condense<'a>(problems: &[&'a Self]) -> Vec<(Option<String>, &'a Self)> {
         let runs = problems.chunk_by(|a, b| a.subject().is_some() && a.kind() == b.kind());

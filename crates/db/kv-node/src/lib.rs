@@ -24,7 +24,6 @@ mod log_entry;
 pub mod log_lines;
 pub mod log_text;
 pub mod node;
-#[doc(hidden)]
 pub mod process;
 pub mod push;
 pub mod shards;
@@ -37,5 +36,4 @@ mod verify;
 pub mod visitors;
 
 pub use exposition;
-#[doc(hidden)]
 pub use transport::{fuzz_frames, fuzz_frames_samples};

@@ -36,15 +36,11 @@ pub(crate) mod upkeep;
 mod waiting;
 
 pub use crate::node::push::Notice;
-#[doc(hidden)]
 pub use api::Cluster;
 pub use broker::Broker;
-#[doc(hidden)]
 pub use link::BusTraffic;
 pub use mailbox::Mailbox;
-#[doc(hidden)]
 pub use outage::Outages;
-#[doc(hidden)]
 pub use push_core::Awaited;
 pub use push_core::{Kind, Message, Wanted};
 pub use waiting::Waiting;

@@ -59,7 +59,6 @@ mod throttle;
 pub mod topology;
 
 #[expect(deprecated, reason = "former names")]
-#[doc(hidden)]
 pub use crate::compat::Handover;
 use crate::node::handle::ReplicaHandle;
 pub use error::ShardError;

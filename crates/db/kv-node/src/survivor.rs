@@ -158,7 +158,6 @@ impl Survivor {
 
     /// Whether both may belong to one cluster: a node that was down may lack the unique id.
     /// Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn shares_cluster_with(&self, other: &Self) -> bool {
         let ids = self.cluster_id.zip(other.cluster_id);
@@ -166,7 +165,6 @@ impl Survivor {
     }
 
     /// Gives the new directory another node id. Internal.
-    #[doc(hidden)]
     pub const fn revive_as(&mut self, node: NodeId) {
         self.successor = node;
     }
@@ -178,7 +176,6 @@ impl Survivor {
     }
 
     /// The nodes that may have acknowledged a write: the voters, and the standbys. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn voters_and_standbys(&self) -> BTreeSet<NodeId> {
         &self.members | &self.standbys

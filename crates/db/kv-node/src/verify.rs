@@ -45,7 +45,6 @@ pub struct Comparison {
 
 impl Admin {
     /// The nodes of every group. Internal.
-    #[doc(hidden)]
     pub async fn replica_nodes(&self) -> Result<BTreeMap<GroupId, Vec<NodeId>>, ShardError> {
         let placed = self.shards(None).await?.groups.into_iter();
         let mut groups: BTreeMap<_, _> = placed.map(|(id, group)| (id, group.nodes)).collect();
@@ -59,14 +58,12 @@ impl Admin {
     }
 
     /// Whether every member can take part in [`Self::verify`]. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn can_verify(&self) -> bool {
         self.home.node().features.supports(Feature::Level11)
     }
 
     /// Compares the replicas that these nodes have of a group. Internal.
-    #[doc(hidden)]
     pub async fn verify(&self, group: GroupId, nodes: &[NodeId]) -> Comparison {
         let mut round = Round::begin(&self.home, group, nodes).await;
         round.step(|_| Some(Step::Prepare)).await;
@@ -94,7 +91,6 @@ impl Admin {
 
 impl Monitor {
     /// Appends the last verdict on each local replica. Internal.
-    #[doc(hidden)]
     pub fn collect_verdicts(&self, text: &mut Exposition) {
         let replicas = self.home.node().replicas.all();
         let verdicts = Vec::from_iter(replicas.iter().filter_map(|it| {

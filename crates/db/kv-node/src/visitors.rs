@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 #[expect(deprecated, reason = "former names")]
-#[doc(hidden)]
 pub use crate::compat::{Door, Doors, Visits};
 use listen::Stream;
 use listen::grpc::Peer;

@@ -125,7 +125,6 @@ impl RespServer {
     /// # Errors
     ///
     /// As [`Self::start`].
-    #[doc(hidden)]
     pub fn start_sentinel(handle: Handle, options: &Options) -> Result<Self, RespError> {
         Self::start_as(handle, &Options { threads: NonZeroUsize::MIN, ..options.clone() }, true)
     }
@@ -223,7 +222,6 @@ impl RespServer {
     }
 
     /// Overrides the number of script threads, or the CPU time that a script may use. Internal.
-    #[doc(hidden)]
     pub fn configure_scripts(&self, threads: Option<NonZeroUsize>, time_limit: Option<Duration>) {
         if let Some(count) = threads {
             self.frontend.executor.set_threads(count);
@@ -240,14 +238,12 @@ impl RespServer {
     }
 
     /// Gives the master further names in Sentinel's protocol. Internal.
-    #[doc(hidden)]
     pub fn name_master(&self, names: &[String]) {
         names.iter().for_each(|name| self.frontend.sentinel.add_name(Some(name.as_bytes())));
     }
 
     /// The first part of [`Self::shutdown`], which returns once all clients are gone. It may be
     /// cancelled. Internal.
-    #[doc(hidden)]
     pub async fn close_clients(&self) {
         self.frontend.clients.close();
         // A slow script would delay the shutdown by up to its time limit.

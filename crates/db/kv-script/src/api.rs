@@ -43,7 +43,6 @@ pub trait Host {
     /// # Errors
     ///
     /// When the script must stop, which is the default.
-    #[doc(hidden)]
     fn extend_time(&mut self) -> core::result::Result<Duration, Abort> {
         Err(Abort::Time)
     }

@@ -15,7 +15,6 @@ impl Flags {
     }
 
     /// Returns true if the script may add data on a full disk.
-    #[doc(hidden)]
     #[must_use]
     pub const fn allows_oom(self) -> bool {
         self.0 & 2 != 0

@@ -36,12 +36,10 @@ pub mod wire;
 pub use announcements::{Announcements, Placement};
 pub use blocking::BlockingCommand;
 pub use directory::{Directory, Lookup};
-#[doc(hidden)]
 pub use outage::{Awaited, Fault, Outage, OutageDetector};
 pub use overtime::Overtime;
 pub use own_writes::OwnWrites;
 pub use registrar::{Registrar, Registration};
-#[doc(hidden)]
 pub use resets::Resets;
 pub use session::PopSession;
 pub use subscriptions::{Kind, Message, Name, Subscriptions};

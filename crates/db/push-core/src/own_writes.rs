@@ -41,7 +41,6 @@ impl OwnWrites {
     }
 
     /// As [`Self::begin`] for one key. Internal.
-    #[doc(hidden)]
     pub fn begin_key(&mut self, key: Bytes) {
         self.writing.entry(key).or_default();
     }
@@ -81,7 +80,6 @@ impl OwnWrites {
 
     /// As [`Self::end`] for one key, which the client has certainly changed `own` times. Returns
     /// true if its invalidation must be sent. Internal.
-    #[doc(hidden)]
     pub fn end_key(&mut self, key: &[u8], own: usize) -> bool {
         let Some((key, withheld)) = self.writing.remove_entry(key) else {
             return false;

@@ -21,7 +21,6 @@ impl Kind {
     pub const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
 
     /// False if a subscription certainly matches no channel of keyspace events. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_hear_events(self, name: &[u8]) -> bool {
         const PREFIX: &[u8] = b"__key";
@@ -34,7 +33,6 @@ impl Kind {
     }
 
     /// The only key whose events a subscription can receive, if there is one. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn event_key(self, name: &[u8]) -> Option<&[u8]> {
         let rest = name.strip_prefix(b"__keyspace@").filter(|_| self == Self::Channel)?;
@@ -121,7 +119,6 @@ impl<T> Subscriptions<T> {
     }
 
     /// Every subscription. Internal.
-    #[doc(hidden)]
     pub fn all(&self) -> impl Iterator<Item = (Kind, &Bytes, &T)> {
         Kind::ALL.into_iter().zip(&self.names).flat_map(|(kind, names)| {
             names.iter().flat_map(move |(name, all)| all.values().map(move |it| (kind, name, it)))

@@ -65,47 +65,33 @@ pub enum Request {
     Sync,
     /// Response: the sizes of the groups that the receiver leads, with random cursors for scans of
     /// this many keys.
-    #[doc(hidden)]
     Sizes(u64),
     /// Response: the idle time and the access count of each hashed key.
-    #[doc(hidden)]
     Usage(Vec<u64>),
     /// The evicting node's decision on writes.
-    #[doc(hidden)]
     Pressure([u64; 4]),
     /// A `CLIENT LIST` or `CLIENT KILL`. Response: the number of matches, and their lines.
-    #[doc(hidden)]
     Clients(Bytes),
     /// Response: a lower bound on the idle time of a hashed key, and its access count.
-    #[doc(hidden)]
     Inspect(u64),
     /// Response, from the group's leader only: a page of its expiry index from a deadline and a
     /// key on. If there is a count, it and the last name are the start of the next page.
-    #[doc(hidden)]
     Expiring(GroupId, (u64, Bytes)),
     /// A client of the sender has flushed or swapped databases.
-    #[doc(hidden)]
     Flushed(Bytes),
     /// Response: one name, which is the receiver's report of hot keys, errors and events.
-    #[doc(hidden)]
     Diagnose,
     /// Changes the sender's subscriptions in the receiver's directory.
-    #[doc(hidden)]
     Update(Update),
     /// Response: the nodes that may have subscribers of these channels, in the view with this id.
-    #[doc(hidden)]
     Lookup(u64, Vec<Name>),
     /// The sender's directory lacks the receiver's subscriptions.
-    #[doc(hidden)]
     Reload,
     /// Response: up to this many waiters of other nodes that are ahead of one, at each of its keys.
-    #[doc(hidden)]
     Rivals(u64, Waiter),
     /// The sender's data has changed, so the evicting node must measure again.
-    #[doc(hidden)]
     Measure,
     /// Response: one name, which is the receiver's report for the console.
-    #[doc(hidden)]
     Report,
 }
 
@@ -144,7 +130,6 @@ impl Update {
 impl Request {
     /// Whether the response may wait for a group to apply its log, or the request must stay in
     /// order with such ones. They have a connection of their own.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_control(&self) -> bool {
         use Request::{Expiring, Pressure, Sizes, Sync, Usage};

@@ -38,7 +38,6 @@ pub use clients::{Clients, Served};
 pub use cluster::{Cluster, Task, node_id};
 pub use command::Command;
 #[expect(deprecated, reason = "former names")]
-#[doc(hidden)]
 pub use compat::Told;
 pub use coverage::Coverage;
 pub use database::Database;
@@ -48,7 +47,6 @@ pub use node::{Appended, Applied, DISK_RESERVE, NodeConfig, Outputs, RaftNode, W
 pub use options::{Options, SYSTEM_KINDS, draw_policy};
 pub use read_leases::HOLDER_ZONE;
 pub use run::{RunOptions, Summary, draw_plan, run, run_dozing, run_plan, run_seed};
-#[doc(hidden)]
 pub use sandbox::with_unconfirmed_reads;
 pub use scenario::{ELECTION_TIMEOUT, Scenario};
 pub use snapshots::Snapshots;

@@ -64,10 +64,8 @@ pub struct NodeConfig {
     /// The recipients of this node's heartbeats. Without any, its group never quiesces.
     pub pulses_to: Vec<NodeId>,
     /// The rules of the entries that it proposes. Internal.
-    #[doc(hidden)]
     pub rollout: Rollout,
     /// Whether most entries are applied on another thread. Internal.
-    #[doc(hidden)]
     pub has_apply_pool: bool,
 }
 

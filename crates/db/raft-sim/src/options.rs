@@ -84,7 +84,6 @@ pub struct Options {
     /// The longest delay of applying entries and of reading them back.
     pub lag_max: Duration,
     /// Whether most entries are applied on another thread. Internal.
-    #[doc(hidden)]
     pub has_apply_pool: bool,
     /// The relative frequency of each fault.
     pub weights: Weights,

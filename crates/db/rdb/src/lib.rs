@@ -32,7 +32,5 @@ pub use event::{Element, Event, Id, Pending, StreamState, Unsupported, Visit};
 pub use file::read_file;
 pub use payload::{read_functions, read_payload, write_functions};
 pub use writer::Writer;
-#[doc(hidden)]
 pub use writer::encoding::ListpackLayout;
-#[doc(hidden)]
 pub use writer::file::{FileWriter, Shape};

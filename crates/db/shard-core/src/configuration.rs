@@ -309,7 +309,6 @@ impl Configuration {
 
     /// The configuration in which the first group of a cluster that has grown large has left. `None`
     /// if it has already, or is the only group. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn vacate_home(&self) -> Option<Self> {
         self.is_large().then(|| self.leave(HOME).ok())?

@@ -114,25 +114,21 @@ pub trait Coordinator: Sync {
 
     /// The same after a refusal. A staged transaction may have the keys for longer than the usual
     /// deadline. Internal.
-    #[doc(hidden)]
     fn wait_for_keys(&self, backoff: &mut Self::Patience) -> impl Future<Output = bool> + Send {
         self.wait(backoff)
     }
 
     /// Which changes are staged, if every node supports that. Internal.
-    #[doc(hidden)]
     fn staging_limits(&self) -> Option<StagingLimits> {
         None
     }
 
     /// Whether every group [pins](kv_core::pinned) large replies. Internal.
-    #[doc(hidden)]
     fn pins_replies(&self) -> bool {
         false
     }
 
     /// Whether a request was refused because a disk is full. Internal.
-    #[doc(hidden)]
     fn is_disk_full(_error: &Self::Error) -> bool {
         false
     }

@@ -55,7 +55,6 @@ impl Known {
 
     /// The same below feature level 12. Nodes that disagree would pass a group back and forth.
     /// Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn greedy_leaders(&self) -> &BTreeMap<GroupId, NodeId> {
         self.greedy_leaders.get_or_init(|| self.configuration.greedy_leaders())

@@ -26,7 +26,6 @@ mod compat;
 mod configuration;
 mod cross_shard;
 mod error;
-#[doc(hidden)]
 pub mod eviction;
 mod flow;
 mod join;
@@ -34,7 +33,6 @@ mod known;
 mod lead;
 mod links;
 mod load;
-#[doc(hidden)]
 pub mod metadata;
 mod migration;
 mod owners;
@@ -47,10 +45,8 @@ mod sizing;
 mod staging;
 
 #[expect(deprecated, reason = "former names")]
-#[doc(hidden)]
 pub use compat::{Handover, Hands, Homes, Journey, Trend};
 pub use configuration::{CONTROLLER, Configuration, Ending, Group, SlotMigration};
-#[doc(hidden)]
 pub use cross_shard::STAGED_IDLE_MAX;
 pub use cross_shard::{
     Coordinator, HELD_MAX, ask_slot, end_part, is_moving, merge, postpone_keys, release_keys,
@@ -59,7 +55,6 @@ pub use cross_shard::{
 pub use error::ChangeError;
 pub use known::Known;
 pub use lead::{Configurer, Leader, configure, lead};
-#[doc(hidden)]
 pub use links::LinkTable;
 pub use load::Loads;
 pub use migration::{DROPPED_MAX, MigrationHost, Outcome, hand_over};
@@ -71,5 +66,4 @@ pub use router::{
     safe_to_retry, shareable_groups,
 };
 pub use sizing::{Autoscaler, Sizing};
-#[doc(hidden)]
 pub use staging::{KeyLocks, LockHolder, copy_if_large, has_large_copy, run_with_tail};

@@ -50,7 +50,6 @@ impl Loads {
     }
 
     /// The same for the report of one of this many nodes. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_one_among(nodes: usize, requests: &[u64], bytes: BTreeMap<GroupId, u64>) -> Self {
         let slots_max = SLOTS_MAX.min(CLUSTER_SLOTS_MAX / nodes.max(1));

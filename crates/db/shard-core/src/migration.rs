@@ -73,7 +73,6 @@ pub trait MigrationHost: Sync {
     fn versions_of(&self, slots: &SlotSet) -> Vec<(u16, u64)>;
 
     /// The step that gives the target what is known of the removed keys of these slots. Internal.
-    #[doc(hidden)]
     fn sealing(&self, slots: &SlotSet) -> ShiftStep<'static> {
         ShiftStep::Seal { versions: self.versions_of(slots) }
     }

@@ -64,7 +64,6 @@ pub trait Router: Coordinator<Error: Clone + Sync> {
 
     /// Runs writes with [`route_shared`], together with those of other clients. `None` if they did
     /// not run. Internal.
-    #[doc(hidden)]
     fn share(
         &self,
         _writes: &Batch,
@@ -113,7 +112,6 @@ pub async fn route<R: Router>(
 /// # Errors
 ///
 /// As [`route`].
-#[doc(hidden)]
 pub async fn route_after_sharing<R: Router>(
     router: &R,
     batch: &Batch,

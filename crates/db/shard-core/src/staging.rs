@@ -36,7 +36,6 @@ struct Origins {
 
 /// Runs a batch of one transaction, which may have tokens, and its tail in stages. `None` if they
 /// cannot be divided, and nothing ran. Internal.
-#[doc(hidden)]
 pub async fn run_with_tail<C: Coordinator>(
     coordinator: &C,
     head: &Batch,

@@ -37,7 +37,6 @@ struct Backup {
 /// # Panics
 ///
 /// When a task does.
-#[doc(hidden)]
 pub fn run_backups(seed: u64) -> Result<usize, String> {
     let is_automatic = seed % 2 == 1;
     let settings = Settings { administrators: (!is_automatic).into(), ..bank_settings(None) };
@@ -72,7 +71,6 @@ pub fn run_backups(seed: u64) -> Result<usize, String> {
 /// # Panics
 ///
 /// When a task does.
-#[doc(hidden)]
 pub fn run_restore_points(seed: u64, stages: bool) -> Result<usize, String> {
     let (mut story, count) = (ShardScenario::new(seed, bank_settings(None)), Arc::default());
     lock(&story.shared()).rollout = Rollout::NEWEST;

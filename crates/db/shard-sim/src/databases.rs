@@ -36,7 +36,6 @@ type History = Arc<Mutex<Vec<State>>>;
 /// # Errors
 ///
 /// The first violated invariant.
-#[doc(hidden)]
 pub fn run_databases(seed: u64, planted: Option<Planted>) -> Result<usize, String> {
     let mut story = without_counters(seed, planted);
     let (world, history) = (story.shared(), Arc::new(Mutex::new(vec![State::default()])));

@@ -44,7 +44,6 @@ const CATCH_UP: Duration = Duration::from_secs(5);
 /// # Errors
 ///
 /// The first violated invariant.
-#[doc(hidden)]
 pub fn run_eviction(seed: u64, ignores_versions: bool) -> Result<u64, String> {
     let mut story = without_counters(seed, None);
     let (shared, evicted) = (story.shared(), Arc::new(AtomicU64::new(0)));

@@ -70,30 +70,23 @@ use kv_core::overlay::CONFLICT;
 use kv_core::{Batch, Reply};
 use stdx::GroupId;
 
-#[doc(hidden)]
 pub use backups::{run_backups, run_restore_points};
-#[doc(hidden)]
 pub use databases::run_databases;
-#[doc(hidden)]
 pub use eviction::run_eviction;
 pub use group::{REPLICAS, Reach, Server};
-#[doc(hidden)]
 pub use large::{LargeCluster, run_large};
 pub use model::RoutingBug;
 pub use queues::{QueueBug, QueueSummary, run_queues};
-#[doc(hidden)]
 pub use runs::run_watches;
 pub use runs::{run, run_bank, run_keyspace, run_model, run_multi_puts, run_pipelines};
 pub use scale::Scale;
 pub use settings::{Network, Settings};
-#[doc(hidden)]
 pub use staging::run_staged;
 pub use story::ShardScenario;
 pub use swarm::Swarm;
 
 use crate::world::World;
 #[expect(deprecated, reason = "former names")]
-#[doc(hidden)]
 pub use compat::Story;
 
 /// A planted bug that a run must find.

@@ -50,16 +50,12 @@ pub struct QueueSummary {
     /// Scripts that lost a conflict.
     pub conflicts: u64,
     /// Transactions that committed several scripts. Internal.
-    #[doc(hidden)]
     pub shared_commits: u64,
     /// Batches of several transactions. Internal.
-    #[doc(hidden)]
     pub batches: u64,
     /// Rounds that reserved keys. Internal.
-    #[doc(hidden)]
     pub reserving_rounds: u64,
     /// Commits that were given a delta with a wrong checksum. Internal.
-    #[doc(hidden)]
     pub inexact_deltas: u64,
     /// Blocking moves between groups, which run like scripts.
     pub moves_across: u64,

@@ -102,7 +102,6 @@ pub fn run_model(seed: u64, bug: Option<RoutingBug>) -> Result<Summary, String> 
 /// # Errors
 ///
 /// The first transaction that ran or aborted wrongly, or another violated invariant.
-#[doc(hidden)]
 pub fn run_watches(seed: u64) -> Result<Summary, String> {
     let mut story = without_counters(seed, None);
     for client in 0..3 {

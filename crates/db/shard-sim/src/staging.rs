@@ -20,7 +20,6 @@ const ELEMENTS: usize = 40;
 /// # Errors
 ///
 /// The first violated invariant.
-#[doc(hidden)]
 pub fn run_staged(seed: u64, planted: Option<Planted>) -> Result<[u64; 5], String> {
     let bank = ShardScenario::new(seed, bank_settings(planted));
     let [mut commands, mut flushes, mut lists, jobs] =

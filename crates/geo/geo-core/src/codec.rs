@@ -318,7 +318,6 @@ impl Record {
     }
 
     /// Encodes the record of an actor's own changes, without collecting them. Internal.
-    #[doc(hidden)]
     pub fn encode_own<'a>(changes: impl Iterator<Item = &'a Change> + Clone) -> Bytes {
         let stamps = changes.clone().map(|change| change.row().stamp);
         let known = stamps.map(|stamp| (stamp.origin, stamp.time)).collect();

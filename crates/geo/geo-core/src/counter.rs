@@ -49,7 +49,6 @@ impl<'a> CounterPart<'a> {
     }
 
     /// Adds the fields of another of its keys. Internal.
-    #[doc(hidden)]
     #[inline]
     pub fn join(&mut self, other: &Self) {
         self.total = self.total.or(other.total);

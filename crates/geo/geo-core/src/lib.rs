@@ -18,7 +18,6 @@ mod codec;
 mod compat;
 mod counter;
 mod family;
-#[doc(hidden)]
 pub mod fuzz;
 mod marks;
 mod message;
@@ -40,15 +39,11 @@ mod vector;
 pub use change::{Change, Entry, KEY_BYTES_MAX, Key, Space, VALUE_BYTES_MAX, Write};
 pub use codec::{Malformed, Record};
 #[expect(deprecated, reason = "former names")]
-#[doc(hidden)]
 pub use compat::Life;
 pub use counter::{CounterPart, Total, split_name};
-#[doc(hidden)]
 pub use family::{CLAIM_PREFIX, GENERATION_BYTES, HASH_PREFIX};
-#[doc(hidden)]
 pub use fuzz::fuzz_decode;
 pub use message::{Data, Down, Hello, Listing, NAME_BYTES_MAX, Note, Packet, Session, Up};
-#[doc(hidden)]
 pub use meta::{EXPIRY_PREFIX, RENEWAL_PREFIX, generations_key, transactions_key};
 pub use moment::{AHEAD_MAX_MS, Moment};
 #[cfg(feature = "planted")]
@@ -58,15 +53,12 @@ pub use replica::{
     AccountError, Balance, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Overflow, Replica,
     member, prefixed_name, set_of,
 };
-#[doc(hidden)]
 pub use share::Horizon;
 pub use share::{LostWrites, Share};
 pub use shift::Shift;
 pub use stamp::{Clock, Incarnation, Origin, Stamp, Time};
 pub use state::State;
-#[doc(hidden)]
 pub use table::Kind;
 pub use table::{Applied, Row, Staged, Table, WriteBuffer};
-#[doc(hidden)]
 pub use text::{split_text, text_of, text_suffix};
 pub use vector::Vector;

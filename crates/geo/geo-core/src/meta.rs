@@ -11,11 +11,9 @@ use crate::table::Table;
 const PREFIX: u8 = 0xff;
 
 /// The prefix of expiry records in [`Space::Wish`]. No request for coins has such a name. Internal.
-#[doc(hidden)]
 pub const EXPIRY_PREFIX: &[u8] = &[0, 0xfe];
 
 /// The prefix of renewals and their markers in [`Space::Wish`]. Internal.
-#[doc(hidden)]
 pub const RENEWAL_PREFIX: &[u8] = &[0, 0xfc];
 
 /// A kind of metadata. The discriminants are stored. Release `76200ece` also wrote `g`, which is
@@ -52,7 +50,6 @@ impl Meta {
 }
 
 /// The key that precedes a store's first transaction. Internal.
-#[doc(hidden)]
 #[must_use]
 pub fn transactions_key() -> Key {
     Meta::Transactions.key("")
@@ -64,7 +61,6 @@ pub(crate) fn has_transactions(table: &Table) -> bool {
 }
 
 /// The key whose value is the byte 1 once writes belong to generations. Internal.
-#[doc(hidden)]
 #[must_use]
 pub fn generations_key() -> Key {
     Meta::Generations.key("")

@@ -376,7 +376,6 @@ impl Region {
     /// # Errors
     ///
     /// If the other regions' clocks would undo the step, with the reason.
-    #[doc(hidden)]
     pub fn confirm_clock(&mut self, moment: Moment) -> Result<i64, &'static str> {
         self.horizons.reading = None;
         self.clocks.confirm(moment, &mut self.peers)
@@ -444,7 +443,6 @@ impl Region {
     }
 
     /// Always false: timestamps are final.
-    #[doc(hidden)]
     #[must_use]
     pub const fn may_correct_stamps(&self, _: Moment) -> bool {
         false

@@ -218,7 +218,6 @@ impl Replica {
     }
 
     /// As [`put`](Self::put), for any register. The change joins the current batch. Internal.
-    #[doc(hidden)]
     pub fn stage(
         &mut self,
         wall_ms: u64,
@@ -377,21 +376,18 @@ impl Replica {
     }
 
     /// Whether it may hold a part of another region's transaction until it merges more. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_be_torn(&self) -> bool {
         self.coming.front().is_some_and(|it| it.changes.len() > 0) && has_transactions(&self.table)
     }
 
     /// Whether another region runs release `cbb5205` or an earlier one. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_old_peer(&self) -> bool {
         self.has_old_peer
     }
 
     /// Whether every region can read the generations of keys. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_generations(&self) -> bool {
         has_generations(&self.table) && !planted!(self.identity, ExpiredKeysErased)
@@ -592,7 +588,6 @@ pub(crate) fn joined(first: &[u8], second: &[u8]) -> Bytes {
 }
 
 /// A prefix and the name of a [`member`], in one allocation. Internal.
-#[doc(hidden)]
 #[must_use]
 pub fn prefixed_name(prefix: &[u8], first: &[u8], second: &[u8]) -> Bytes {
     // `Bytes` allocates again if there is spare capacity.

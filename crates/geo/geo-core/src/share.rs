@@ -22,7 +22,6 @@ pub struct Share {
 }
 
 /// What a replica may reclaim. Internal.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Horizon {
     /// No reachable region can still extend an earlier deadline.

@@ -113,7 +113,6 @@ impl Table {
     }
 
     /// Visits the rows of a family, in any order, including tombstones. Internal.
-    #[doc(hidden)]
     #[inline]
     pub fn visit_family<'a>(&'a self, space: Space, prefix: &[u8], mut visit: impl FnMut(Row<'a>)) {
         let (keys, hash) = (&self.spaces[space.number()], self.hash(space, prefix));
@@ -136,7 +135,6 @@ impl Table {
 
     /// Prefetches up to 32 keys. A lookup is a chain of dependent cache misses; taking
     /// each step for all keys before the next lets the CPU overlap them. Internal.
-    #[doc(hidden)]
     pub fn fetch<'a>(&self, keys: impl Iterator<Item = (Space, &'a [u8])>) {
         let (mut places, mut count) = ([None; TOGETHER], 0);
         for (place, (space, name)) in places.iter_mut().zip(keys) {
@@ -324,7 +322,6 @@ impl Table {
     }
 
     /// Whether it has a live row of a kind. Internal.
-    #[doc(hidden)]
     #[must_use]
     #[inline]
     pub const fn has(&self, kind: Kind) -> bool {
@@ -348,7 +345,6 @@ impl Table {
     }
 
     /// The approximate memory that a region needs for these tombstones. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn deleted_bytes(&self) -> usize {
         let names: usize = self.spaces.iter().map(|keys| keys.deleted_bytes).sum();

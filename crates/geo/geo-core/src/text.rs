@@ -11,7 +11,6 @@ use crate::family::GENERATION_BYTES;
 const MARKER: [u8; 8] = [0xf7, 0x9c, 0x1e, 0xc0, 0x8b, 0xd3, 0x05, 0xfa];
 
 /// The text in a value register, and the deadline that follows it. Internal.
-#[doc(hidden)]
 #[must_use]
 #[inline]
 pub fn split_text(value: &[u8]) -> (&[u8], Option<i64>) {
@@ -23,7 +22,6 @@ pub fn split_text(value: &[u8]) -> (&[u8], Option<i64>) {
 }
 
 /// The text in a value register. Internal.
-#[doc(hidden)]
 #[must_use]
 pub fn text_of(mut value: Bytes) -> Bytes {
     value.truncate(split_text(&value).0.len());
@@ -31,7 +29,6 @@ pub fn text_of(mut value: Bytes) -> Bytes {
 }
 
 /// The bytes that follow a text in its value register, if any. Internal.
-#[doc(hidden)]
 #[must_use]
 #[inline]
 pub fn text_suffix(text: &[u8], deadline_ms: Option<i64>) -> Option<[u8; GENERATION_BYTES]> {

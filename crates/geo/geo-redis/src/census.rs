@@ -11,7 +11,6 @@ const STEP_NAMES: usize = 1_024;
 type Counts = (usize, usize);
 
 /// The progress of a count of the keys. Internal.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct KeyCount {
     /// `None` before the first step.
@@ -40,7 +39,6 @@ impl View<'_> {
     }
 
     /// One step of [`key_counts`](Self::key_counts). The last returns the result. Internal.
-    #[doc(hidden)]
     pub fn count_more(self, count: &mut KeyCount) -> Option<(usize, usize)> {
         if count.position.is_none() && has_only_values(self) {
             return Some((self.value_count(), 0));
@@ -57,7 +55,6 @@ impl View<'_> {
 
 impl Cursors {
     /// Whether a count of the keys is running. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_counting(&self) -> bool {
         self.census.running.is_some()
@@ -68,7 +65,6 @@ impl Keyspace<'_> {
     /// As [`View::key_counts`] if one step can count the store. Otherwise
     /// it starts a count, and returns the result of the last or, if larger, of this one so far.
     /// Internal.
-    #[doc(hidden)]
     pub fn recent_key_counts(&mut self) -> (usize, usize) {
         if self.cursors.census.running.is_none() || has_only_values(self.view()) {
             self.cursors.census.running = Some(KeyCount::default());
@@ -79,7 +75,6 @@ impl Keyspace<'_> {
     }
 
     /// Takes the next step of a running count. Internal.
-    #[doc(hidden)]
     pub fn continue_count(&mut self) {
         let Some(mut count) = self.cursors.census.running.take() else {
             return;

@@ -72,7 +72,6 @@ impl<'a> View<'a> {
     }
 
     /// The sum of the increments of a key that have not expired. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn count(self, key: &[u8]) -> i64 {
         self.number(key, self.head(key), 0).unwrap_or(0)

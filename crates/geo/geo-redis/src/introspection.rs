@@ -61,7 +61,6 @@ impl Info {
     }
 
     /// As [`write`](Self::write), with more facts. Internal.
-    #[doc(hidden)]
     pub fn write_with(&self, request: &Request<'_>, details: &Details, out: &mut Encoder<'_>) {
         let Details { memory: (used, max), tombstones: (tombstones, tombstone_bytes), .. } =
             *details;

@@ -79,7 +79,6 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Refuses the commands that may need more memory. Internal.
-    #[doc(hidden)]
     pub const fn set_out_of_memory(&mut self, is_out_of_memory: bool) {
         self.is_out_of_memory = is_out_of_memory;
     }
@@ -185,7 +184,6 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Whether the region has restarted and not caught up yet. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_catching_up(&self) -> bool {
         self.is_catching_up

@@ -36,23 +36,18 @@ mod transaction;
 mod users;
 mod view;
 
-#[doc(hidden)]
 pub use census::KeyCount;
 pub use commands::{Command, catalogue};
 pub use geo_core::Staged;
-#[doc(hidden)]
 pub use introspection::Details;
 pub use introspection::Info;
 pub use keyspace::Keyspace;
-#[doc(hidden)]
 pub use kv_commands::ScriptAction;
 pub use pipeline::Pipeline;
 pub use reclaim::{Progress, Reclaimer};
 pub use scan::Cursors;
-#[doc(hidden)]
 pub use script::ScriptCall;
 pub use session::{Action, Route, Session};
-#[doc(hidden)]
 pub use settings::{Scripting, Settings};
 pub use users::{Account, DEFAULT_USER, Login, Proof, UserError, Users, is_user_record};
 pub use view::{View, is_expiry_record};

@@ -12,7 +12,6 @@ use crate::view::{Counter, View};
 
 impl View<'_> {
     /// The value register for a text that is stored now, without an expiry. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn value_register(self, key: &[u8], text: Bytes) -> Bytes {
         match text_suffix(&text, self.deadline_to_store(key)) {
@@ -22,7 +21,6 @@ impl View<'_> {
     }
 
     /// The value of a member that is added now. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn member_value(self, key: &[u8], wall_ms: u64) -> Bytes {
         if !self.has_generations || !self.has_deadlines(key) {
@@ -44,7 +42,6 @@ impl View<'_> {
 impl Keyspace<'_> {
     /// Adds to a counter, whatever else has its name, in a store that has generations. Returns the
     /// sum of its increments, or `None` if that would overflow. Internal.
-    #[doc(hidden)]
     pub fn add(&mut self, key: &[u8], by: i64) -> Option<i64> {
         let after = self.view().count(key).checked_add(by)?;
         let generation = self.join_counter(key).or_else(|| self.witness(key));

@@ -73,7 +73,6 @@ impl Reclaimer {
     }
 
     /// The sweep of an actor that has restarted so many times, with origins of its own. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn after_restarts(incarnation: Incarnation, restarts: u64) -> Self {
         Self {
@@ -94,7 +93,6 @@ impl Reclaimer {
     }
 
     /// As [`step`](Self::step), up to a region's horizon. Internal.
-    #[doc(hidden)]
     pub fn step_to(&mut self, keys: &mut Keyspace<'_>, horizon: &Horizon) -> Progress {
         let limit = Limit {
             // The local clock may have stepped back since.

@@ -96,7 +96,6 @@ impl<'a> View<'a> {
     }
 
     /// The approximate memory of the region's tombstones. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn tombstone_bytes(self) -> usize {
         self.replica.table().deleted_bytes()

@@ -53,7 +53,6 @@ struct Model {
 /// # Errors
 ///
 /// Returns the violated guarantee.
-#[doc(hidden)]
 pub fn run_guarantees(scenario: &Scenario) -> Result<(), Violation> {
     let mut run = Run::new(scenario);
     catch(|| {

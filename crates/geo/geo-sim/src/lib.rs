@@ -27,7 +27,6 @@ mod sandbox;
 mod scenario;
 mod swarm;
 
-#[doc(hidden)]
 pub use guarantees::run_guarantees;
 pub use resurrection::{Tombstones, delete_during_partition};
 pub use run::{Summary, run, run_with};

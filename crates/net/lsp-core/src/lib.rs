@@ -133,7 +133,6 @@ mod config;
 mod connection;
 mod endpoint;
 mod epoch;
-#[doc(hidden)]
 pub mod fuzz;
 mod keys;
 pub mod limits;

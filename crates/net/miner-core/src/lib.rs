@@ -80,7 +80,6 @@
 //! * The pool stores nothing: it emits [`Action::Save`], and the shell persists the record.
 
 mod config;
-#[doc(hidden)]
 pub mod fuzz;
 pub mod limits;
 mod message;

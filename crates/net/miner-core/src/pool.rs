@@ -516,7 +516,6 @@ impl Pool {
     /// # Panics
     ///
     /// If one is violated.
-    #[doc(hidden)]
     pub fn check_invariants(&self) {
         for (id, job) in &self.jobs {
             job.check_invariants(*id);

@@ -160,11 +160,9 @@ fn claim(txn: &mut Transaction<'_>, picture: &Picture) -> Result<(), Halt> {
 }
 
 /// The item whose [`Gallery`] holds the shop's logo. No real item has this id.
-#[doc(hidden)]
 pub const LOGO: u64 = SETTINGS_EDIT;
 
 /// Announces a logo whose files are about to be stored.
-#[doc(hidden)]
 pub fn prepare_logo(txn: &mut Transaction<'_>, picture: &Picture) {
     discard(txn, picture.clone());
 }
@@ -174,7 +172,6 @@ pub fn prepare_logo(txn: &mut Transaction<'_>, picture: &Picture) {
 /// # Errors
 ///
 /// When the files may have been deleted meanwhile.
-#[doc(hidden)]
 pub fn set_logo(txn: &mut Transaction<'_>, picture: Option<&Picture>) -> Result<(), Halt> {
     clear(txn, LOGO)?;
     if let Some(picture) = picture {

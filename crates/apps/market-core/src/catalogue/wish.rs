@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::rating::retract_rating;
 pub use self::rating::{Rated, rate};
 #[expect(deprecated, reason = "former names")]
-#[doc(hidden)]
 pub use crate::compat::Fan;
 use crate::goods::{Item, item_on_sale};
 use crate::key::{Key, digits};

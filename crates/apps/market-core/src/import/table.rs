@@ -52,28 +52,24 @@ impl Row {
     }
 
     /// Whether the table identifies its product, so that [`super::plan_update`] applies. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_identity(&self) -> bool {
         self.product.is_some()
     }
 
     /// The handle of its product. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn handle(&self) -> Option<&str> {
         self.get(Column::Handle)
     }
 
     /// The item that has its handle and its option. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub const fn item(&self) -> Option<u64> {
         self.item
     }
 
     /// The file names or addresses of its item's pictures. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn pictures(&self) -> &[String] {
         &self.pictures

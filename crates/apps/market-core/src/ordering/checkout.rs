@@ -58,7 +58,6 @@ pub fn place(txn: &mut Transaction<'_>, checkout: &Checkout) -> Result<Order, Ha
 /// # Errors
 ///
 /// As [`place`], and when the e-mail address is invalid or missing.
-#[doc(hidden)]
 pub fn place_with_email(
     txn: &mut Transaction<'_>,
     checkout: &Checkout,

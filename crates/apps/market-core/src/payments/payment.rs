@@ -11,7 +11,6 @@
 //!
 //! [`machine`] adds what happens before and after a payment.
 
-#[doc(hidden)]
 pub mod machine;
 mod record;
 pub(crate) mod repayment;

@@ -5,7 +5,6 @@
 //! servers create one session. A payment's reference is the id of its `PaymentIntent`.
 
 mod amount;
-#[doc(hidden)]
 pub mod refunds;
 
 use core::time::Duration;
@@ -28,7 +27,6 @@ use crate::{Moment, Party, Refusal};
 pub const FAILED_REFUNDS: &str = "market/{failed-refund}/";
 
 /// The key prefix of the [`OrderRef`] records of orders whose session may still change.
-#[doc(hidden)]
 pub const SESSIONS: &str = "market/{session}/";
 
 /// How long goods stay reserved after a session's end, so that the shop learns of a payment in its
@@ -146,7 +144,6 @@ pub fn advance(
 }
 
 /// Returns an order's key under [`SESSIONS`].
-#[doc(hidden)]
 #[must_use]
 pub fn session_key((buyer, order): &(Party, OrderId)) -> Key {
     Key::among("session", &[buyer.id(), order.as_str()])
@@ -154,7 +151,6 @@ pub fn session_key((buyer, order): &(Party, OrderId)) -> Key {
 
 /// Returns the key of the [`OrderRef`] of a `PaymentIntent`. Stripe's refunds and disputes name
 /// only that. Payments from before format 4 have none.
-#[doc(hidden)]
 #[must_use]
 pub fn payment_key(payment: &str) -> Key {
     Key::of("payment", &[payment])

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 #[expect(deprecated, reason = "former names")]
-#[doc(hidden)]
 pub use crate::compat::Heard;
 use crate::key::{Key, digits, parts};
 use crate::order::OrderId;

@@ -316,7 +316,6 @@ impl<'a> Transaction<'a> {
     }
 
     /// Whether this request has written or removed a record. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_writes(&self) -> bool {
         !self.own.writes.is_empty()

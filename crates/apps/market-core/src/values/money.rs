@@ -75,14 +75,12 @@ impl Currency {
     }
 
     /// Returns whether its amounts are hundredths, although it has no minor unit. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_in_hundredths(self) -> bool {
         self.1 == Unit::Hundredths
     }
 
     /// Returns `other` if it has the same code. A code alone does not name a unit. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn or_unit_of(self, other: Self) -> Self {
         if self.0 == other.0 { other } else { self }
@@ -199,7 +197,6 @@ impl Money {
 
     /// Converts it to the unit of `target`, if that has the same code. Hundredths are rounded to
     /// the nearest whole unit. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn rescaled(self, target: Currency) -> Self {
         let currency = self.currency.or_unit_of(target);
@@ -212,7 +209,6 @@ impl Money {
     }
 
     /// Converts it to the minor unit of ISO 4217. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn standard(self) -> Self {
         self.rescaled(Currency(self.currency.0, Unit::Standard))

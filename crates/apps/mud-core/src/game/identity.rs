@@ -44,7 +44,6 @@ impl Game {
     /// The [`own_account`] of the character that this region has created under a name.
     ///
     /// Internal: it may change in any release.
-    #[doc(hidden)]
     #[must_use]
     pub fn own_account_of_name(&self, name: &str) -> Option<String> {
         own_account(self, &local_character(self, name).filter(|it| !has_other_home(self, it))?)
@@ -54,7 +53,6 @@ impl Game {
     /// account exists, it takes the place of the one in the request.
     ///
     /// Internal: it may change in any release.
-    #[doc(hidden)]
     #[must_use]
     pub fn own_account_of_session(&self, id: SessionId) -> Option<String> {
         match self.sessions.get(&id).map(|it| &it.stage) {

@@ -9,7 +9,6 @@ use crate::process::Process;
 use crate::replay::Replay;
 use crate::sandbox::{Control, forward_ms};
 
-#[doc(hidden)]
 impl<P: Process, T> World<P, T> {
     /// Begins or ends a fault.
     ///

@@ -20,7 +20,6 @@ const BLOCKS_MAX: u64 = 15;
 /// # Errors
 ///
 /// When the input can't be read.
-#[doc(hidden)]
 pub fn input_mark(location: &str, len: u64) -> Result<Option<u32>, InputError> {
     if is_url(location) {
         return object_mark(location);

@@ -26,7 +26,6 @@ pub fn group_splits(splits: Vec<Split>, options: &InputOptions) -> Vec<Vec<Split
 }
 
 /// As [`group_splits`], wherever there are more splits than `tasks`. Internal.
-#[doc(hidden)]
 #[must_use]
 pub fn group_splits_into(
     splits: Vec<Split>,

@@ -88,7 +88,6 @@ pub(crate) fn parquet_columns(split: &Split) -> Result<Vec<Field>, InputError> {
 /// # Errors
 ///
 /// When it can't be read.
-#[doc(hidden)]
 pub fn parquet_size(split: &Split) -> Result<(u64, u64), InputError> {
     #[cfg(feature = "parquet")]
     return super::parquet::size(split);
@@ -101,7 +100,6 @@ pub fn parquet_size(split: &Split) -> Result<(u64, u64), InputError> {
 /// # Errors
 ///
 /// When it can't be read.
-#[doc(hidden)]
 pub fn parquet_metadata(location: &str, len: u64) -> Result<BTreeMap<String, String>, InputError> {
     #[cfg(feature = "parquet")]
     return super::parquet::key_values(location, len);

@@ -12,7 +12,6 @@ use core::ops::Range;
 use crate::table::{Cell, Value};
 
 /// Some rows, with the columns that a mapper asked for.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Batch {
     /// The position of the first row; the others follow by one.

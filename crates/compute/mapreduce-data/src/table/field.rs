@@ -6,7 +6,6 @@ use crate::error::SpecError;
 use crate::table::{Cell, Kind, Schema, Type};
 
 /// A column with its type, as a job's manifest records it. Internal: not part of the API.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Field {
     pub(crate) name: String,

@@ -308,7 +308,6 @@ fn backpressure<H: Host>(group: &Group<H>, now: Instant) -> Option<Instant> {
 
 /// The time that a write of this size gets beyond its timeout, for crossing the network: a second
 /// for each whole MiB. Internal.
-#[doc(hidden)]
 #[must_use]
 pub const fn transfer_time(bytes: usize) -> Duration {
     Duration::from_secs((bytes >> 20) as u64)

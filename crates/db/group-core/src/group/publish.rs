@@ -61,7 +61,6 @@ impl<H: Host> Group<H> {
     }
 
     /// Indexes the limbo. Call it once for each new [`Publication::inherited`].
-    #[doc(hidden)]
     pub fn inheritance(&self, lease: Inherited) -> Inheritance {
         Inheritance::new(&self.raft, lease, self.expiry)
     }

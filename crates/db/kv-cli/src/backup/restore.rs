@@ -212,7 +212,6 @@ pub fn chunks(place: &Place, chunks: &mpsc::Sender<Bytes>) -> Result<()> {
 /// # Errors
 ///
 /// If the backup is unreadable or damaged.
-#[doc(hidden)]
 pub fn chunks_keeping_deadlines(place: &Place, chunks: &mpsc::Sender<Bytes>) -> Result<()> {
     send_chunks(place, chunks, true)
 }

@@ -277,7 +277,6 @@ fn put_pairs(
 
 /// Returns true if no argument exceeds [`VALUE_BYTES_MAX`], except a value that may be as long as
 /// a string.
-#[doc(hidden)]
 #[must_use]
 pub fn has_valid_lengths(spec: &Spec, request: &Request<'_>) -> bool {
     let is_value = |at: usize| {

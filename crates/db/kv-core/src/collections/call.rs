@@ -165,7 +165,6 @@ impl<'a> Call<'a> {
     /// # Errors
     ///
     /// The first error of `records`.
-    #[doc(hidden)]
     pub fn dry_run<R: Records>(&self, records: &mut R) -> Result<(), R::Error> {
         self.evaluate(records, false).map(drop)
     }
@@ -175,7 +174,6 @@ impl<'a> Call<'a> {
     /// # Errors
     ///
     /// The first error of `records`.
-    #[doc(hidden)]
     pub fn reply_bytes<R: Records>(
         &self,
         records: &mut R,

@@ -34,7 +34,6 @@ pub enum KeySpec {
 }
 
 /// What a blocking command waits for, and where its timeout is.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Blocking {
     /// An element of any key. The timeout is the last argument.
@@ -67,16 +66,12 @@ pub struct Op {
     /// Returns true if these arguments make it read keys that it does not name.
     pub reads_unnamed_keys: fn(&Args<'_>) -> bool,
     /// How it waits, if it can.
-    #[doc(hidden)]
     pub blocking: Option<Blocking>,
     /// Returns true if this integer reply proves that the command changed its keys.
-    #[doc(hidden)]
     pub proves_change: fn(i64) -> bool,
     /// It writes one key, and its request bounds both its reply and the key's growth.
-    #[doc(hidden)]
     pub is_bounded: bool,
     /// It copies its first key to its second, which the option `REPLACE` lets it overwrite.
-    #[doc(hidden)]
     pub copies_key: bool,
     /// Its keys may be in different databases, so it gets them qualified.
     pub(super) spans_databases: bool,

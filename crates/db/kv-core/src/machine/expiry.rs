@@ -93,7 +93,6 @@ impl Sweep {
 
     /// For a simulation: every flush or swap of the entry is lazy, and it settles at most one key.
     /// Replies count as large from 16 KiB.
-    #[doc(hidden)]
     #[must_use]
     pub const fn scaled_down(self) -> Self {
         Self { is_scaled_down: true, has_settled: self.has_backlog(), ..self }
@@ -158,7 +157,6 @@ impl StateMachine {
     /// # Errors
     ///
     /// When the storage fails.
-    #[doc(hidden)]
     pub fn sweep_key<T: Table>(&mut self, table: &mut T, key: &[u8]) -> Result<bool, T::Error> {
         if self.is_restoring() {
             return Ok(false);

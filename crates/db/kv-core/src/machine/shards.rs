@@ -454,7 +454,6 @@ impl StateMachine {
     }
 
     /// Whether a staged transaction is in progress. The records may then hold half of it. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_staging(&self) -> bool {
         self.shards.as_ref().is_some_and(|it| it.stage.is_some())
@@ -498,7 +497,6 @@ impl StateMachine {
 
     /// The step that ends the migration of some slots from this group. A group remembers removals
     /// only once every node supports that, so the target can decode it. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn sealing(&self, slots: &SlotSet) -> ShiftStep<'static> {
         let versions = self.versions_of(slots);

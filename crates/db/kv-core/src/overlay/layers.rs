@@ -126,14 +126,12 @@ impl Source for Below<'_> {
 
 impl Overlay {
     /// Whether a database was flushed or swapped. No savepoint or unit may follow. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_layers(&self) -> bool {
         self.layer.is_some()
     }
 
     /// The uncommitted changes to the keys that are now in a database. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn changes_of(&self, database: u8) -> DatabaseChanges<'_> {
         let mut changes =

@@ -19,20 +19,17 @@ const WAIVER: Operand<'static> = Operand::Version(u64::MAX - 1);
 impl Overlay {
     /// Begins a further request of the running unit, such as a script. If it `allows_oom`, none of
     /// its writes counts as adding data.
-    #[doc(hidden)]
     pub const fn begin_request(&mut self, allows_oom: bool) {
         self.awaits_first_write = !allows_oom;
     }
 
     /// Whether the running request is refused if its next write adds data while space is short.
-    #[doc(hidden)]
     #[must_use]
     pub const fn awaits_first_write(&self) -> bool {
         self.awaits_first_write
     }
 
     /// Returns true if none of these units has a request whose first write added data.
-    #[doc(hidden)]
     #[must_use]
     pub fn adds_nothing(&self, units: &[usize]) -> bool {
         !units.iter().any(|unit| self.adding_units.binary_search(unit).is_ok())
@@ -46,7 +43,6 @@ impl Overlay {
     }
 
     /// The batch of a [`super::Commit`], in a form that a leader admits on a full disk.
-    #[doc(hidden)]
     #[must_use]
     pub fn waive_space(commit: &Batch) -> Batch {
         let mut waived = Batch::new();

@@ -15,7 +15,6 @@ use crate::transaction::{Compare, Operand, Transaction};
 /// The size of a piece.
 const PIECE: StagingLimits = StagingLimits::DEFAULT;
 
-#[doc(hidden)]
 impl Overlay {
     /// An estimate of its memory.
     #[must_use]

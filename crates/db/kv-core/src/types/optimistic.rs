@@ -143,7 +143,6 @@ impl crate::batch::Batch {
 
     /// Returns true if the batch is one wrapped transaction with a [foreseen](Command::foreseen)
     /// reply, which only the router can run. Internal.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn is_foreseen(&self) -> bool {

@@ -47,13 +47,10 @@ pub enum StringCommand<'a> {
         key: &'a [u8],
     },
     /// A put whose value exceeds [`VALUE_BYTES_MAX`]. Needs feature level 11. Internal.
-    #[doc(hidden)]
     PutLarge(Put<'a>),
     /// The same for `SETRANGE`, or for `APPEND` if the offset is negative. Reply: `Integer`.
-    #[doc(hidden)]
     WriteLarge { key: &'a [u8], offset: i64, value: &'a [u8] },
     /// A `PutLarge` whose value follows in `Fill`s: see [`crate::staging::cut`].
-    #[doc(hidden)]
     BeginPut {
         key: &'a [u8],
         length: u64,
@@ -62,10 +59,8 @@ pub enum StringCommand<'a> {
         returning: Returning,
     },
     /// The same for `WriteLarge`.
-    #[doc(hidden)]
     BeginWrite { key: &'a [u8], offset: i64, length: u64 },
     /// The next bytes of such a value. They are ignored if the write was refused. Reply: `Ok`.
-    #[doc(hidden)]
     Fill { key: &'a [u8], value: &'a [u8] },
 }
 

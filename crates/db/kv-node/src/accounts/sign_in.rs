@@ -23,7 +23,6 @@ impl Admission {
     /// # Errors
     ///
     /// [`Denied::Wrong`], [`Denied::Busy`] or [`Denied::Behind`].
-    #[doc(hidden)]
     pub async fn sign_in(
         &self,
         place: Place,
@@ -49,7 +48,6 @@ impl Admission {
 
     /// Waits until this node knows every change of users that was acknowledged before the call.
     /// Returns false if no leader confirms that. Internal.
-    #[doc(hidden)]
     pub async fn catch_up_with_users(&self) -> bool {
         let (permissions, arrived) = (self.permissions(), clock::now());
         let mut latest = permissions.catch_up.lock().await;

@@ -90,7 +90,6 @@ impl Admin {
     }
 
     /// The first step of [`Self::shutdown`], after which the node still serves. Internal.
-    #[doc(hidden)]
     pub async fn transfer_leaderships(&self) {
         transfer_leaderships(&self.home).await;
     }
@@ -171,7 +170,6 @@ impl Admin {
     }
 
     /// The node's directory, which also takes large temporary files. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn data_dir(&self) -> &std::path::Path {
         &self.home.node().config.data_dir

@@ -95,14 +95,12 @@ impl Admission {
     }
 
     /// Records the port of the listener for Sentinel clients. Only the first call counts. Internal.
-    #[doc(hidden)]
     pub fn announce_sentinel(&self, port: u16) {
         self.home.transport.routes().sentinel_port.get_or_init(|| port);
     }
 
     /// Gives clients this `host:port` instead of the listener's address, which a port mapping
     /// hides. Call it before the frontend starts. Internal.
-    #[doc(hidden)]
     pub fn advertise_resp(&self, address: &str) {
         let routes = self.home.transport.routes();
         routes.resp_address.get_or_init(|| address.into());

@@ -195,7 +195,6 @@ impl Database {
     /// # Errors
     ///
     /// [`ExecuteError::Unknown`]: the change may take effect later.
-    #[doc(hidden)]
     pub async fn publish_metadata(&self) -> Result<(), ExecuteError> {
         self.home.publish_metadata().await.map_err(|error| {
             tracing::debug!("cannot publish a change of users or code: {}", describe(&error));

@@ -29,14 +29,12 @@ impl LocalReads {
     }
 
     /// Whether the reader holds locks. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_locks(&self) -> bool {
         self.holder.is_some()
     }
 
     /// Whether those cover the whole keyspace. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_keyspace_lock(&self) -> bool {
         self.holder.as_ref().is_some_and(LockHolder::has_keyspace)
@@ -44,7 +42,6 @@ impl LocalReads {
 
     /// Answers a count or `KEYS` under that lock. `None` if a group fails, or has lost the lock.
     /// Internal.
-    #[doc(hidden)]
     pub async fn list(&self, database: &Database, read: &Command<'_>) -> Option<Reply> {
         self.holder.as_ref()?.list(&database.router, read).await
     }
@@ -91,7 +88,6 @@ impl LocalReads {
 
     /// As [`Self::answer`], if that would not wait: entering a runtime costs as much as the read.
     /// Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn answer_now(
         &self,

@@ -78,7 +78,6 @@ impl Monitor {
 
     /// As [`Self::reports`], for a caller that samples all the time. In a large cluster it asks no
     /// peer, so it has their reports only while another caller does. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn reports_at_hand(&self) -> BTreeMap<NodeId, NodeReport> {
         let (node, now) = (self.home.node(), clock::now());
@@ -136,14 +135,12 @@ impl Monitor {
     }
 
     /// The learners that host groups, and replace a voter that fails. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn standbys(&self) -> BTreeSet<NodeId> {
         self.home.standbys()
     }
 
     /// The peers that this node has a link to. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn linked_nodes(&self) -> BTreeSet<NodeId> {
         self.home.transport.linked()

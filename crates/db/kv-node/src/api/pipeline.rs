@@ -35,7 +35,6 @@ impl<'a> Pipeline<'a> {
 
     /// Whether a command that computes its result from several slots may get
     /// [`ReplyError::AcrossGroups`], and must then run optimistically.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn may_refuse_cross_slot(self) -> bool {
@@ -43,7 +42,6 @@ impl<'a> Pipeline<'a> {
     }
 
     /// Whether commands on different keys may take effect out of order.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_reorder_keys(self, order: Order) -> bool {
         order == Order::PerKey && self.0.is_sharded()

@@ -5,7 +5,6 @@ use crate::health::{Facts, GroupFacts, NodeFacts, Presence, Problem, Replication
 
 impl Monitor {
     /// The problems that this node sees. It asks no other node. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn problems(&self) -> Vec<Problem> {
         let (status, live, full_disks) = (self.status(), self.live_nodes(), self.full_disks());

@@ -31,7 +31,6 @@ pub struct Reads<'a> {
 
 impl Database {
     /// Reads that accept this staleness.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub const fn reads(&self, freshness: Freshness) -> Reads<'_> {
@@ -39,7 +38,6 @@ impl Database {
     }
 
     /// The applied state of all keys, however stale; `None` if reads must be routed.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn complete_view(&self) -> Option<ReadView<'_>> {
@@ -85,7 +83,6 @@ impl<'a> Reads<'a> {
     }
 
     /// Whether a failed read may succeed with only some of its keys.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_fail_by_key(self) -> bool {
         self.database.is_sharded()
@@ -117,7 +114,6 @@ impl<'a> Reads<'a> {
     }
 
     /// Whether this node has no replica of a key, and so no hint of its size. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_remote(self, key: &[u8]) -> bool {
         let group = self.database.group_of(key).unwrap_or(HOME_GROUP);
@@ -125,7 +121,6 @@ impl<'a> Reads<'a> {
     }
 
     /// Whether a key has such a type, or its record may be only on this node's disk. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_have_pages(self, key: &[u8]) -> bool {
         let group = self.database.group_of(key).unwrap_or(HOME_GROUP);
@@ -135,7 +130,6 @@ impl<'a> Reads<'a> {
 
     /// Whether this node's replica of a key's group, or else of the home group, applies a command
     /// that may take long.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_busy(self, key: Option<&[u8]>) -> bool {
         let home = &self.database.home;
@@ -172,14 +166,12 @@ impl<'a> Reads<'a> {
     }
 
     /// The system records of users and code, as far as this node knows. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn metadata(self) -> kv_core::SystemRecords {
         self.database.home.metadata()
     }
 
     /// Whether this node's replica of the home group is restoring a backup. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_restoring(self) -> bool {
         self.database.home.replica.summary().is_restoring
@@ -187,7 +179,6 @@ impl<'a> Reads<'a> {
 
     /// Waits until [`Self::metadata`] is linearizable, which no group's long command or replay
     /// delays. Internal.
-    #[doc(hidden)]
     pub async fn wait_for_system(self) -> Result<(), ReadError> {
         self.database.home.confirm_metadata(ReadScope::SystemRecords).await
     }

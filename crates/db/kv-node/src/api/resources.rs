@@ -8,7 +8,6 @@ use crate::process::{self, CpuTime, Memory};
 impl Monitor {
     /// Appends those that are available on this system. The process's have Prometheus's standard
     /// names, which existing dashboards use.
-    #[doc(hidden)]
     pub fn collect_resources(&self, text: &mut Exposition) {
         let config = &self.home.node().config;
         let disk = rustix::fs::statvfs(&config.data_dir).ok();

@@ -15,7 +15,6 @@ impl Monitor {
     /// # Errors
     ///
     /// When the storage cannot be read.
-    #[doc(hidden)]
     pub async fn keys_by_slot(
         &self,
         slots: RangeInclusive<u16>,

@@ -32,7 +32,6 @@ pub enum Viewer<'a> {
 
 impl Monitor {
     /// This node's samples and counts of errors. Internal.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn recorder(&self) -> &Recorder {
@@ -40,14 +39,12 @@ impl Monitor {
     }
 
     /// The cluster's date, in milliseconds since 1970. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn date_ms(&self) -> u64 {
         self.home.replica.date_ms()
     }
 
     /// Logs a flush that a client of this node has run, and tells all nodes of it. Internal.
-    #[doc(hidden)]
     pub fn record_flush(&self, flush: Flush) {
         let Flush { command, user, client, .. } = &flush;
         tracing::warn!(target: "kontiki::flush", "{command} by {user} from {client}");
@@ -60,7 +57,6 @@ impl Monitor {
     }
 
     /// The causes of an incident in the whole cluster. Nodes that are slow are left out. Internal.
-    #[doc(hidden)]
     pub async fn diagnose(&self, viewer: Viewer<'_>) -> Diagnosis {
         let permissions = &self.home.node().permissions;
         let may_run = |command| match viewer {

@@ -31,10 +31,8 @@ pub enum Feature {
     /// Sorted sets whose index may keep the entries of popped members.
     LazyIndex,
     /// Every format of the release after level 10. Internal.
-    #[doc(hidden)]
     Level11,
     /// Every format of the release after level 11. Internal.
-    #[doc(hidden)]
     Level12,
 }
 

@@ -70,7 +70,6 @@ pub(super) fn dirty_bytes_max(config: &Config) -> u64 {
 
 impl Cluster {
     /// The default of [`Config::engine_memory`]. Peers on loopback share the machine's memory.
-    #[doc(hidden)]
     #[must_use]
     pub fn default_engine_memory(&self) -> ByteSize {
         let is_loopback = |host: &str| {

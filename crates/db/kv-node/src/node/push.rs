@@ -44,10 +44,8 @@ pub enum Notice {
     /// A line of `MONITOR`.
     Command(Bytes),
     /// One entry has changed these keys of a broadcast prefix.
-    #[doc(hidden)]
     InvalidateMany(Vec<Bytes>),
     /// The client that should have received an invalidation has gone.
-    #[doc(hidden)]
     RedirectBroken,
 }
 

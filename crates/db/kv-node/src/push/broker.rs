@@ -105,7 +105,6 @@ impl Broker {
     }
 
     /// Whether some publisher may not find the latest subscriptions yet. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_registering(&self) -> bool {
         self.registrations.is_pending()
@@ -162,7 +161,6 @@ impl Broker {
     }
 
     /// Publishes a message to this node's subscribers only. Internal.
-    #[doc(hidden)]
     pub fn publish_here(&self, message: Message) {
         self.deliver(message, None);
     }
@@ -183,7 +181,6 @@ impl Broker {
 
     /// Registers the own mailbox of a tracking client that redirects its invalidations, so that it
     /// is disconnected together with their receiver. Internal.
-    #[doc(hidden)]
     pub fn redirect_from(&self, client: u64, own: Arc<Mailbox>) {
         self.caches.lock().redirected.insert(client, own);
     }
@@ -257,7 +254,6 @@ impl Broker {
     }
 
     /// As [`Self::begin_writes`] for a commit that changes each of these keys, or none. Internal.
-    #[doc(hidden)]
     pub fn begin_commit(&self, client: u64, keys: &[Bytes]) {
         for keys in keys.chunks(KEYS_PER_LOCK) {
             let mut caches = self.caches.lock();
@@ -267,7 +263,6 @@ impl Broker {
     }
 
     /// As [`Self::end_writes`] for such a commit. Internal.
-    #[doc(hidden)]
     pub fn end_commit(&self, client: u64, keys: &[Bytes], has_succeeded: bool) {
         for keys in keys.chunks(KEYS_PER_LOCK) {
             self.caches.lock().end_writes(client, |own| {
@@ -284,20 +279,17 @@ impl Broker {
     }
 
     /// Whether any client of this node tracks keys. Internal.
-    #[doc(hidden)]
     #[inline]
     pub fn has_caches(&self) -> bool {
         self.has_caches.load(Ordering::Relaxed)
     }
 
     /// The most tracked keys, the sum of their readers, and the number of prefixes. Internal.
-    #[doc(hidden)]
     pub fn tracking_sizes(&self) -> [usize; 3] {
         self.caches.lock().table.sizes()
     }
 
     /// Sets the most tracked keys, and invalidates those beyond it. Internal.
-    #[doc(hidden)]
     pub fn limit_tracked_keys(&self, keys_max: usize) {
         let mut caches = self.caches.lock();
         for (evicted, readers) in caches.table.limit_keys(keys_max) {

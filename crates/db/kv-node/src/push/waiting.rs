@@ -48,7 +48,6 @@ impl Waiting {
 
     /// Asks for the clients that are ahead of this one at the keys that its node does not mirror.
     /// Call it with each probe's result, before [`Self::choose`] and [`Self::prospect`]. Internal.
-    #[doc(hidden)]
     pub async fn survey(&mut self, available: &[u64]) {
         let total = available.iter().copied().fold(0, u64::saturating_add);
         self.rivals = Rivals::default();

@@ -166,7 +166,6 @@ impl Monitor {
     }
 
     /// The RESP address of this node or a peer, if it is known. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn resp_place(&self, node: NodeId) -> Option<Place> {
         let routes = self.home.transport.routes();
@@ -189,14 +188,12 @@ impl Monitor {
     }
 
     /// The port of a peer's listener for Sentinel clients, if it has one. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn sentinel_port(&self, peer: NodeId) -> Option<u16> {
         *self.home.transport.routes().sentinel_ports.lock().get(&peer)?
     }
 
     /// This node's RESP address, if it is behind a port mapping. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn mapped_resp_place(&self) -> Option<Place> {
         let is_mapped = self.home.transport.routes().is_resp_mapped.load(Ordering::Relaxed);
@@ -204,7 +201,6 @@ impl Monitor {
     }
 
     /// The other members whose RESP addresses are known. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn resp_peers(&self) -> Vec<Place> {
         let mut members = self.home.replica.published.snapshot().membership.members();
@@ -214,7 +210,6 @@ impl Monitor {
 
     /// Waits a moment until every neighbour has been asked for its RESP address. A cluster client
     /// that is shown only this node forgets its other addresses, and then cannot fail over. Internal.
-    #[doc(hidden)]
     pub async fn until_peers_are_known(&self) {
         let mut peers = self.home.replica.published.snapshot().membership.members();
         let transport = &self.home.transport;

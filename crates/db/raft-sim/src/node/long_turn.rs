@@ -38,7 +38,6 @@ impl LongTurn {
 
 impl RaftNode {
     /// Runs a turn that takes `length`. Internal.
-    #[doc(hidden)]
     pub fn begin_long_turn(
         &mut self,
         context: &mut NodeContext<'_>,

@@ -20,7 +20,6 @@ const MEASURED_MAX: usize = 64;
 
 /// Runs a batch in stages if it is one command that copies many pages. `None` if nothing ran, and
 /// the batch must be routed. Internal.
-#[doc(hidden)]
 pub async fn copy_if_large<C: Coordinator>(
     coordinator: &C,
     batch: &Batch,
@@ -59,7 +58,6 @@ pub async fn copy_if_large<C: Coordinator>(
 }
 
 /// Whether some commands include one that [`copy_if_large`] would stage. Internal.
-#[doc(hidden)]
 pub async fn has_large_copy<C: Coordinator>(coordinator: &C, commands: &Batch) -> bool {
     let Some(limits) = coordinator.staging_limits() else { return false };
     let transfers = commands.each().filter_map(|(it, _)| Transfer::of(coordinator, limits, &it));

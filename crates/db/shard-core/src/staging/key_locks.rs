@@ -17,7 +17,6 @@ use crate::cross_shard::{Coordinator, RETRY, is_moving, merge};
 use crate::join::join_all;
 
 /// An open staged transaction that has locked some keys. Internal.
-#[doc(hidden)]
 pub struct KeyLocks<'a, C> {
     session: Session<'a, C>,
     footprint: Footprint,
@@ -25,7 +24,6 @@ pub struct KeyLocks<'a, C> {
 }
 
 /// Lets reads pass the [`KeyLocks`] of their own transaction. Internal.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct LockHolder {
     id: Arc<[u8]>,

@@ -40,7 +40,6 @@ pub(super) struct Horizons {
 impl Region {
     /// Restarts the wait for the horizon, because writes are held up that replication does not
     /// know of. Internal.
-    #[doc(hidden)]
     pub fn reset_horizon(&mut self) {
         self.horizons.samples.clear();
         self.horizons.current = None;

@@ -48,7 +48,6 @@ impl Replica {
     }
 
     /// The time by which keys expire at a reading of the wall clock: that reading. Internal.
-    #[doc(hidden)]
     #[must_use]
     #[inline]
     pub fn expiry_ms(&self, wall_ms: u64) -> u64 {
@@ -60,7 +59,6 @@ impl Replica {
     }
 
     /// The earliest time of its next write. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn next_time(&self, wall_ms: u64) -> Time {
         self.clock.last().next().max(Time::of_millis(self.reference_ms(wall_ms)))
@@ -75,14 +73,12 @@ impl Replica {
     }
 
     /// What it may reclaim, if it is the region's first actor. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub const fn horizon(&self) -> Option<&Horizon> {
         self.horizon.as_ref()
     }
 
     /// Whether the region's version vector has reached this replica with a write. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn knows(&self, stamp: Stamp) -> bool {
         self.known.covers(stamp)

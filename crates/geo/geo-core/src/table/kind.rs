@@ -7,7 +7,6 @@ use crate::table::Row;
 use crate::text::split_text;
 
 /// A kind of register that shares its space with others. Internal.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Kind {
     /// A value that stores a deadline.

@@ -96,7 +96,6 @@ impl Staged {
     }
 
     /// Adds a write to the current batch. Internal.
-    #[doc(hidden)]
     pub fn append(&mut self, change: Change) {
         self.note(&change.row());
         self.current.push(change);
@@ -114,7 +113,6 @@ impl Staged {
     }
 
     /// Ends the current batch, and returns its writes. They stay staged. Internal.
-    #[doc(hidden)]
     pub fn end_batch(&mut self) -> Vec<Change> {
         let changes = self.current.take();
         self.earlier.extend(changes.iter().cloned());
@@ -122,14 +120,12 @@ impl Staged {
     }
 
     /// The number of the last write. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub fn last(&self) -> u64 {
         self.released + self.len() as u64
     }
 
     /// Forgets the ended batches' writes up to a number: they are committed, or have failed. Internal.
-    #[doc(hidden)]
     pub fn release(&mut self, through: u64) {
         while self.released < through
             && let Some(change) = self.earlier.pop_front()
@@ -151,7 +147,6 @@ impl Staged {
     }
 
     /// Takes back the writes after a number. Those that remain must be indexed again. Internal.
-    #[doc(hidden)]
     pub fn roll_back(&mut self, last: u64) {
         if let Some(count) = self.position(last + 1).filter(|count| *count < self.len()) {
             self.current.truncate(count.saturating_sub(self.earlier.len()));
@@ -162,7 +157,6 @@ impl Staged {
     }
 
     /// False only if a space has no write. Internal.
-    #[doc(hidden)]
     #[must_use]
     #[inline]
     pub const fn has_space(&self, space: Space) -> bool {
@@ -170,7 +164,6 @@ impl Staged {
     }
 
     /// False only if there is no write of a kind. Internal.
-    #[doc(hidden)]
     #[must_use]
     #[inline]
     pub const fn has_kind(&self, kind: Kind) -> bool {
@@ -178,14 +171,12 @@ impl Staged {
     }
 
     /// False only if all writes are values. Internal.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_more_than_values(&self) -> bool {
         self.spaces & !(1 << Space::Value.number()) != 0
     }
 
     /// Makes all writes visible to reads over a table. Internal.
-    #[doc(hidden)]
     #[inline]
     pub fn index(&mut self, table: &Table) {
         let is_stale = !self.links.is_empty() && self.removals != table.removals();
@@ -195,7 +186,6 @@ impl Staged {
     }
 
     /// A key's latest write. Internal.
-    #[doc(hidden)]
     #[must_use]
     #[inline]
     pub fn row(&self, space: Space, name: &[u8]) -> Option<Row<'_>> {
@@ -207,7 +197,6 @@ impl Staged {
     }
 
     /// Visits the latest writes of a family, in any order. Internal.
-    #[doc(hidden)]
     #[inline]
     pub fn visit_family<'a>(&'a self, space: Space, prefix: &[u8], visit: impl FnMut(Row<'a>)) {
         if self.has_space(space) {
@@ -217,14 +206,12 @@ impl Staged {
     }
 
     /// The latest write of each key, in any order. Internal.
-    #[doc(hidden)]
     pub fn latest(&self) -> impl Iterator<Item = Row<'_>> {
         let links = self.links.iter().enumerate();
         links.filter(|(_, link)| link.is_latest).map(|(at, _)| self.row_at(at))
     }
 
     /// As [`Table::starting_at`], with these writes in place of the table's rows. Internal.
-    #[doc(hidden)]
     pub fn starting_at<'a>(
         &'a self,
         table: &'a Table,

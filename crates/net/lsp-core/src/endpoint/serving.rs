@@ -122,7 +122,6 @@ impl Endpoint {
     /// Forgets a connection at once, and acknowledges nothing more. Its peer finds it lost.
     ///
     /// Internal: it may change in any release.
-    #[doc(hidden)]
     pub fn abort(&mut self, handle: Handle) {
         if let Some(entry) = self.connections.get_mut(&handle) {
             self.unproven -= usize::from(core::mem::take(&mut entry.unproven));

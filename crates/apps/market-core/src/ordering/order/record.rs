@@ -138,7 +138,6 @@ pub struct Details {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub received: BTreeMap<Party, Moment>,
     /// The refunds and disputes at the provider. Internal.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Reversals::is_empty")]
     pub reversals: Reversals,
     /// Set if it was cancelled because its price no longer held.
@@ -305,7 +304,6 @@ impl Order {
     }
 
     /// What the buyer has got or will get back of a payment, from the shop or by reversals.
-    #[doc(hidden)]
     #[must_use]
     pub fn repaid(&self, payment: &Payment) -> i64 {
         self.books(payment).promised()
@@ -316,7 +314,6 @@ impl Order {
     }
 
     /// What the buyer is still owed of each refund that failed at the provider.
-    #[doc(hidden)]
     #[must_use]
     pub fn failed_refunds(&self) -> Vec<Money> {
         let failures = self.payments.iter().flat_map(|it| self.books(it).failures());
@@ -325,7 +322,6 @@ impl Order {
 
     /// A seller's share of what reversals have returned beyond the shop's own refunds. A provider
     /// knows no parts, so they bear it in their order.
-    #[doc(hidden)]
     #[must_use]
     pub fn reversed(&self, seller: &Party) -> i64 {
         let mut left: i64 = self.payments.iter().map(|it| self.repaid(it) - it.back).sum();

@@ -237,7 +237,6 @@ impl<T: Table> StagedPart<'_, T> {
 }
 
 /// The memory of the locks of a group's staged transaction. Internal.
-#[doc(hidden)]
 #[must_use]
 pub fn staged_lock_bytes(machine: &StateMachine) -> u64 {
     let stage = machine.shards.as_ref().and_then(|it| it.stage.as_ref());
@@ -245,7 +244,6 @@ pub fn staged_lock_bytes(machine: &StateMachine) -> u64 {
 }
 
 /// The size of a group's staged transaction so far, if its chunks are full. Internal.
-#[doc(hidden)]
 #[must_use]
 pub fn staged_bytes(machine: &StateMachine) -> u64 {
     let stage = machine.shards.as_ref().and_then(|it| it.stage.as_ref());

@@ -17,7 +17,6 @@ pub enum OptimisticCommand<'a> {
     /// if it may have been removed with a version above `since`; otherwise `Integer`, the version
     /// floor of its slot. [`crate::Compare::watch`] gets `Seen` for a sorted set whose background
     /// cleanup will change its version. Needs feature level 11. Internal.
-    #[doc(hidden)]
     Watch {
         /// The key.
         key: &'a [u8],
@@ -35,14 +34,12 @@ pub enum OptimisticCommand<'a> {
     },
     /// Removes a key and frees its pages, without a keyspace event. Reply: `Ok`. Needs feature
     /// level 11. Internal.
-    #[doc(hidden)]
     Discard {
         /// The key.
         key: &'a [u8],
     },
     /// As `Store`, for an existing string that is padded to `length` and written at some offsets.
     /// `record` has no value. Needs feature level 11. Internal.
-    #[doc(hidden)]
     Patch {
         key: &'a [u8],
         record: Option<Box<Stored<'a>>>,
@@ -52,7 +49,6 @@ pub enum OptimisticCommand<'a> {
     /// As `Store`, for a key's existing record and pages, each given as a [delta](crate::delta).
     /// Reply: `Ok`, or `Nil` if a delta cannot be applied here and all values stay as they are. The
     /// key gets its new version in either case. Needs feature level 12. Internal.
-    #[doc(hidden)]
     Edit {
         key: &'a [u8],
         /// Its value is a delta. `None` leaves the key's own record as it is.
