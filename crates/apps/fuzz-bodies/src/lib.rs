@@ -1,7 +1,5 @@
 //! Internal: the bodies of the fuzz targets.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! Every parser of untrusted input has a [`Target`] here: a function that takes any bytes and
 //! panics if an invariant is violated, and valid samples to start from. `fuzz/` passes the
 //! functions to cargo-fuzz, which needs a nightly toolchain. This crate's tests run them on stable,

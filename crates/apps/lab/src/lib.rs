@@ -1,7 +1,5 @@
 //! Internal: the laboratory: `kontiki sim`.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! * [`SYSTEMS`] is the registry of simulated systems. Each is a [`sim::Scenario`] that records a
 //!   run as typed events.
 //! * `narration` renders such a run as text, and `page` as a self-contained HTML page.

@@ -1,6 +1,4 @@
 //! Internal: `kontiki market`: a marketplace, its sellers and its buyers.
-//!
-//! Items added after `cbb5205` may change in any release.
 
 mod backup;
 mod bench;

@@ -1,7 +1,5 @@
 //! Internal: the marketplace's rules, as pure functions over records.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! ```text
 //! request -> rule(txn) -> cached records -> one transaction per batch -> replies
 //! ```

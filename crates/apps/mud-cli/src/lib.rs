@@ -1,7 +1,5 @@
 //! Internal: `kontiki mud`: the multiplayer text game, its clients, and the CMU 15-440 coin-mining
 //! game.
-//!
-//! Items added after `cbb5205` may change in any release.
 
 mod classic;
 mod play;

@@ -1,7 +1,5 @@
 //! Internal: the text game as a pure state machine, without I/O or a clock.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! [`Game`] takes players' input and returns their output, the writes to store, and requests for
 //! coins and accounts. [`World`] is a parsed world file. [`classic`] has the rules of the CMU
 //! 15-440 coin-mining game, which are also the defaults for world files.

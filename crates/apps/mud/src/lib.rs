@@ -1,7 +1,5 @@
 //! Internal: the text game as a service.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! [`Server`] runs `mud-core` on an embedded geo store, for telnet clients and browsers.
 //! [`Classic`] is the CMU 15-440 coin-mining game, as a service on the actors of any geo store.
 //! `docs/game/mud.md` is the manual.

@@ -1,8 +1,6 @@
 //! Internal: authentication and authorization logic. It does no I/O and has no clock or randomness:
 //! the caller supplies connections, time, random bytes and threads.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! There are two kinds of accounts:
 //!
 //! * **Users** of the database, whose permissions are Redis ACL [`rules`].

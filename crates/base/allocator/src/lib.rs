@@ -1,7 +1,5 @@
 //! Internal: the binary's allocator, chosen for many small allocations on several threads.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! It is a separate crate because every allocation runs the code generated here, and the binary's
 //! own code is compiled without optimisation in the dev profile.
 

@@ -1,7 +1,5 @@
 //! Internal: command-line support shared by all services: flag types, settings from environment
 //! variables and files, logging, passwords, signals and error output.
-//!
-//! Items added after `cbb5205` may change in any release.
 
 pub mod address;
 pub mod counted;

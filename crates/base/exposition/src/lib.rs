@@ -1,6 +1,4 @@
 //! Internal: Prometheus's text format, in which every service reports its metrics.
-//!
-//! Items added after `cbb5205` may change in any release.
 
 use core::fmt::{Debug, Display, Write as _};
 

@@ -1,8 +1,6 @@
 //! Internal: crash-safe creation of directories and small files, private files, and paced I/O for
 //! large ones. It also reads the process's memory limit from the kernel's files.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! A file's name is part of its directory, and is lost in a power failure unless that directory is
 //! synced. Every function here that creates or renames something also syncs its parent.
 

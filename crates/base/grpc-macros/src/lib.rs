@@ -1,8 +1,6 @@
 //! Internal: a replacement for `#[tonic::async_trait]` on service implementations, which compiles
 //! faster.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! `async_trait` adds lifetime bounds to every method. Under such bounds rustc does not share its
 //! trait cache between queries, so it proves again for every future that the server's whole state
 //! is `Send`. [`macro@service`] boxes each future in a function without bounds. A call still

@@ -1,8 +1,6 @@
 //! Internal: file formats and storage: text encodings, compression, CSV fields, and output to a
 //! directory or an object store.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! MapReduce, k-means, the market and the database's command line share this crate. The features
 //! `compression` and `objects` add the decompressors and the object store client, which take long
 //! to compile.

@@ -1,7 +1,5 @@
 //! Internal: TCP listeners, TLS and per-client limits, shared by every server.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! [`bind`] refuses addresses that other machines can reach, unless TLS is on or the operator has
 //! opted out ([`Reach`]); no other crate binds a TCP port. Errors name the cause, and
 //! [`Error::hint`] the remedy. A [`Listener`] survives running out of file descriptors. An
@@ -24,7 +22,6 @@
 mod address;
 mod admission;
 mod certificates;
-mod compat;
 mod error;
 pub mod grpc;
 mod handshakes;
@@ -34,6 +31,7 @@ mod listener;
 mod nodes;
 mod probe;
 mod quotas;
+mod secret;
 mod serving;
 mod stream;
 mod tls;
@@ -42,8 +40,6 @@ mod x509;
 pub use address::{Reach, allowed, host_of, is_here, resolve};
 pub use admission::{Arrivals, HTTP_REFUSAL, ListenerPolicy};
 pub use certificates::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, TlsError, check_issued};
-#[expect(deprecated, reason = "the old path must keep working")]
-pub use compat::{Door, Entrance, Guests, Speech, TooMuch};
 pub use error::Error;
 pub use handshakes::{Handshake, Handshakes};
 pub use identity::{Identity, name_in};
@@ -51,6 +47,7 @@ pub use listener::{Connection, KEEPALIVE, Listener, Socket, bind};
 pub use nodes::{LOOPBACK_NAMES, NODES_FILE, OWN_AUTHORITY_PREFIX, is_host_name};
 pub use probe::{Protocol, probe};
 pub use quotas::{Allowance, ClientQuotas, Held, QuotaExceeded, ZeroQuota, client_of};
+pub use secret::Secret;
 pub use serving::{Boxed, serve_until};
 pub use stream::{ReadHalf, Stream, WriteHalf};
 pub use tls::{Alpn, Demand, Tls};

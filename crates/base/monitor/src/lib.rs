@@ -1,8 +1,6 @@
 //! Internal: the HTTP port of every long-running command: `/metrics`, `/healthz`, `/readyz` and the
 //! console.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! A program implements [`Service`] and hands it to a [`Port`]. The port only reads. The health
 //! checks and the console's scripts need no authentication.
 //!

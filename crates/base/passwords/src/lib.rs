@@ -1,8 +1,6 @@
 //! Internal: threads, time and randomness for the `accounts` core, shared by the database and the
 //! geo store.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! [`Passwords`] hashes and verifies on dedicated threads, behind a rate limiter and a cache of
 //! verified passwords ([`Proofs`]). An [`Edit`] applies the rules of `ACL SETUSER` to a user.
 

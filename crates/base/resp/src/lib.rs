@@ -1,7 +1,5 @@
 //! Internal: a sans-I/O decoder and encoder for the Redis serialization protocol, versions 2 and 3.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! A server holds one [`Decoder`] and one read buffer per connection. It decodes requests until
 //! none is left, and writes the replies with an [`Encoder`] into one output buffer, so that a
 //! pipeline of any length costs one read and one write:

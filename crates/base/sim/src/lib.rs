@@ -1,8 +1,6 @@
 //! Internal: deterministic simulation for pure cores: clocks, network, disks, processes, faults,
 //! traces and checkers.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! A core that takes its inputs and the time as arguments runs here a thousand times faster than on
 //! real machines, under faults that are rare in practice. Every run is reproducible from its seed.
 //!
@@ -21,7 +19,6 @@
 //! requests within a bounded time.
 
 mod clock;
-mod compat;
 mod disk;
 mod failure;
 pub mod fault;
@@ -37,7 +34,6 @@ mod trace;
 mod world;
 
 pub use clock::NodeClock;
-pub use compat::Who;
 pub use disk::{Disk, DiskError, DiskOptions, SyncId};
 pub use failure::{Failure, Violation};
 pub use fault::{Fault, FaultEnd, FaultTarget, Plan, PlanStep, Weights};

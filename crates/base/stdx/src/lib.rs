@@ -1,8 +1,6 @@
 //! Internal: foundation types for all Kontiki crates: ids, time, seeded randomness, sizes and
 //! backoff.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! Except for [`random_id`], nothing here does I/O, reads a clock or starts a thread. The protocol
 //! crates (`raft`, `kv-core`, ...) can therefore be pure state machines that both a simulator and a
 //! real node drive: the caller passes in an [`Instant`] for the time and a seed for randomness.

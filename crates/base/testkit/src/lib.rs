@@ -1,7 +1,5 @@
 //! Internal: fixtures shared by the integration tests of all crates.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! They keep tests independent of machine load and of each other:
 //!
 //! * A test in real time asserts order and outcome under one generous [`DEADLINE`]. A time limit

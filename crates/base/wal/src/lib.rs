@@ -1,8 +1,6 @@
 //! Internal: the write-ahead log shared by all of a node's Raft groups: checksummed, safe against
 //! torn writes, in binary or text format.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! A node appends the writes of all its groups as one batch, syncs once, and then notifies the
 //! groups. After a crash, [`open()`] returns everything that was synced, possibly followed by a
 //! prefix of what was not. Otherwise it fails with a [`CorruptError`] that names the file and

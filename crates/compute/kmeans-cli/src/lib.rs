@@ -1,6 +1,4 @@
 //! Internal: `kontiki kmeans`: k-means clustering, with mappers and reducers as processes.
-//!
-//! Items added after `cbb5205` may change in any release.
 
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::net::SocketAddr;

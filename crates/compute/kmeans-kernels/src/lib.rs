@@ -1,8 +1,6 @@
 //! Internal: the arithmetic of k-means: exact assignment with SIMD and bounds, and
 //! order-independent sums.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! # What is computed
 //!
 //! Points and centroids are rows of `f32`. A point goes to the centroid with the smallest `f64`

@@ -1,7 +1,5 @@
 //! Internal: runs the workers of one job on Slurm or Kubernetes.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! The coordinator stays on the machine where the command was typed. A [`Fleet`] creates a CA for
 //! the job, submits the workers through the scheduler's own command-line client, replaces those
 //! that are preempted, and removes them at the end. A worker exits by itself when it has lost its

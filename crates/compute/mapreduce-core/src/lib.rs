@@ -1,7 +1,5 @@
 //! Internal: one `MapReduce` job as a state machine: tasks, attempts, commits and recovery.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! [`Job`] is the coordinator's logic and does no I/O. Its inputs are worker reports, the time, and
 //! journal acknowledgements; its outputs are [`Action`]s (send, journal, publish). Production
 //! drives it over gRPC and a database. The simulator drives the same code through crashes, message

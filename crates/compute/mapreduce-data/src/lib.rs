@@ -1,7 +1,5 @@
 //! Internal: the data path of MapReduce: what happens inside one task.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! This crate knows nothing of coordinators and workers. It plans the splits of a job's inputs
 //! ([`plan_splits`]), runs one map task ([`run_map`]) and one reduce task ([`run_reduce`]), on the
 //! caller's thread, within the memory that the task names. It reports progress through atomics

@@ -1,7 +1,5 @@
 //! Internal: deterministic simulation of the `MapReduce` core.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! Two coordinators, a few workers and a store run in [`sim::World`]. Messages are lost, duplicated
 //! and reordered, processes crash and pause, map output is lost with its worker, and coordinators
 //! take over while the old one still runs. Under any faults, the published result must equal the

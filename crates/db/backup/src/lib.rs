@@ -1,7 +1,5 @@
 //! Internal: the backup file format: a cluster snapshot in compressed, checksummed blocks.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! ```text
 //! file     "kontiki backup 1\n" | about | block .. | end
 //! block    kind u8 | 0 0 0 | stored bytes u32 | plain bytes u32 | checksum u32 | stored bytes

@@ -1,7 +1,5 @@
 //! Internal: the storage engines of the replicated key/value state machine.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! [`Engine`] is the interface: one thread applies committed log entries, and many threads read
 //! through views. [`FjallEngine`] is the production engine: it keeps records in hash tables in
 //! memory, up to a limit, and periodically writes a *checkpoint* of the changes and the applied

@@ -1,7 +1,5 @@
 //! Internal: one Raft group on one node: the `raft` core and the requests that wait on it.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! Real and simulated nodes run the same [`Group`], each with its own [`Host`]. One iteration of
 //! the driver's loop:
 //!

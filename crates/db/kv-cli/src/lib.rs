@@ -1,7 +1,5 @@
 //! Internal: the database's commands, and the top level of a binary that has them. See [`main`].
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! Every subcommand is a module. Its `*Args` type defines each flag once; `--help`, completions and
 //! the environment variables are derived from it. Arguments are validated before anything happens,
 //! so that a wrong flag has no side effect.

@@ -2,8 +2,6 @@
 //! categories and replies. It uses no I/O, clock or randomness, so connections and transactions
 //! share it. The geo store uses its rows too, and the replies of [`acl`] and [`hello`].
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! A request names a row ([`Spec`]), whose [`Handler`] turns it into `kv-core` commands and their
 //! replies into RESP:
 //!

@@ -1,8 +1,6 @@
 //! Internal: the replicated key/value state machine: commands, their semantics, and the encoding of
 //! commands and records. It uses no I/O, clock or randomness.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! ```text
 //! frontend        Batch::put / push(&Command)         borrowed keys and values, encoded once
 //! leader          begin_payload + batches' bytes      one timestamped log entry

@@ -1,8 +1,6 @@
 //! Internal: the gRPC frontend: the services `Kv`, `Lock`, `Admin`, `Accounts`, `Shards`,
 //! `Replicas`, `Archive`, `Diagnostics` and `Classic`, with reflection and health checks.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! Any node answers any call: writes are forwarded to the leader, linearizable reads wait for its
 //! confirmation. Only membership changes and leadership transfers must be sent to the leader; the
 //! error gives its address in the metadata key `kontiki-leader`.

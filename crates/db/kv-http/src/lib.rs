@@ -1,6 +1,4 @@
 //! Internal: the HTTP frontend: Prometheus metrics, health checks and the web console.
-//!
-//! Items added after `cbb5205` may change in any release.
 
 mod access;
 mod console;

@@ -1,7 +1,5 @@
 //! Internal: `kontiki import`: copies a Redis dump, or a running Redis, into a cluster.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! The importer is a RESP client of both sides.
 //!
 //! ```text

@@ -1,8 +1,6 @@
 //! Internal: the line protocol frontend: `Put:key:value`, `Get:key`, `Delete:key` and
 //! `Update:key:old:new` over TCP, as `nc` and telnet send them.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! `docs/database/line.md` says what clients may rely on. See [`connection`] for how requests run, [`values`] for
 //! how a key's values are stored, and [`outlet`] for clients that don't read their answers.
 

@@ -1,8 +1,6 @@
 //! Internal: the database node: the Raft, log and snapshot threads, the peer transport, and
 //! sharding.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! Start one with [`node::Node`], and use it through [`api`]. The frontends are separate crates.
 
 pub mod accounts;

@@ -1,7 +1,5 @@
 //! Internal: the frontend for Redis clients: RESP2 and RESP3 over TCP.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! It has its own threads, each with a single-threaded runtime. A connection stays on one of them,
 //! so serving it wakes no other thread. One more thread accepts connections, and assigns each to
 //! the thread that has the fewest.

@@ -1,8 +1,6 @@
 //! Internal: Redis's Lua scripting environment: a sandboxed Lua 5.1, the `redis` API and its
 //! libraries.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! The crate knows nothing about storage. An [`Interpreter`] runs one script at a time on the
 //! calling thread, and passes each `redis.call` to its [`Host`] as a RESP request.
 //!

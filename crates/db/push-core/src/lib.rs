@@ -1,7 +1,5 @@
 //! Internal: decides which client is sent a message, woken, or told to invalidate a key.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! | Type | Decides |
 //! | --- | --- |
 //! | [`Subscriptions`] | the receivers of a published message at one node |

@@ -1,7 +1,5 @@
 //! Internal: a Raft group in the simulated world: cluster harness, safety and liveness checkers.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! * [`RaftNode`] is a simulated machine around the `Group` that real nodes run.
 //! * [`Cluster`] is a world of them with clients and [`checkers`] that run after every step.
 //! * [`run_seed`] draws a run from a seed; [`Swarm`] offers such runs as a [`sim::Scenario`].

@@ -1,7 +1,5 @@
 //! Internal: Redis's RDB format: dump files of Redis 5 to 8 and Valkey 7 to 9, and `DUMP` payloads.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! [`read_file`] and [`read_payload`] turn every encoding into the same [`Event`]s, one element at
 //! a time. They hold one string or one packed node in memory, never a whole collection. The
 //! exception is the pending entries of one consumer group, which the format stores apart from

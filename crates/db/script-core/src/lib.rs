@@ -1,7 +1,5 @@
 //! Internal: the decisions of the optimistic executor, which runs scripts in rounds.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! A *job* is a client's pipeline of scripts, its transaction, or one cross-shard command. A
 //! *round* runs some jobs on one [`kv_core::overlay::Overlay`], and commits their effects. Each of
 //! a node's threads repeats these steps:

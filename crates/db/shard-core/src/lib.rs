@@ -1,8 +1,6 @@
 //! Internal: sharding logic: numbered slot configurations (from 1), their transitions, slot
 //! migration and request routing.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! A [`Configuration`] records each slot's *assigned* group and its *current* owner. An
 //! administrator changes the assignment ([`Configuration::join`], `leave`, `assign`, `balance`),
 //! which increments the configuration number. Groups then migrate slots until ownership matches,

@@ -1,7 +1,5 @@
 //! Internal: slot migration, request routing and cross-shard transactions under simulated faults.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! Each group has three replicas of `kv_core`'s state machine; group 0 stores the configurations.
 //! Only their logs are fault-free (`raft-sim` covers those). Leaders are replaced in the middle of
 //! a migration, and some continue on a lagging replica. Servers are partitioned, or restart from

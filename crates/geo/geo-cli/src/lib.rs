@@ -1,6 +1,4 @@
 //! Internal: `kontiki geo`: the multi-region store.
-//!
-//! Items added after `cbb5205` may change in any release.
 
 mod backup;
 mod commands;

@@ -1,7 +1,5 @@
 //! Internal: the geo store's state machines: a state-based CRDT and its replication protocol.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! Every query actor has a full [`Replica`]. Every region has a [`Region`], which collects its
 //! actors' writes, exchanges them with other regions, and distributes theirs. Nothing here has a
 //! clock, a disk or a network: inputs are `on_..` methods that take the time, and outputs are

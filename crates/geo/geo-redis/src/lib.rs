@@ -1,8 +1,6 @@
 //! Internal: the geo store's Redis semantics and users, as pure functions over a `geo-core`
 //! replica.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! A connection's [`Session`] authorizes each request, and either answers it or adds it to a
 //! [`Pipeline`]. A query actor runs the whole pipeline on a [`Keyspace`], which presents values,
 //! counters and sets as one Redis keyspace with expiry, and collects the writes for one log record.

@@ -1,7 +1,5 @@
 //! Internal: deterministic simulation of the geo store.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! Regions run in [`sim::World`] with the server's own hub and query actors, scheduled by the seed.
 //! Packets are lost, duplicated and reordered. Regions are partitioned, crash, lose their disks,
 //! are restored from copies and are forgotten. Disks fill up, clocks jump, and other stores try to

@@ -1,6 +1,4 @@
 //! Internal: `kontiki lsp`: sends and receives messages over UDP, and diagnoses the path.
-//!
-//! Items added after `cbb5205` may change in any release.
 
 mod bench;
 mod echo;

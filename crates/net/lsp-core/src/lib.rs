@@ -1,7 +1,5 @@
 //! Internal: the Live Sequence Protocol, versions 1 and 2, as a state machine.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! LSP carries messages between clients and a server over UDP: in order, exactly once, and with a
 //! heartbeat every epoch, so that both sides detect a failed peer within a stated time. Version 1,
 //! whose messages hold about a thousand bytes, was set as coursework at Carnegie Mellon (15-440, 2018-2024);

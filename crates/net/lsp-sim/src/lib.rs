@@ -1,7 +1,5 @@
 //! Internal: LSP endpoints on a simulated network.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! [`net`] is the network that the tests of `lsp-core` script. [`Soak`] is one randomized run on
 //! it, and [`Swarm`] offers such runs as a [`sim::Scenario`].
 #![expect(

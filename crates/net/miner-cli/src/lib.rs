@@ -1,6 +1,4 @@
 //! Internal: `kontiki miner`: the proof-of-work pool, and a search for Bitcoin headers.
-//!
-//! Items added after `cbb5205` may change in any release.
 
 mod block;
 mod monitoring;

@@ -1,7 +1,5 @@
 //! Internal: the miner pool as a state machine: splits clients' jobs into ranges for workers.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! A client asks for the smallest hash over a range of nonces, of a message or of a Bitcoin header;
 //! the search for a header ends as soon as one meets the target. The [`Pool`] sizes ranges by each
 //! worker's speed, keeps workers busy despite network latency, lets small jobs overtake large ones,

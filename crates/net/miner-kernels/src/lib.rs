@@ -1,7 +1,5 @@
 //! Internal: SIMD kernels for proof-of-work hashing.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! There are two problems. [`Message::minimum`] is the CMU course's: it finds the nonce in a range
 //! that gives the smallest hash together with a message. [`Header::search`] is Bitcoin's: it finds
 //! a nonce with which a block header's double hash meets the target. A [`Puzzle`] is either of

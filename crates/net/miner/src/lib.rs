@@ -1,7 +1,5 @@
 //! Internal: the miner pool over LSP: a server, workers and clients.
 //!
-//! Items added after `cbb5205` may change in any release.
-//!
 //! * [`Server`] drives `miner_core::Pool`: it turns messages into its inputs and its actions into
 //!   messages, runs spot checks with its own kernel, and persists jobs in a [`kv::store::Store`].
 //! * [`worker::run_until`] hashes the ranges that the server assigns, on several threads.

@@ -1,3 +1,0 @@
-//! Former names of public items.
-
-pub use crate::FaultTarget as Who;
