@@ -22,12 +22,17 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn start(size: u16, flags: &str, environment: Environment) -> Self {
-        let (dir, port) = (tempfile::tempdir().unwrap(), free_ports(3 * size));
-        let nodes = (0..size).map(|_| None).collect();
-        let mut cluster = Self { nodes, dir, port, flags: flags.to_owned(), environment };
+                let mut cluster = Self::stopped(size, flags, environment);
         (0..size.into()).for_each(|node| cluster.restart(node));
         cluster.leader();
         cluster
+    }
+
+    /// A cluster none of whose nodes runs yet.
+    pub(crate) fn stopped(size: u16, flags: &str, environment: Environment) -> Self {
+        let (dir, port) = (tempfile::tempdir().unwrap(), free_ports(3 * size));
+        let nodes = (0..size).map(|_| None).collect();
+        Self { nodes, dir, port, flags: flags.to_owned(), environment }
     }
 
     pub(crate) fn restart(&mut self, node: usize) {

@@ -9,6 +9,7 @@ mod cluster;
 mod export;
 mod import;
 mod manual;
+mod released;
 mod status;
 #[expect(dead_code, reason = "other crates' tests use the rest")]
 #[path = "../../../../compute/mapreduce-data/tests/it/stores.rs"]
