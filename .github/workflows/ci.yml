@@ -24,7 +24,7 @@ jobs:
     permissions: { contents: read }
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
-        with: { persist-credentials: false, fetch-depth: 0 }
+        with: { persist-credentials: false }
       - run: .ci/install-tools
       - run: cargo xtask ci smoke
 
@@ -59,7 +59,7 @@ jobs:
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
         with: { persist-credentials: false, fetch-depth: 0 }
-      - run: git worktree add "$RUNNER_TEMP/previous" 76200ece
+      - run: git worktree add "$RUNNER_TEMP/previous" a777df59
       - run: cargo build --bin kontiki
         working-directory: ${{ runner.temp }}/previous
       - run: cargo xtask test -p kontiki upgrade::a_sharded_cluster

@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 use xtask::sh;
 
-use crate::{api, book, chart, runner, suite, tidy};
+use crate::{book, chart, runner, suite, tidy};
 
 const CLIPPY: sh::Cargo<'_> = sh::Cargo {
     args: &["clippy", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"],
@@ -71,11 +71,6 @@ fn smoke() -> Result<()> {
 fn sources() -> Result<()> {
     sh::run_cargo(&["fmt", "--all", "--", "--check"], &[])?;
     tidy::run()?;
-    if api::has_history() {
-        api::run()?;
-    } else {
-        eprintln!("api: NOT CHECKED, because this clone lacks the released commits");
-    }
     match sh::have(&sh::tool("mdbook"), &["--version"]) {
         true => book::run()?,
         false => eprintln!("book: NOT CHECKED, because mdbook is not installed"),

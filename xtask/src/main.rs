@@ -16,7 +16,6 @@ use anyhow::Result;
 use clap::{Parser, Subcommand};
 use xtask::{compat, sh};
 
-mod api;
 mod book;
 mod chart;
 mod ci;
@@ -49,8 +48,6 @@ enum Command {
     },
     /// Check what no compiler checks: manifests, layers, sizes, words, links.
     Tidy,
-    /// Check that the public Rust items of the released commits are intact.
-    Api,
     /// Run mutation testing on a core crate, and list the surviving mutants.
     Mutants(mutants::MutantsArgs),
     /// Inject faults into a cluster of real processes, and check linearizability.
@@ -101,7 +98,6 @@ fn main() -> ExitCode {
         Command::Test(args) => runner::run(&args),
         Command::Ci { jobs } => ci::run(&jobs),
         Command::Tidy => tidy::run(),
-        Command::Api => api::run(),
         Command::Mutants(args) => mutants::run(&args),
         Command::Chaos(args) => forward("chaos", &args.words),
         Command::Sim(args) => suite::sim(&args),

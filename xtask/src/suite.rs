@@ -26,7 +26,6 @@ enum System {
     /// The same, with zone-aware commits and leader placement.
     Zones,
     /// The same, with a group that is mostly idle and quiesces.
-    #[value(alias = "doze")]
     Quiesce,
     /// The database's guarantees: idempotent writes, transactions, locks, watches.
     Database,

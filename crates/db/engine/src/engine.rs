@@ -9,7 +9,6 @@ use kv_core::{Effect, Effects, Reply, SlotSet, Touched};
 use stdx::{LogIndex, Term};
 
 use crate::cold::ColdRecords;
-use crate::compat::LockCallback as LockBell;
 use crate::error::EngineError;
 use crate::history::{History, Subscriber};
 use crate::options::Budget;
@@ -143,17 +142,6 @@ pub trait Engine: Send + Sync {
     /// may call only [`Self::view`] and read [`Self::history`].
     fn subscribe(&self, subscriber: Subscriber) {
         self.history().subscribe(subscriber);
-    }
-
-    #[deprecated(note = "use `subscribe`")]
-    fn on_lock_passed(&self, tell: LockBell) {
-        self.subscribe(Box::new(move |effects: &Effects| {
-            for effect in effects.events() {
-                if let Effect::LockGranted(grant) = effect {
-                    tell(grant);
-                }
-            }
-        }));
     }
 
     /// The earliest deadline of any key or lock, in cluster time. A leader whose time has passed it

@@ -40,7 +40,6 @@ mod cold;
 mod cold_scan;
 mod compaction;
 mod compactor;
-mod compat;
 mod copies;
 mod cursor;
 mod damage;
@@ -105,8 +104,6 @@ mod warm_up;
 mod yielder;
 
 pub use cold::{ColdRecords, Fetch};
-#[expect(deprecated, reason = "former names stay importable")]
-pub use compat::{Courtesy, LockBell};
 pub use deferred::DeferredReplies;
 pub use digest::{Digest, Divergence};
 pub use disk::manifest::fuzz::{fuzz_manifest, fuzz_manifest_samples};

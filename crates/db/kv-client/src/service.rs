@@ -5,7 +5,6 @@
 //! [`Users`].
 
 mod call;
-mod compat;
 mod users;
 
 use core::future::{Future, ready};
@@ -28,8 +27,6 @@ use tonic::codegen::{Service, http};
 use tower_layer::Layer;
 
 #[doc(hidden)]
-#[expect(deprecated, reason = "the old path must keep working")]
-pub use compat::ServiceDoor;
 pub use users::Users;
 
 /// The listener flags that all services share.

@@ -367,22 +367,5 @@ pub trait Table {
 
     /// Receives an effect that no other method implies. Storage ignores it; [`crate::Recorded`]
     /// collects it, and a table that wraps another must forward it.
-    #[expect(deprecated, reason = "older tables implement these instead")]
-    fn emit(&mut self, effect: Effect<'_>) {
-        match effect {
-            Effect::LockGranted(grant) => self.lock_passed(grant.clone()),
-            Effect::SlotsServed { slots, cause } => self.serves(slots, cause),
-            Effect::Changed(_) | Effect::Reset | Effect::Keyspace { .. } => {}
-        }
-    }
-
-    #[deprecated(note = "use `emit` with `Effect::LockGranted`")]
-    fn lock_passed(&mut self, passed: Passed) {
-        drop(passed);
-    }
-
-    #[deprecated(note = "use `emit` with `Effect::SlotsServed`")]
-    fn serves(&mut self, slots: &SlotSet, change: Option<Change<'_>>) {
-        let _unused = (slots, change);
-    }
+    fn emit(&mut self, _effect: Effect<'_>) {}
 }

@@ -9,7 +9,6 @@ pub mod api;
 mod archive;
 mod bootstrap;
 mod clock;
-mod compat;
 pub mod config;
 mod diagnosis;
 mod disk;

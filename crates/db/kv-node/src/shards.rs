@@ -58,8 +58,6 @@ pub(crate) mod supply;
 mod throttle;
 pub mod topology;
 
-#[expect(deprecated, reason = "former names")]
-pub use crate::compat::Handover;
 use crate::node::handle::ReplicaHandle;
 pub use error::ShardError;
 pub use health::{DegradedGroup, Health};

@@ -8,8 +8,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-#[expect(deprecated, reason = "former names")]
-pub use crate::compat::{Door, Doors, Visits};
 use listen::Stream;
 use listen::grpc::Peer;
 use parking_lot::Mutex;

@@ -4,9 +4,6 @@
 
 mod people;
 
-#[expect(deprecated, reason = "former names")]
-#[doc(hidden)]
-pub use crate::compat::People;
 pub use kv_node::accounts::Busy;
 pub use kv_node::accounts::users::stored as stored_users;
 pub use people::{

@@ -15,7 +15,6 @@
 //! ```
 
 pub mod accounts;
-mod compat;
 pub mod http;
 pub mod store;
 

@@ -13,7 +13,6 @@ pub mod checkers;
 mod clients;
 mod cluster;
 mod command;
-mod compat;
 mod coverage;
 mod database;
 mod explore;
@@ -35,8 +34,6 @@ mod wire;
 pub use clients::{Clients, Served};
 pub use cluster::{Cluster, Task, node_id};
 pub use command::Command;
-#[expect(deprecated, reason = "former names")]
-pub use compat::Told;
 pub use coverage::Coverage;
 pub use database::Database;
 pub use explore::{Exploration, ExploreOptions, explore, explore_read_leases};

@@ -113,7 +113,6 @@
 //! * Snapshots are sent one chunk at a time: simple and light, but slow at high latency.
 //! * Byzantine faults are not tolerated: members may crash, stall and lose messages, but not lie.
 
-mod compat;
 mod config;
 mod disk;
 mod election;
@@ -156,8 +155,6 @@ mod true_time;
 pub mod wire;
 mod zones;
 
-#[expect(deprecated, reason = "former names stay importable")]
-pub use compat::{Pulse, Pulses, Tiding};
 pub use config::{Config, ConfigError, Lease, Valid};
 pub use entry::{Entries, EntriesIntoIter, Entry, HardState, LogBase, Payload, Restored};
 pub use error::{MembershipError, ProposeError, ReadError, TransferError};

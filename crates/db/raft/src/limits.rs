@@ -79,5 +79,3 @@ const _: () =
 /// stepped down if no quorum answers, and has abandoned a failed leadership transfer.
 pub const QUIESCE_ELECTION_TIMEOUTS: u32 = 2;
 
-#[expect(deprecated, reason = "the former name")]
-pub use crate::compat::DOZE_ELECTION_TIMEOUTS;

@@ -20,7 +20,6 @@
 
 mod balance;
 mod codec;
-mod compat;
 mod configuration;
 mod cross_shard;
 mod error;
@@ -42,8 +41,6 @@ mod router;
 mod sizing;
 mod staging;
 
-#[expect(deprecated, reason = "former names")]
-pub use compat::{Handover, Hands, Homes, Journey, Trend};
 pub use configuration::{CONTROLLER, Configuration, Ending, Group, SlotMigration};
 pub use cross_shard::STAGED_IDLE_MAX;
 pub use cross_shard::{

@@ -34,7 +34,6 @@ mod bank;
 mod change;
 mod checks;
 mod clients;
-mod compat;
 mod controls;
 mod coordinator;
 mod databases;
@@ -84,8 +83,6 @@ pub use story::ShardScenario;
 pub use swarm::Swarm;
 
 use crate::world::World;
-#[expect(deprecated, reason = "former names")]
-pub use compat::Story;
 
 /// A planted bug that a run must find.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -71,14 +71,3 @@ fn subscribers_get_every_effect() {
         );
     }
 }
-
-#[test]
-#[expect(deprecated, reason = "the former interface keeps working")]
-fn the_lock_callback_still_gets_grants() {
-    let (engine, seen) = (MemoryEngine::new(), Arc::<Mutex<Vec<Passed>>>::default());
-    let sink = Arc::clone(&seen);
-    let callback: engine::LockBell = Box::new(move |it| sink.lock().push(it.clone()));
-    engine.on_lock_passed(callback);
-    run(&engine);
-    assert_eq!(*seen.lock(), [grant(b"b"), grant(b"c")]);
-}

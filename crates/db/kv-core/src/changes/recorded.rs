@@ -280,11 +280,4 @@ impl<T: Table> Table for Recorded<'_, T> {
         self.table.emit(effect);
     }
 
-    fn lock_passed(&mut self, passed: Passed) {
-        self.emit(Effect::LockGranted(&passed));
-    }
-
-    fn serves(&mut self, slots: &SlotSet, cause: Option<Change<'_>>) {
-        self.emit(Effect::SlotsServed { slots, cause });
-    }
 }

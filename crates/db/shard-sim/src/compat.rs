@@ -1,4 +1,0 @@
-//! Former names of public items.
-
-#[deprecated = "renamed to `ShardScenario`"]
-pub type Story = crate::ShardScenario;
