@@ -86,14 +86,14 @@ pub const TARGETS: [Target; 37] = [
         samples: lsp_core::fuzz::endpoint_v2_samples,
     },
     Target { name: "kv_protobuf", run: protobuf::run, samples: protobuf::samples },
-    Target { name: "kv_requests", run: kv::grpc::fuzz_requests, samples: protobuf::write_samples },
+    Target { name: "kv_requests", run: kv_grpc::fuzz_requests, samples: protobuf::write_samples },
     Target {
         name: "kv_resp_commands",
-        run: kv::resp_server::fuzz_commands,
+        run: kv_resp::fuzz_commands,
         samples: resp_commands,
     },
-    Target { name: "kv_lines", run: kv::line_server::fuzz_lines, samples: lines },
-    Target { name: "peer_frames", run: kv::fuzz_frames, samples: kv::fuzz_frames_samples },
+    Target { name: "kv_lines", run: kv_line::fuzz_lines, samples: lines },
+    Target { name: "peer_frames", run: kv_node::fuzz_frames, samples: kv_node::fuzz_frames_samples },
     Target { name: "geo_packets", run: geo_core::fuzz_decode, samples: geo_core::fuzz::samples },
     Target {
         name: "geo_segments",

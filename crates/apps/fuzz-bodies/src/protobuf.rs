@@ -111,7 +111,7 @@ fn other_samples() -> Vec<Vec<u8>> {
     ]
 }
 
-/// The write requests, each prefixed with its selector byte for `kv::grpc::fuzz_requests`.
+/// The write requests, each prefixed with its selector byte for `kv_grpc::fuzz_requests`.
 pub(crate) fn write_samples() -> Vec<Vec<u8>> {
     let kinds = [(0, 0), (2, 1), (3, 2), (4, 3), (6, 4)];
     let samples = samples();

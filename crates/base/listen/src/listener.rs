@@ -124,7 +124,7 @@ struct AcceptFailures {
 
 impl Listener {
     /// Lets it use half of the reserved file descriptors, so that the clients of other listeners
-    /// cannot lock out peers and operators. Internal.
+    /// cannot lock out peers and operators.
     #[must_use]
     pub const fn for_peers(mut self) -> Self {
         self.is_for_peers = true;

@@ -62,7 +62,7 @@ impl<'a> Encoder<'a> {
         self.out.is_empty()
     }
 
-    /// Everything written after `len`. Internal.
+    /// Everything written after `len`.
     #[must_use]
     #[inline]
     pub fn since(&self, len: usize) -> &[u8] {

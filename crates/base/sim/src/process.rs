@@ -65,7 +65,7 @@ pub trait Process: Sized {
     fn view(&self) -> View {
         View::default()
     }
-    /// The end of its election timeout in a replay, on its own clock. Internal.
+    /// The end of its election timeout in a replay, on its own clock.
     fn election_timer(&self) -> Option<Instant> {
         None
     }

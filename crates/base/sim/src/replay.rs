@@ -207,7 +207,7 @@ impl Replay {
         }
     }
 
-    /// Records the end of a node's election timeout, if it has changed. Internal.
+    /// Records the end of a node's election timeout, if it has changed.
     pub fn timer(&mut self, at: Instant, node: NodeId, end: Option<Instant>) {
         // Converting a deadline from a drifting clock rounds it differently each time.
         let millis = |end: Option<Instant>| end.map(|it| it.as_nanos() / 1_000_000);
@@ -217,7 +217,7 @@ impl Replay {
         }
     }
 
-    /// Each time at which a node's election timer changed, with its new end. Internal.
+    /// Each time at which a node's election timer changed, with its new end.
     #[must_use]
     pub fn timers(&self, node: NodeId) -> &[(Instant, Option<Instant>)] {
         self.timers.get(&node).map_or(&[], Vec::as_slice)

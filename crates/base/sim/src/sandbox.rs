@@ -1,4 +1,4 @@
-//! Runs in which a user, instead of the seed, chooses the faults and the requests. Internal.
+//! Runs in which a user, instead of the seed, chooses the faults and the requests.
 
 use core::fmt;
 use core::ops::RangeInclusive;

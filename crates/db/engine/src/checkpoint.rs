@@ -60,7 +60,7 @@ impl Cut<ChangedList> {
                 keys: live.store.keys,
                 data_bytes: live.store.data_bytes,
             },
-            summary: Summary::encode(&live.store, live.applied, live.machine.rules()),
+            summary: Summary::encode(&live.store, live.applied),
             index_changes: live.store.deadlines.cut(),
             replaces_disk: std::mem::take(&mut live.store.replaces_disk),
             disk: Arc::clone(&live.store.disk),

@@ -12,7 +12,7 @@ use crate::error::EngineError;
 use crate::snapshot::SnapshotReader;
 use crate::yielder::Yielder;
 
-/// A hash of each slot of a snapshot: 128 KiB, whatever the snapshot's size. Internal.
+/// A hash of each slot of a snapshot: 128 KiB, whatever the snapshot's size.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Digest {
     /// The snapshot's last entry.
@@ -25,7 +25,7 @@ pub struct Digest {
     slots: Vec<u64>,
 }
 
-/// Where no majority of the replicas agrees with one of them. Internal.
+/// Where no majority of the replicas agrees with one of them.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Divergence {
     /// The slots.

@@ -45,12 +45,12 @@ pub trait Engine: Send + Sync {
     /// [`Self::apply`]: take it, read, drop it; never hold it across an `await`.
     fn view(&self) -> ReadView<'_>;
 
-    /// As [`Self::view`], unless that would wait for longer than `timeout`. Internal.
+    /// As [`Self::view`], unless that would wait for longer than `timeout`.
     fn view_within(&self, _timeout: Duration) -> Option<ReadView<'_>> {
         Some(self.view())
     }
 
-    /// A view in which no entry is half applied. It waits for the current one. Internal.
+    /// A view in which no entry is half applied. It waits for the current one.
     fn view_between_entries(&self) -> ReadView<'_> {
         self.view()
     }
@@ -149,7 +149,7 @@ pub trait Engine: Send + Sync {
     fn next_deadline(&self) -> Option<u64>;
 
     /// A page of the expiry index, or an empty one if there is no index. It may wait for the disk,
-    /// but delays no write meanwhile. Internal.
+    /// but delays no write meanwhile.
     ///
     /// # Errors
     ///
@@ -172,19 +172,19 @@ pub trait Engine: Send + Sync {
         false
     }
 
-    /// `None` if all records were in memory after the last entry or eviction. Never blocks. Internal.
+    /// `None` if all records were in memory after the last entry or eviction. Never blocks.
     fn cold_records(&self) -> Option<ColdRecords<'_>> {
         None
     }
 
     /// Whether a tick at this cluster time should move no records of a swap, because the disk holds
-    /// too many of their old copies. Never blocks. Internal.
+    /// too many of their old copies. Never blocks.
     fn pauses_moves(&self, _now_ms: u64) -> bool {
         false
     }
 
     /// From now on, the reply of a command may be a [`kv_core::pinned::Handle`] that names this
-    /// node. `None` if this engine has no pins. Internal.
+    /// node. `None` if this engine has no pins.
     fn pin_replies(&self, _node: u64) -> Option<Arc<UnclaimedReplies>> {
         None
     }

@@ -143,7 +143,7 @@ impl History {
         self.revisions.lock().unresolved_since(from, bytes_max)
     }
 
-    /// See [`kv_core::History::across_flushes_since`]. Internal.
+    /// See [`kv_core::History::across_flushes_since`].
     ///
     /// # Errors
     ///

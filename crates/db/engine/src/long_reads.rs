@@ -8,7 +8,6 @@ use core::cell::RefCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kv_core::batch::Rules;
 use kv_core::limits::BATCH_REPLY_BYTES_MAX;
 use kv_core::opcode::{Found, Records};
 use kv_core::{Batch, ClusterTime, Command, Reply, ReplyError, View};
@@ -29,7 +28,7 @@ const PAGES_PER_CHECK: usize = 128;
 /// Stands for the reply of an abandoned command. No read has this reply.
 const PLACEHOLDER: Reply = Reply::Error(ReplyError::Undecided);
 
-/// Tells when the reads under a view have taken too long. Internal.
+/// Tells when the reads under a view have taken too long.
 #[derive(Debug, Default)]
 pub struct ViewTimer {
     pages: usize,
@@ -51,7 +50,7 @@ impl ViewTimer {
 
 impl ReadView<'_> {
     /// As [`Self::answer_batch`] for a view of `engine`. Collection commands that take long are
-    /// completed later too. Internal.
+    /// completed later too.
     ///
     /// # Errors
     ///
@@ -83,12 +82,9 @@ struct LongReads {
 impl LongReads {
     /// Runs a collection command, or keeps it for later and returns a placeholder.
     fn run(&mut self, view: &ReadView<'_>, command: &Command<'_>) -> Result<Reply, EngineError> {
-        // A pin has only the keys that its commands name. From feature level 11, the frontend runs
-        // any other command again in its executor.
+        // A pin has only the keys that its commands name. The frontend runs any other command
+        // again in its executor.
         let can_be_pinned = !command.reads_unnamed_keys();
-        if !can_be_pinned && view.machine().rules() < Rules::RecentRemovals {
-            return view.call(command);
-        }
         let mut records = TimedRecords { view, timer: &mut self.timer };
         match command.read(&mut records).unwrap_or(Ok(Reply::Ok)) {
             Ok(reply) => Ok(reply),

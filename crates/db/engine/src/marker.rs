@@ -9,7 +9,7 @@ use kv_core::{Command, SystemChange};
 /// no opcode, and is accepted during a write barrier and on a full disk.
 const NEVER: u64 = u64::MAX;
 
-/// The marker with this name. Its reply is an error without meaning. Internal.
+/// The marker with this name. Its reply is an error without meaning.
 #[must_use]
 pub fn marker(name: &[u8]) -> Command<'_> {
     Command::System(Box::new(SystemChange { expected: vec![(name, NEVER)], writes: Vec::new() }))

@@ -28,7 +28,7 @@ pub struct Options {
     pub cache_bytes: ByteSize,
     /// Memory for the latest changes, from which watches resume. Default 64 MiB.
     pub history_bytes_max: ByteSize,
-    /// Whether a new generation compresses checkpoints and level 1, like the lower levels. Internal.
+    /// Whether a new generation compresses checkpoints and level 1, like the lower levels.
     pub compresses_all_levels: bool,
 }
 

@@ -52,7 +52,7 @@ impl PinnedView {
             keys.push(PinnedKey { name: name.to_vec(), record, meta: found.meta, pages });
         }
         let pin = source.store().pins.add(&keys, false);
-        let state = PinnedState::new(pin, keys, view.time(), Rules::BoundedCleanup);
+        let state = PinnedState::new(pin, keys, view.time(), Rules::NEWEST);
         Ok(Self { engine, state: Arc::new(state) })
     }
 

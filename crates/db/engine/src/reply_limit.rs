@@ -1,7 +1,7 @@
 //! Bounds the memory of the replies of one log entry, which are all held until it is applied.
 //!
-//! From feature level 11 the state machine refuses writes earlier, but it cannot count reads. From
-//! level 12 it pins large replies, which leaves this bound to listings and the reads of gRPC.
+//! The state machine refuses writes earlier, but it cannot count reads. It pins large
+//! replies, which leaves this bound to listings and the reads of gRPC.
 
 use kv_core::{Reply, ReplyError};
 

@@ -160,8 +160,7 @@ impl Writer {
     }
 }
 
-/// Copies a stream, and compresses the frames of records that shrink by an eighth. Its reader needs
-/// feature level 11.
+/// Copies a stream, and compresses the frames of records that shrink by an eighth. 
 ///
 /// # Errors
 ///

@@ -7,7 +7,6 @@
 //! Version 2 adds the bytes of each slot. Numbers are LEB128. Releases without summaries leave the last one behind when they write a
 //! checkpoint, so it counts only if its applied index is that of the group's state.
 
-use kv_core::batch::Rules;
 use kv_core::layout::{put_varint, split_varint};
 use stdx::LogIndex;
 
@@ -18,9 +17,9 @@ use crate::key_counts::KeyCounts;
 use crate::slot_bytes::SlotBytes;
 use crate::store::{Answers, Store};
 
-const VERSION: u8 = 1;
-/// Written from feature level 12 on, so that a rollback before that need not read all records.
-const WITH_SLOT_BYTES: u8 = 2;
+const VERSION: u8 = 2;
+/// Stored below feature level 12.
+const WITHOUT_SLOT_BYTES: u8 = 1;
 
 /// A store's aggregate data about records that are not in memory.
 #[derive(Debug, Default)]
@@ -32,9 +31,8 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    pub(crate) fn encode(store: &Store, applied: LogIndex, rules: Rules) -> Vec<u8> {
-        let version = if rules >= Rules::Level12 { WITH_SLOT_BYTES } else { VERSION };
-        let mut bytes = vec![version];
+    pub(crate) fn encode(store: &Store, applied: LogIndex) -> Vec<u8> {
+let mut bytes = vec![VERSION];
         for number in [
             applied.get(),
             store.answers.count,
@@ -46,16 +44,14 @@ impl Summary {
             put_varint(&mut bytes, number);
         }
         store.counts.encode(&mut bytes);
-        if version == WITH_SLOT_BYTES {
-            store.slot_bytes.encode(&mut bytes);
-        }
+        store.slot_bytes.encode(&mut bytes);
         bytes
     }
 
     /// The summary of the last checkpoint, if it has one of a known version.
     pub(crate) fn read(disk: &Disk, saved: &Saved) -> Result<Option<Self>, EngineError> {
         let stored = disk.summary()?;
-        let Some([version @ (VERSION | WITH_SLOT_BYTES), bytes @ ..]) = stored.as_deref() else {
+        let Some([version @ (VERSION | WITHOUT_SLOT_BYTES), bytes @ ..]) = stored.as_deref() else {
             return Ok(None);
         };
         let decoded = Self::decode(*version, bytes, saved.data_bytes);
@@ -74,7 +70,7 @@ impl Summary {
         let deadlines = Deadlines::unread(number()?, number()?);
         let counts = KeyCounts::decode(&mut number)?;
         let slot_bytes = match version {
-            WITH_SLOT_BYTES => SlotBytes::decode(&mut number)?,
+            VERSION => SlotBytes::decode(&mut number)?,
             _ => SlotBytes::estimate(data_bytes, &counts),
         };
         let summary = Self { answers, deadlines, counts, slot_bytes };

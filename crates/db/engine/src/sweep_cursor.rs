@@ -26,7 +26,7 @@ const STEP_SLOTS: usize = 256;
 /// The most steps for one list of keys, so that expired records get their turn.
 const STEPS_MAX: usize = 32;
 
-/// A leader's progress through the records that are expired or flushed. Internal.
+/// A leader's progress through the records that are expired or flushed.
 #[derive(Debug, Default)]
 pub struct SweepCursor {
     /// The [`Remap::version`] that `phase` and `old` belong to.

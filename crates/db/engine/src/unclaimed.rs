@@ -19,7 +19,7 @@ const KEPT: Duration = Duration::from_secs(15 * 60);
 /// The same for a pin that every replica has. It must exceed the time for which a pop is repeated.
 const SHARED_KEPT: Duration = Duration::from_secs(120);
 
-/// The pinned replies of one engine that wait for their nodes. Internal.
+/// The pinned replies of one engine that wait for their nodes.
 #[derive(Debug)]
 pub struct UnclaimedReplies {
     node: u64,

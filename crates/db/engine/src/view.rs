@@ -128,7 +128,7 @@ impl ReadView<'_> {
             .saturating_sub(self.machine().remap().map_or(0, Remap::dropped))
     }
 
-    /// The bytes of all keys, values and pages, without saved replies and migrating slots. Internal.
+    /// The bytes of all keys, values and pages, without saved replies and migrating slots.
     #[must_use]
     pub fn user_bytes(&self) -> u64 {
         delegate!(self, source => source.user_bytes(&self.migrating()))
@@ -184,7 +184,7 @@ impl ReadView<'_> {
         }
     }
 
-    /// Whether a read of a key is certain not to reach the disk. Internal.
+    /// Whether a read of a key is certain not to reach the disk.
     #[must_use]
     pub fn is_in_memory(&self, key: &[u8]) -> bool {
         match &self.0 {
@@ -193,7 +193,7 @@ impl ReadView<'_> {
         }
     }
 
-    /// The type of a key that is larger than its record, if that is in memory. Internal.
+    /// The type of a key that is larger than its record, if that is in memory.
     #[must_use]
     pub fn paged_kind(&self, key: &[u8]) -> Option<kv_core::Kind> {
         let Source::Fjall(view) = &self.0 else { return None };

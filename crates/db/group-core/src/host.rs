@@ -52,9 +52,9 @@ pub trait Host {
     fn apply(&mut self, entry: &Entry, replies: Option<&mut Vec<Reply>>)
     -> Result<(), Self::Error>;
 
-    /// The newest rules for entries that every member understands.
+    /// The rules of new entries. A simulated host begins with earlier ones.
     fn rules(&self) -> Rules {
-        Rules::LATEST
+        Rules::NEWEST
     }
 
     /// The earliest expiry of any key or lock, in cluster time.

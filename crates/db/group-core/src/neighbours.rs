@@ -1,4 +1,4 @@
-//! Decides which nodes a node stays linked to, and which nodes it counts as live. Internal.
+//! Decides which nodes a node stays linked to, and which nodes it counts as live.
 //!
 //! A node's *neighbours* are the members of its groups. In a [large](is_large) group, a learner's
 //! neighbours are only the voters. So a standby has a fixed number of links, however large its

@@ -1,4 +1,4 @@
-//! Chooses the voters of the two groups that all nodes belong to. Internal.
+//! Chooses the voters of the two groups that all nodes belong to.
 //!
 //! Up to [`SMALL_NODES_MAX`] nodes, every node votes, unless it is to stay a learner. A larger
 //! cluster has five voters in as many zones as possible. Its other nodes are *standbys*: learners

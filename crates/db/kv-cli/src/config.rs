@@ -11,8 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::builder::BoolishValueParser;
 use clap::{Args, ValueEnum};
-use kv::config::{Cluster, Config, LogFormat, Zone};
-use kv::{line_server, resp_server};
+use kv_node::config::{Cluster, Config, LogFormat, Zone};
 use listen::{Allowance, Demand, Reach, Tls};
 use stdx::{ByteSize, NodeId};
 
@@ -219,12 +218,12 @@ fn redis_options(
     reads: Option<ReadMode>,
     view: Option<ClusterView>,
     max_staleness: Option<Span>,
-) -> resp_server::Options {
-    let usual = resp_server::Options::default();
+) -> kv_resp::Options {
+    let usual = kv_resp::Options::default();
     let shows_leaders = matches!(view, Some(ClusterView::Leaders | ClusterView::Redirects));
     // A client that sees several shards expects no order between them.
     let order = if shows_leaders { PipelineOrder::PerKey } else { PipelineOrder::Strict };
-    resp_server::Options {
+    kv_resp::Options {
         read_only: reads == Some(ReadMode::Bounded),
         shows_leaders,
         pipeline_order: order.into(),
@@ -254,7 +253,7 @@ enum PipelineOrder {
     Strict,
 }
 
-impl From<PipelineOrder> for kv::shards::Order {
+impl From<PipelineOrder> for kv_node::shards::Order {
     fn from(order: PipelineOrder) -> Self {
         match order {
             PipelineOrder::PerKey => Self::PerKey,
@@ -276,12 +275,12 @@ enum ReadMode {
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) config: Config,
-    pub(crate) resp: resp_server::Options,
+    pub(crate) resp: kv_resp::Options,
     pub(crate) resp_advertise: Option<String>,
     pub(crate) sentinel_listen: Option<String>,
     pub(crate) sentinel_names: Vec<String>,
     /// `None` disables the line frontend.
-    pub(crate) line: Option<line_server::Options>,
+    pub(crate) line: Option<kv_line::Options>,
     pub(crate) http: Http,
 }
 
@@ -360,7 +359,7 @@ impl Settings {
             ..default
         };
         let usual = redis_options(self.read_mode, self.cluster_view, self.max_staleness);
-        let resp = resp_server::Options {
+        let resp = kv_resp::Options {
             listen: resp_listen,
             reach,
             pipeline_order: self.pipeline_order.map_or(usual.pipeline_order, Into::into),
@@ -392,7 +391,7 @@ fn log_format(chosen: Option<Format>, data_dir: &Path) -> Result<LogFormat> {
 }
 
 fn advertised(address: String) -> Result<String> {
-    if !kv::config::is_address(&address) {
+    if !kv_node::config::is_address(&address) {
         let problem = format!("--resp-advertise {address:?} is not an address");
         bail!(Hint::new(problem, "write HOST:PORT"));
     }
@@ -434,8 +433,8 @@ fn zone(name: &str) -> Result<Zone> {
     zone.with_context(|| Hint::new(format!("--zone {name:?}"), "choose a short, plain name"))
 }
 
-fn line_options(listen: String, reach: Reach) -> line_server::Options {
-    line_server::Options { listen, reach, ..line_server::Options::default() }
+fn line_options(listen: String, reach: Reach) -> kv_line::Options {
+    kv_line::Options { listen, reach, ..kv_line::Options::default() }
 }
 
 fn cluster(

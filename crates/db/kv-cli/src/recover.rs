@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use cli_base::note;
-use kv::survivor::{Lost, Revived, Survivor, SurvivorError};
+use kv_node::survivor::{Lost, Revived, Survivor, SurvivorError};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use stdx::NodeId;
 

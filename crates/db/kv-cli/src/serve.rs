@@ -10,10 +10,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 pub(crate) use cli_base::process::{READY, Signals};
 use cli_base::say;
-use kv::api::ArchiveSource;
-use kv::config::{Cluster, Config, Demand, Reach};
-use kv::http::Recorder;
-use kv::node::Node;
+use kv_node::api::ArchiveSource;
+use kv_node::config::{Cluster, Config, Demand, Reach};
+use kv_http::Recorder;
+use kv_node::node::Node;
 use stdx::{ByteSize, NodeId};
 use tokio::sync::oneshot;
 
@@ -127,7 +127,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     }
     let mut frontends = Frontends::open(&mut node, recorder, &resp, line.as_ref(), &http)?;
     if let Some(listen) = sentinel_listen {
-        frontends.open_sentinel(&node, &kv::resp_server::Options { listen, ..resp })?;
+        frontends.open_sentinel(&node, &kv_resp::Options { listen, ..resp })?;
     }
     for server in frontends.resp_servers() {
         serve.scripts.apply(server);
@@ -237,7 +237,7 @@ fn check_security(config: &Config) -> Result<()> {
 
 /// Stops the node. `together`: the parent is stopping the whole cluster.
 async fn stop(
-    handle: kv::node::Handle,
+    handle: kv_node::node::Handle,
     frontends: Frontends,
     archive: Option<ArchiveSource>,
     together: bool,

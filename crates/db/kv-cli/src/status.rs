@@ -15,9 +15,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use kv::api::health::{Facts, Severity};
+use kv_node::api::health::{Facts, Severity};
 use kv::client::{Consistency, Failed, StatusResponse};
-use kv::node::Feature;
 use kv_proto::admin::v1::{Door, Member, Role};
 use serde::Serialize;
 use tokio::task::LocalSet;
@@ -262,7 +261,7 @@ fn summarise(
         feature_level: statuses
             .values()
             .map(|(_, status)| status.feature_level)
-            .fold(Feature::LEVEL_MIN, u32::max),
+            .fold(1, u32::max),
         preferred_zones: source.map(|status| status.preferred_zones.clone()).unwrap_or_default(),
         commit_zones: source.map_or(0, |status| status.commit_zones),
         trouble: leader.map(|status| status.trouble.clone()).unwrap_or_default(),
@@ -275,7 +274,6 @@ fn summarise(
     for (id, (address, status)) in statuses {
         let member = by_id.get(id).copied();
         let node = Node::new(address, status, &member.cloned().unwrap_or_default());
-        // An older release reports only the lag in group 1.
         cluster.nodes.push(Node { lag: node.lag.max(cluster.progress.lag_of(*id)), ..node });
         if member.is_none() && !members.is_empty() {
             cluster.not_members.push(*id);
@@ -305,7 +303,7 @@ impl Node {
             address: address.to_owned(),
             zone: member.zone.clone(),
             version: status.version.clone(),
-            feature_level_supported: status.feature_level_supported.max(Feature::LEVEL_MIN),
+            feature_level_supported: status.feature_level_supported.max(1),
             role: role_name(status.role()),
             standby: is_standby(status),
             term: status.term,

@@ -36,13 +36,7 @@ pub(crate) async fn run(args: VerifyArgs) -> Result<ExitCode> {
         missing += response.replicas.iter().filter(|it| !it.error.is_empty()).count() as u64;
     };
     let client = args.client.connect()?;
-    let ended = match client.verify(args.group, report).await {
-        Err(failed) if needs_upgrade(&client, &failed).await => bail!(Hint::new(
-            "verification needs feature level 11",
-            "upgrade every node, and lift --max-feature-level; `kontiki status` shows the level"
-        )),
-        ended => ended.map_err(|failed| unanswered(&failed)),
-    };
+let ended = client.verify(args.group, report).await.map_err(|failed| unanswered(&failed));
     if has_diverged {
         ended.unwrap_or_else(|error| error::print(&error));
         note!(
@@ -59,15 +53,6 @@ pub(crate) async fn run(args: VerifyArgs) -> Result<ExitCode> {
         ));
     }
     Ok(ExitCode::SUCCESS)
-}
-
-async fn needs_upgrade(client: &Client, failed: &Failed) -> bool {
-    match failed.code {
-        Code::FailedPrecondition => true,
-        // An earlier release lacks the call, but so does a server that is not a node.
-        Code::Unimplemented => client.status_of_all().await.iter().any(|(_, it)| it.is_ok()),
-        _ => false,
-    }
 }
 
 const fn differs(replica: &VerifiedReplica) -> bool {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use kv::log_lines::LogLines;
-use kv::log_text::{Extent, LogText};
+use kv_node::log_lines::LogLines;
+use kv_node::log_text::{Extent, LogText};
 
 use crate::error::Hint;
 

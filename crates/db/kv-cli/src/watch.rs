@@ -110,8 +110,6 @@ struct Line<'a> {
     group: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     from: Option<String>,
-    /// Nodes of older releases send none.
-    #[serde(skip_serializing_if = "str::is_empty")]
     origin: &'a str,
     r#type: &'static str,
     key: Text<'a>,

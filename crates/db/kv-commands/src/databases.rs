@@ -137,9 +137,6 @@ fn copy(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError>
     push_transfer((COPY, key(request, 1)?), target, replace, batch)
 }
 
-/// Below feature level 4 there is only database 0.
-const ONLY_FLUSHDB: Spec = Spec::write("flushdb", -1, flushall).role(Role::FlushDatabase);
-
 pub(crate) const SPECS: &[Spec] = &[
     Spec::call(COPY, copy).docs("generic", "6.2.0", "Copies a value to another key."),
     Spec::call(MOVE, move_key).only_flags(Flags::WRITE.with(Flags::FAST)).keys(Keys::ONE).docs(
@@ -147,15 +144,13 @@ pub(crate) const SPECS: &[Spec] = &[
         "1.0.0",
         "Moves a key to another database.",
     ),
-    Spec::write("swapdb", 3, swapdb).flags(Flags::FAST).role(Role::SwapDatabases).level(4).docs(
+    Spec::write("swapdb", 3, swapdb).flags(Flags::FAST).role(Role::SwapDatabases).docs(
         "server",
         "4.0.0",
         "Exchanges the keys of two databases.",
     ),
     Spec::write("flushdb", -1, flushdb)
         .role(Role::FlushDatabase)
-        .level(4)
-        .fallback(&ONLY_FLUSHDB)
         .docs("server", "1.0.0", "Deletes every key of the selected database."),
     Spec::write("flushall", -1, flushall).role(Role::FlushAll).docs(
         "server",

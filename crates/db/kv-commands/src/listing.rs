@@ -63,8 +63,6 @@ pub enum Method {
     /// Exactly one snapshot read, which can be part of a cross-shard transaction. Except for
     /// `DBSIZE` it costs as much as `KEYS`, so `SCAN` returns all remaining keys at once.
     OneRead,
-    /// Scans only, for a sharded cluster with nodes that cannot read snapshots.
-    Scans,
 }
 
 /// A listing in progress.
@@ -95,7 +93,7 @@ impl Listing {
         Self { goal, pattern, database: None }
     }
 
-    /// Restricts it to the keys of one database. Needs feature level 4.
+    /// Restricts it to the keys of one database. 
     #[must_use]
     pub fn in_database(self, database: u8) -> Self {
         Self {
@@ -120,7 +118,7 @@ impl Listing {
         matches!(self.goal, Goal::Keys)
     }
 
-    /// Returns true if scans are its cheapest method. Internal.
+    /// Returns true if scans are its cheapest method.
     #[must_use]
     pub const fn is_scan(&self) -> bool {
         !matches!(self.goal, Goal::Count | Goal::Keys)
@@ -147,7 +145,6 @@ impl Listing {
         let is_scanning = match method {
             Method::Any => self.is_scan(),
             Method::OneRead => false,
-            Method::Scans => true,
         };
         let mut walk = Walk {
             may_wrap: self.goal == Goal::RandomKey,
@@ -272,7 +269,7 @@ impl Walk {
         self.cursor
     }
 
-    /// Whether a scan that returns this cursor has passed all of the walk's slots. Internal.
+    /// Whether a scan that returns this cursor has passed all of the walk's slots.
     #[must_use]
     pub fn ends_at(&self, next: u64) -> bool {
         next == 0 || self.position_from(next).is_none()

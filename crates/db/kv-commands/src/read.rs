@@ -34,15 +34,6 @@ pub struct Read {
     pub(crate) format: Format,
 }
 
-/// Where a result is computed from a value.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Placement {
-    /// At the replica that has the value.
-    AtData,
-    /// At the caller, which fetches the record. Every release understands this.
-    AtCaller,
-}
-
 /// The source of a read's results.
 pub enum Source<'s> {
     /// Records that are available locally.
@@ -60,7 +51,7 @@ pub struct Hits {
     pub misses: u64,
 }
 
-/// The source of `OBJECT FREQ` and `IDLETIME`. Internal.
+/// The source of `OBJECT FREQ` and `IDLETIME`.
 pub trait AccessCounts {
     /// The recent accesses to a key; `None` if they are not counted.
     fn frequency(&self, key: &[u8]) -> Option<u64>;
@@ -93,7 +84,7 @@ impl<'c> Context<'c> {
         Self { now_ms, accesses: &(), hits }
     }
 
-    /// The same with access counts. Internal.
+    /// The same with access counts.
     #[must_use]
     pub const fn with_accesses(self, accesses: &'c dyn AccessCounts) -> Self {
         Self { accesses, ..self }
@@ -126,20 +117,12 @@ impl Read {
         self,
         spec: &Spec,
         request: &Request<'a>,
-        placement: Placement,
     ) -> Result<Vec<Command<'a>>, CommandError> {
-        if let Some(op) = spec.op.filter(|_| placement == Placement::AtData) {
+        if let Some(op) = spec.op {
             return Ok(vec![call::command(op, request)?]);
         }
         let keys = spec.keys.of(request).filter(|key| is_key(key));
-        let commands = keys.map(|key| {
-            let command = (self.query)(request, key)?;
-            Ok(match (placement, &command) {
-                (Placement::AtData, _) | (_, Command::Look { .. }) => command,
-                (Placement::AtCaller, _) => Command::Look { key, with_value: true },
-            })
-        });
-        commands.collect()
+        keys.map(|key| (self.query)(request, key)).collect()
     }
 
     /// Writes the reply to a request.

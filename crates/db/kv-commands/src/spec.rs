@@ -75,17 +75,6 @@ pub enum Handler {
     Container(&'static [Spec]),
 }
 
-/// How much a write can lengthen a value, relative to the size of its request.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Growth {
-    /// The value is at most as long as it was, or as the request.
-    Replaces,
-    /// The value grows by at most the size of the request. This is the default.
-    Appends,
-    /// A short request can make a long value.
-    Unbounded,
-}
-
 /// How the reply to a string read is made of stored values, which can then be streamed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Streamed {
@@ -107,8 +96,6 @@ pub struct Spec {
     pub flags: Flags,
     /// The positions of its keys.
     pub keys: Keys,
-    /// Its effect on the length of values.
-    pub growth: Growth,
     /// The group under which the documentation lists it.
     pub group: &'static str,
     /// The version of Redis that introduced it.
@@ -121,12 +108,6 @@ pub struct Spec {
     pub op: Option<&'static Op>,
     /// Its individual treatment by frontends.
     pub role: Role,
-    /// The feature level that it needs.
-    pub level: u32,
-    /// Whether `level` is 5.
-    pub is_level_5: bool,
-    /// The row to use instead until its level is enabled.
-    pub fallback: Option<&'static Self>,
     /// See [`Self::access_by_options`].
     option_access: fn(&Request<'_>) -> Option<Access>,
     /// See [`Self::offset_written`].
@@ -143,16 +124,12 @@ impl Spec {
             arity,
             flags,
             keys: Keys::NONE,
-            growth: Growth::Appends,
             group: "",
             since: "1.0.0",
             summary: "",
             handler,
             op: None,
             role: Role::Ordinary,
-            level: 1,
-            is_level_5: false,
-            fallback: None,
             option_access: |_| None,
             offset: |_| 0,
             is_value: |_| false,
@@ -181,13 +158,7 @@ impl Spec {
             Effect::Frees => Self::write(op.name, op.arity, push),
             Effect::Writes => Self::write(op.name, op.arity, push).flags(Flags::DENYOOM),
         };
-        (spec.op, spec.level) = (Some(op), 4);
-        // Other commands take data from a second key, or write at an offset, or decompress.
-        let is_plain =
-            matches!(op.keys, KeySpec::Range(1, 1)) && matches!(op.number, 100..500 | 600..700);
-        if !is_plain {
-            spec.growth = Growth::Unbounded;
-        }
+        spec.op = Some(op);
         match op.keys {
             KeySpec::Range(first, last) => spec.keys(Keys { first, last, step: 1 }),
             KeySpec::Counted(2) => spec.keys(Keys::ONE).flags(Flags::MOVABLE_KEYS),
@@ -235,19 +206,9 @@ impl Spec {
         self
     }
 
-    pub(crate) const fn level(mut self, level: u32) -> Self {
-        (self.level, self.is_level_5) = (level, level == 5);
-        self
-    }
-
-    pub(crate) const fn fallback(mut self, fallback: &'static Self) -> Self {
-        self.fallback = Some(fallback);
-        self
-    }
-
     pub(crate) const fn writes_at(mut self, offset: fn(&Request<'_>) -> u64) -> Self {
         self.offset = offset;
-        self.growth(Growth::Unbounded)
+self
     }
 
     pub(crate) const fn values(mut self, is_value: fn(usize) -> bool) -> Self {
@@ -260,15 +221,10 @@ impl Spec {
         self
     }
 
-    /// Whether it is a read whose whole reply is its key's string, or a part of that. Internal.
+    /// Whether it is a read whose whole reply is its key's string, or a part of that.
     #[must_use]
     pub const fn returns_one_string(&self) -> bool {
         matches!(self.streamed, Some(Streamed::Value))
-    }
-
-    pub(crate) const fn growth(mut self, growth: Growth) -> Self {
-        self.growth = growth;
-        self
     }
 
     pub(crate) const fn option_access(mut self, of: fn(&Request<'_>) -> Option<Access>) -> Self {
@@ -294,13 +250,6 @@ impl Spec {
     pub const fn accepts(&self, arguments: usize) -> bool {
         let wanted = self.arity.unsigned_abs() as usize;
         if self.arity < 0 { arguments >= wanted } else { arguments == wanted }
-    }
-
-    /// Returns true if the command cannot run until feature level 4 is enabled.
-    #[inline]
-    #[must_use]
-    pub fn needs_collections(&self) -> bool {
-        self.level >= 4
     }
 
     /// The largest offset in bytes at which a request may write into a string; 0 if it has none.

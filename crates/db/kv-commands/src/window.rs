@@ -52,7 +52,7 @@ impl ReplyWindow {
         fits
     }
 
-    /// As [`Self::admit`], for a write. Internal.
+    /// As [`Self::admit`], for a write.
     #[inline]
     pub const fn admit_write(&mut self) -> bool {
         self.used < WRITES_MAX && self.admit()

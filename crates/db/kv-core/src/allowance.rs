@@ -94,7 +94,7 @@ impl ReplyState {
 
 impl Allowance {
     pub(crate) fn new(rules: Rules) -> Self {
-        let bytes = match rules >= Rules::BoundedGrowth {
+        let bytes = match rules.bounds_growth() {
             true => CREATED_BYTES_MAX,
             false => usize::MAX,
         };
@@ -116,7 +116,7 @@ impl Allowance {
     /// Counts the reply of a write. The size must not depend on whether this replica builds it.
     #[inline]
     pub(crate) fn count_reply(&mut self, bytes: usize) {
-        if bytes >= COUNTED_REPLY_BYTES_MIN && self.rules >= Rules::RecentRemovals {
+        if bytes >= COUNTED_REPLY_BYTES_MIN && self.rules.has_large_replies() {
             let weight = if self.is_scaled_down { SCALED_REPLY_WEIGHT } else { 1 };
             self.reply_room = self.reply_room.saturating_sub(bytes.saturating_mul(weight));
         }
@@ -140,7 +140,7 @@ impl Allowance {
         if self.reply.is_rerun {
             return LOGGED_REPLY_BYTES_MAX;
         }
-        let is_scaled_down = self.is_scaled_down && self.rules >= Rules::RecentRemovals;
+        let is_scaled_down = self.is_scaled_down && self.rules.has_large_replies();
         let bytes_max = if is_scaled_down { SCALED_REPLY_BYTES_MAX } else { usual };
         bytes_max.min(self.reply.inline_bytes_max.unwrap_or(usize::MAX))
     }
@@ -159,10 +159,9 @@ impl Allowance {
     }
 }
 
-/// No limit.
 impl Default for Allowance {
     fn default() -> Self {
-        Self::new(Rules::LATEST)
+        Self::new(Rules::NEWEST)
     }
 }
 

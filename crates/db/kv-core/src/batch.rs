@@ -208,7 +208,6 @@ impl Batch {
     }
 
     /// Whether it is known, without decoding, that all commands are valid and list no keys.
-    /// Internal.
     #[must_use]
     pub fn is_checked(&self) -> bool {
         self.checked_bytes == self.bytes.len()
@@ -300,15 +299,13 @@ impl PartialEq for Batch {
 /// of [`crate::ClusterTime`].
 pub fn begin_payload(buf: &mut BytesMut, now_ms: u64) {
     let stamp = Stamp { now_ms, calendar_ahead_ms: None };
-    let rules = Rules::LATEST;
-    PayloadHeader { rules, stamp }.encode(buf);
+    PayloadHeader { rules: Rules::NEWEST, stamp }.encode(buf);
 }
 
 /// Begins the payload of an entry that also sets the cluster's wall-clock offset.
 pub fn begin_payload_with_calendar(buf: &mut BytesMut, now_ms: u64, calendar_ahead_ms: i64) {
     let stamp = Stamp { now_ms, calendar_ahead_ms: Some(calendar_ahead_ms) };
-    let rules = Rules::LATEST;
-    PayloadHeader { rules, stamp }.encode(buf);
+    PayloadHeader { rules: Rules::NEWEST, stamp }.encode(buf);
 }
 
 /// The header of a log entry's payload.
@@ -333,13 +330,12 @@ impl PayloadHeader {
     }
 }
 
-/// The keys that an entry names for its sweep. Internal.
+/// The keys that an entry names for its sweep.
 #[derive(Clone, Copy, Debug)]
 pub struct SweptKeys<'a>(&'a [u8]);
 
 impl<'a> SweptKeys<'a> {
-    /// Ends a payload's header with the only records that its sweep may remove. Needs
-    /// [`Rules::Level12`].
+    /// Ends a payload's header with the only records that its sweep may remove.
     ///
     /// # Panics
     ///
@@ -374,8 +370,7 @@ impl<'a> SweptKeys<'a> {
     }
 }
 
-/// Makes the sweep of a tick take no step of a [remap](crate::remap). Needs [`Rules::Level12`].
-/// Internal.
+/// Makes the sweep of a tick take no step of a [remap](crate::remap). 
 pub const fn pause_moves(header: &mut [u8]) {
     header[0] |= WITHOUT_MOVES;
 }
@@ -404,7 +399,7 @@ fn take_header_and_keys<'a>(
     let number = *first & !WITH_CALENDAR;
     let flags = number & (WITH_SWEPT_KEYS | WITHOUT_MOVES);
     let rules = Rules::from_u8(number & !flags);
-    let Some(rules) = rules.filter(|it| flags == 0 || *it >= Rules::Level12) else {
+    let Some(rules) = rules.filter(|it| flags == 0 || it.has_guided_sweeps()) else {
         return Err(DecodeError::Unknown {
             what: "rules of an entry, perhaps of a newer release: number",
             value: u64::from(number),
@@ -430,7 +425,7 @@ pub fn encode_replies(replies: &[Reply], buf: &mut BytesMut) {
     }
 }
 
-/// A batch of one large put, whose value is a range of `buffer` instead of `put.value`. Internal.
+/// A batch of one large put, whose value is a range of `buffer` instead of `put.value`.
 ///
 /// It takes over the buffer, unless there is no room for the key before the value.
 #[must_use]
@@ -453,7 +448,7 @@ pub fn large_put_in(mut buffer: BytesMut, value: Range<usize>, put: Put<'_>) -> 
     Batch { bytes: buffer, count: 1, checked_bytes: 0 }
 }
 
-/// `prefix` and then the bytes of [`encode_replies`], as segments that share the values. Internal.
+/// `prefix` and then the bytes of [`encode_replies`], as segments that share the values.
 #[must_use]
 pub fn encode_replies_shared(mut prefix: BytesMut, replies: &[Reply]) -> Vec<Bytes> {
     let mut segments = Vec::new();

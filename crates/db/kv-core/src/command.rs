@@ -277,7 +277,7 @@ pub enum AppendReturning {
     /// `Value`: what the key held before.
     OldValue,
     /// As `NewLength`, and the string may grow beyond [`crate::limits::VALUE_BYTES_MAX`], where only
-    /// Redis commands can read it. Needs feature level 11. Internal.
+    /// Redis commands can read it.
     LargeLength,
 }
 

@@ -67,7 +67,7 @@ pub fn is_bounded(command: &Command<'_>) -> bool {
     }
 }
 
-/// Whether encoded commands begin with a step of a staged transaction. Internal.
+/// Whether encoded commands begin with a step of a staged transaction.
 #[inline]
 #[must_use]
 pub fn is_staged_step(commands: &[u8]) -> bool {

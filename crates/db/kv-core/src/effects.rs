@@ -82,7 +82,7 @@ impl Effects {
         changes.chain(self.events())
     }
 
-    /// Whether the entry fired a keyspace event, which it can without changing a key. Internal.
+    /// Whether the entry fired a keyspace event, which it can without changing a key.
     #[must_use]
     pub fn has_keyspace_events(&self) -> bool {
         Event::all(&self.changes).next().is_some()

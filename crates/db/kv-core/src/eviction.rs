@@ -172,7 +172,7 @@ impl Limit {
         self.excess(used_bytes) > self.bytes / SLACK_PART
     }
 
-    /// The bytes that a node may write before it needs a newer decision. Internal.
+    /// The bytes that a node may write before it needs a newer decision.
     #[must_use]
     pub fn credit(self, used_bytes: u64) -> Option<u64> {
         let slack = self.bytes / SLACK_PART;

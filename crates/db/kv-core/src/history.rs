@@ -232,7 +232,7 @@ impl History {
 
     /// As [`Self::unresolved_since`], but a flush of only some slots is a
     /// [`crate::Change::Cleared`] instead of a gap. That suits keyspace events and caches, whereas
-    /// a watch would take it for the removal of all keys. Internal.
+    /// a watch would take it for the removal of all keys.
     ///
     /// # Errors
     ///

@@ -1,13 +1,12 @@
-//! Replies of logged commands beyond [`ANSWER_BYTES_MAX`], from [`Rules::RecentRemovals`].
+//! Replies of logged commands beyond [`ANSWER_BYTES_MAX`].
 //!
 //! A transaction cannot be undone, and may delete what it has read, so its reply must be delivered.
 //! A command whose reply is too large has changed nothing, and runs again with the limit
 //! [`crate::limits::LOGGED_REPLY_BYTES_MAX`]. Only the replica that answers the client builds such
 //! a reply, so no replica saves it, and a replay needs no memory for it.
 //!
-//! From [`Rules::Level12`] that replica builds it only if it cannot be [pinned](crate::pinned).
+//! That replica builds it only if it cannot be [pinned](crate::pinned).
 
-use crate::batch::Rules;
 use crate::execution::Execution;
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::reply::{Reply, ReplyError};
@@ -22,7 +21,7 @@ pub(crate) fn rerun<'t, T: Table>(
 ) -> Result<Reply, T::Error> {
     let refused = Ok(Reply::Error(ReplyError::AnswerTooLarge));
     // An overlay has a limit of its own.
-    if execution.allowance.rules < Rules::RecentRemovals
+    if !execution.allowance.rules.has_large_replies()
         || execution.table.output_bytes_max() > ANSWER_BYTES_MAX
     {
         return refused;

@@ -134,5 +134,5 @@ pub use types::strings::StringCommand;
 pub use value::{Kind, Meta};
 pub use view::{ShardRead, View};
 
-/// LZ4's block format, for the engine's snapshots. Internal.
+/// LZ4's block format, for the engine's snapshots.
 pub use lz4_flex::block as lz4;

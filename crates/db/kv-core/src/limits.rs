@@ -11,7 +11,7 @@ pub const KEY_BYTES_MAX: usize = 65_536 - 64;
 /// writes it.
 pub const VALUE_BYTES_MAX: usize = (16 << 20) - (KEY_BYTES_MAX + 1_024);
 
-/// The longest string of a Redis client, from feature level 11.
+/// The longest string of a Redis client.
 pub const STRING_BYTES_MAX: usize = 512 << 20;
 
 /// The longest encoded batch of commands, in bytes; also the longest log entry, excluding its
@@ -43,15 +43,15 @@ pub const LIST_ITEMS_MAX: usize = 1_000;
 /// clients take a slower path.
 pub const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// The most bytes that a write returns from feature level 11. At that level, it also limits a
-/// transaction that writes.
+/// The most bytes that a write returns , and a transaction that writes if it cannot pin its
+/// replies.
 pub const LOGGED_REPLY_BYTES_MAX: usize = 1 << 30;
 
 /// The bytes of values after which the remaining reads of a batch are refused.
 pub const BATCH_REPLY_BYTES_MAX: usize = 256 << 20;
 
-/// The longest member of a set or sorted set, and the longest name of a hash field. Below feature
-/// level 12 it limits every element of a collection: its key and value together.
+/// The longest member of a set or sorted set, and the longest name of a hash field. Under rules
+/// without long elements it limits every element of a collection: its key and value together.
 pub const ELEMENT_BYTES_MAX: usize = VALUE_BYTES_MAX - 64;
 
 /// The largest collection that a transaction or script copies, or renames to another hash slot. The
@@ -98,7 +98,7 @@ pub const REMOVALS_KEPT_MS: u64 = 300_000;
 /// is cleared. Clearing a larger one counts as removing every key that is watched.
 pub const CLEARED_RECORDS_NOTED_MAX: usize = 4_096;
 
-/// Below feature level 11, the most saved replies of idempotent requests, and their bytes. Further
+/// Under rules that limit them, the most saved replies of idempotent requests, and their bytes. Further
 /// requests are refused.
 pub const ANSWERS_MAX: u64 = 1 << 20;
 /// See [`ANSWERS_MAX`].

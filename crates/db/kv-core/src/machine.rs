@@ -96,7 +96,7 @@ impl StateMachine {
         Self { time: ClusterTime::new(now_ms, 0), ..Self::default() }
     }
 
-    /// The rules of the last entry that it has applied since it was opened. Internal.
+    /// The rules of the last entry that it has applied since it was opened.
     #[must_use]
     pub const fn rules(&self) -> Rules {
         self.allowance.rules
@@ -238,14 +238,14 @@ impl StateMachine {
     }
 
     /// The flush or swap whose records are not all settled. Entries must follow until they are, and
-    /// a snapshot cannot serve as a backup before. Internal.
+    /// a snapshot cannot serve as a backup before.
     #[inline]
     #[must_use]
     pub fn remap(&self) -> Option<&Remap> {
         Versions::remap(self.versions.as_ref())
     }
 
-    /// The size of the records that the last entry has moved to another database. Internal.
+    /// The size of the records that the last entry has moved to another database.
     #[must_use]
     pub const fn moved_bytes(&self) -> u64 {
         self.allowance.moved_bytes
@@ -307,12 +307,12 @@ impl StateMachine {
         self.time.advance(header.stamp);
         self.allowance = Allowance::new(header.rules);
         self.allowance.is_cold = SweptKeys::of(payload).is_some();
-        if header.rules >= Rules::Versions && self.versions.is_none() {
+        if header.rules.has_unique_versions() && self.versions.is_none() {
             let peak = table.version_max().map_err(ApplyError::Table)?;
             self.versions = Some(Versions::since(peak));
         }
         if let Some(versions) = &mut self.versions {
-            versions.begin_entry(self.time.now_ms(), header.rules >= Rules::RecentRemovals);
+            versions.begin_entry(self.time.now_ms(), header.rules.remembers_removals());
         }
         Ok(commands)
     }
@@ -479,7 +479,7 @@ impl StateMachine {
     }
 }
 
-/// Whether a prepared transaction has `KEYS`, so that its commit may take long. Internal.
+/// Whether a prepared transaction has `KEYS`, so that its commit may take long.
 #[must_use]
 pub fn has_prepared_matching(machine: &StateMachine) -> bool {
     machine.shards.as_deref().is_some_and(Shards::has_prepared_matching)

@@ -1,5 +1,5 @@
 //! Resolves the operations that were in flight when all groups stopped, as the groups would after a
-//! crash of every node. Point-in-time recovery and `kontiki recover` run this. Internal.
+//! crash of every node. Point-in-time recovery and `kontiki recover` run this.
 //!
 //! A transaction's keys are locked from before its decision until it has run. So it takes effect at
 //! its decision, and the result is the state of the instant at which the groups stopped.

@@ -161,7 +161,7 @@ pub trait Records {
     }
 
     /// The version floor of a missing key's slot, unless the key may have been removed with a
-    /// version above `since`. Internal.
+    /// version above `since`.
     fn floor_if_missing_since(&self, _key: &[u8], _since: u64) -> Option<u64> {
         Some(0)
     }
@@ -171,19 +171,19 @@ pub trait Records {
         usize::MAX
     }
 
-    /// The largest reply of one command. Internal.
+    /// The largest reply of one command.
     fn output_bytes_max(&self) -> usize {
         crate::limits::OUTPUT_BYTES_MAX
     }
 
-    /// Whether a long value must be copied into its reply. Internal.
+    /// Whether a long value must be copied into its reply.
     fn is_reply_wanted(&self) -> bool {
         true
     }
 
     /// The rules that commands follow.
     fn rules(&self) -> crate::batch::Rules {
-        crate::batch::Rules::OUTSIDE_LOG
+        crate::batch::Rules::NEWEST
     }
 }
 

@@ -48,12 +48,14 @@ use crate::transaction::{Compare, Operand};
 pub use crate::types::optimistic::{OptimisticCommand, Stored};
 use crate::value::{Kind, Meta};
 
-/// The bytes of all records that an overlay holds, if its commits must fit a log entry.
-pub const OVERLAY_BYTES_MAX: usize = 256 << 20;
+/// The most bytes of records that are fetched together, ahead of the commands that need them.
+pub const PRELOADED_BYTES_MAX: usize = 256 << 20;
 
-/// The limits if commits can be staged. Some steps are left for the release of reservations.
-const STAGED_SIZE_MAX: Size = Size { bytes: 1 << 30, steps: 16_000_000 };
-const STAGED_HELD_BYTES_MAX: usize = 2 << 30;
+/// The limits of a commit. Some steps are left for the release of reservations.
+const SIZE_MAX: Size = Size { bytes: 1 << 30, steps: 16_000_000 };
+
+/// The bytes of all records that an overlay holds.
+const HELD_BYTES_MAX: usize = 2 << 30;
 
 /// The reply to a cross-shard transaction that met changed or reserved keys. Nothing was written.
 pub const CONFLICT: Reply = Reply::Error(ReplyError::VersionMismatch { current: 0 });
@@ -85,7 +87,7 @@ pub enum Interrupt {
     /// The commit, the records that were read, or the flushes and swaps exceed their limit.
     TooLarge,
     /// The command needs more than the records of its keys: a lock, or a read of the whole
-    /// keyspace. Flushes and swaps need feature level 12.
+    /// keyspace. 
     Unsupported,
 }
 
@@ -105,7 +107,6 @@ pub struct Overlay {
     /// That date by the clock of each slot's group.
     clocks: HashTable<(u16, ClusterTime)>,
     sends_clocks: bool,
-    rules: Rules,
     prng: Prng,
     /// The number of units so far. The last one is running.
     units: usize,
@@ -200,17 +201,16 @@ impl Overlay {
             machine: None,
             date_ms,
             clocks: HashTable::new(),
-            sends_clocks: false,
-            rules: Rules::OUTSIDE_LOG,
+            sends_clocks: true,
             prng: Prng::from_seed(seed),
             units: 0,
             links: Vec::new(),
             filter: EventFilter::default(),
             events: Vec::new(),
             size: Size::default(),
-            size_max: Size { bytes: BATCH_BYTES_MAX, steps: BATCH_COMMANDS_MAX },
+            size_max: SIZE_MAX,
             held_bytes: 0,
-            held_bytes_max: OVERLAY_BYTES_MAX,
+            held_bytes_max: HELD_BYTES_MAX,
             awaits_first_write: true,
             adding_units: Vec::new(),
             savepoint: Savepoint::default(),
@@ -219,7 +219,7 @@ impl Overlay {
         }
     }
 
-    /// Makes it equal to a [new](Self::new) overlay, but keeps the memory of its tables. Internal.
+    /// Makes it equal to a [new](Self::new) overlay, but keeps the memory of its tables.
     pub fn reset(&mut self, date_ms: u64, seed: u64) {
         let mut old = core::mem::replace(self, Self::new(date_ms, seed));
         if old.entries.capacity() <= REUSED_ENTRIES_MAX {
@@ -237,26 +237,10 @@ impl Overlay {
         self.filter = filter;
     }
 
-    /// Makes deadlines keep their dates if a slot migrates before the commit: see
-    /// [`Stored::clock`]. It is off by default.
-    pub const fn send_clocks(&mut self, is_supported: bool) {
-        self.sends_clocks = is_supported;
-    }
-
-    /// Lets a commit exceed a log entry, and use the newest formats. Needs feature level 11. Internal.
-    pub const fn allow_staging(&mut self) {
-        (self.size_max, self.held_bytes_max) = (STAGED_SIZE_MAX, STAGED_HELD_BYTES_MAX);
-        self.rules = Rules::RecentRemovals;
-    }
-
-    /// After [`Self::allow_staging`], lets an element exceed a record, allows flushes and swaps, and
-    /// commits collections as deltas. Needs feature level 12. Internal.
-    pub const fn allow_level_12(&mut self) {
-        self.rules = Rules::Level12;
-    }
-
-    const fn is_newest(&self) -> bool {
-        self.size_max.bytes == STAGED_SIZE_MAX.bytes
+    /// A planted bug for the simulator: deadlines lose their dates if a slot migrates before the
+    /// commit. See [`Stored::clock`].
+    pub const fn omit_clocks(&mut self) {
+        self.sends_clocks = false;
     }
 
     /// Begins a unit, with a savepoint. Units are numbered from 0.
@@ -374,7 +358,7 @@ impl Overlay {
         if let Reply::Seen(seen) = reply
             && is_user_key(key)
             && self.position(key).is_none()
-            && self.held_bytes < OVERLAY_BYTES_MAX / 2
+            && self.held_bytes < PRELOADED_BYTES_MAX / 2
         {
             self.insert(key, None, *seen);
         }
@@ -398,7 +382,7 @@ impl Overlay {
         Ok(self.entries[at].read_version == version && !self.entries[at].is_dirty)
     }
 
-    /// As [`Self::has_version`], for the state in which a key was watched. Internal.
+    /// As [`Self::has_version`], for the state in which a key was watched.
     ///
     /// # Errors
     ///
@@ -443,7 +427,7 @@ impl Overlay {
         if let Some(layer) = self.layer.take() {
             return self.execute_in(layer, source, command);
         }
-        if let Some(change) = Change::of(command).filter(|_| self.rules >= Rules::Level12) {
+        if let Some(change) = Change::of(command) {
             return self.add_layer(change);
         }
         let is_lock = |command: &Command<'_>| matches!(command, Command::Lock(_));
@@ -454,13 +438,13 @@ impl Overlay {
         if command.is_keyspace_wide() || has_lock {
             return Err(Interrupt::Unsupported);
         }
-        let (rules, mut machine) = (self.rules, self.machine.take().unwrap_or_default());
+        let mut machine = self.machine.take().unwrap_or_default();
         let mut table = OverlayTable::new(self, source);
         let time = table.begin(command.first_key(), has_duration(command))?;
         if scans_string(command) {
             table.begin_scan();
         }
-        let reply = machine.at(time, rules).execute(&mut table, command, true)?;
+        let reply = machine.at(time, Rules::NEWEST).execute(&mut table, command, true)?;
         let (pinned, has_written) = (table.pinned, table.has_written);
         drop(table);
         if has_written {

@@ -1,4 +1,4 @@
-//! Large replies of logged commands, from [`Rules::Level12`]. Internal.
+//! Large replies of logged commands.
 //!
 //! A command first runs with a limit on its reply. If it exceeds that, it has changed nothing. The
 //! answering replica then *pins* the command's keys, runs a write again without building its reply,
@@ -225,7 +225,7 @@ fn can_be_pinned<T: Table>(execution: &Execution<'_, T>, command: &Command<'_>) 
     };
     // An overlay has a limit of its own.
     let is_logged = execution.table.output_bytes_max() <= ANSWER_BYTES_MAX;
-    returns_values && is_logged && execution.allowance.rules >= Rules::Level12
+    returns_values && is_logged && execution.allowance.rules.pins_replies()
 }
 
 /// The read with the same reply, if a command returns a string.

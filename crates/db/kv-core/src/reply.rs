@@ -149,7 +149,7 @@ pub enum ReplyError {
     #[error("a transaction has locked the key: try again")]
     Held,
     /// The command needs slot locks, which some node of the cluster does not support yet.
-    #[error("this command cannot span shards until every node is upgraded")]
+    #[error("this command cannot span shards")]
     AcrossGroups,
     /// The key's group was unreachable; nothing was changed.
     #[error("the key's group has no leader at the moment: nothing was changed")]

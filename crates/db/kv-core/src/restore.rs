@@ -42,7 +42,7 @@ pub fn copy_records(records: &[u8], age_ms: u64, out: &mut Vec<u8>) {
     copy_moving_back(records, age_ms, is_alarm, out);
 }
 
-/// As [`copy_records`], but every deadline is moved back, and so keeps its date. Internal.
+/// As [`copy_records`], but every deadline is moved back, and so keeps its date.
 pub fn copy_records_keeping_deadlines(records: &[u8], age_ms: u64, out: &mut Vec<u8>) {
     copy_moving_back(records, age_ms, |_| true, out);
 }

@@ -1,4 +1,6 @@
-//! The rules that the nodes of a simulated cluster write, over time. Internal.
+//! The rules that the nodes of a simulated cluster write, over time.
+//!
+//! A real node writes only the newest rules, but the log that it opens may end with earlier ones.
 
 use core::time::Duration;
 
@@ -37,8 +39,8 @@ impl Rollout {
             1 | 2 => prng.duration(Duration::ZERO..BEGINS_MAX),
             _ => return Self::NEWEST,
         };
-        let first = prng.range(Rules::LATEST as u64..Rules::NEWEST as u64);
-        let first = u8::try_from(first).ok().and_then(Rules::from_u8).unwrap_or(Rules::LATEST);
+        let first = prng.range(Rules::Versions as u64..Rules::NEWEST as u64);
+        let first = u8::try_from(first).ok().and_then(Rules::from_u8).unwrap_or(Rules::Versions);
         Self { first, begins, seed: prng.next_u64() }
     }
 
@@ -64,7 +66,7 @@ mod tests {
         let newest = |ms| at(ms).filter(|it| *it == Rules::NEWEST).count();
         assert!((450..550).contains(&newest(0)), "{}", newest(0));
         assert!((650..750).contains(&newest(4_000)), "{}", newest(4_000));
-        let all: Vec<_> = (Rules::LATEST as u8..).map_while(Rules::from_u8).collect();
+        let all: Vec<_> = (Rules::Versions as u8..).map_while(Rules::from_u8).collect();
         assert_eq!(Vec::from_iter(at(0).collect::<BTreeSet<_>>()), all);
         let midway = Duration::from_secs(2);
         assert!(drawn.iter().any(|it| it.rules(1, midway) != it.rules(2, midway)));

@@ -1,44 +1,34 @@
 //! Versions of the state machine's semantics. Each log entry names the one that applies to it.
+//!
+//! Nodes write only [`Rules::NEWEST`]. But the logs and archives of earlier releases hold entries
+//! with earlier rules, and replicas would differ if some of them replayed an entry under other
+//! rules than its own. So the number is a stored format. The predicates here are the whole list of
+//! what earlier rules do differently, and no other file compares rules.
 
 /// The first byte of an entry: the version of the rules that its commands follow.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Rules {
-    /// A key that is deleted and recreated restarts at version 1.
+    /// Written by `fc7205b`.
     First = 1,
-    /// Versions never repeat, and transactions are supported.
+    /// Written at feature levels 1 to 6.
     Versions = 2,
-    /// An entry removes a bounded number of expired records: see [`crate::machine::Sweep`].
+    /// Written at feature level 7.
     BoundedExpiry = 3,
-    /// An entry creates at most [`crate::limits::CREATED_BYTES_MAX`] beyond its own size, and the
-    /// replies of blocking pops are saved up to [`crate::limits::POP_REPLY_KEPT_BYTES_MAX`].
+    /// Written at feature level 8.
     BoundedGrowth = 4,
-    /// The background work of collections counts against an entry's limits and keeps up with the
-    /// writes that cause it. Differences read their small inputs once. A key does not expire
-    /// while a cross-shard transaction depends on its comparison.
+    /// Written at feature level 9.
     BoundedCleanup = 5,
-    /// Pops leave stale entries in the index of a sorted set, which later removals sweep. A key
-    /// between two leaves joins the earlier one.
+    /// Written at feature level 10.
     LazyIndex = 6,
-    /// A group remembers the keys that it has removed recently, so that `WATCH` sees a missing key
-    /// come and go. Saved replies have no limit of their own, and a coordinator can free those of
-    /// its parts. A write or transaction returns up to 1 GiB.
+    /// Written at feature level 11.
     RecentRemovals = 7,
-    /// The rules of feature level 12. Flushes keep the saved replies, a flush beside a slot
-    /// migration is lazy, and a restore takes the backup's settings. An entry may name the records
-    /// that it sweeps, only ticks work off a flush or a swap, and commands skip expired keys.
+    /// Written from feature level 12 on.
     Level12 = 8,
 }
 
 impl Rules {
-    /// The newest rules that need no feature level. Servers normally write [`Self::NEWEST`].
-    pub const LATEST: Self = Self::Versions;
-
-    /// The rules of the highest feature level.
+    /// The rules of new entries, and of commands that run outside the log.
     pub const NEWEST: Self = Self::Level12;
-
-    /// The rules of commands that run outside the log, as those of scripts do, below feature level 11.
-    /// Their records are replicated, so every release with collections must be able to read them.
-    pub(crate) const OUTSIDE_LOG: Self = Self::BoundedCleanup;
 
     /// The rules with this number.
     #[must_use]
@@ -54,5 +44,93 @@ impl Rules {
             8 => Some(Self::Level12),
             _ => None,
         }
+    }
+}
+
+/// Defines predicates, each of which holds from some rules on.
+macro_rules! predicates {
+    ($($first:ident { $($(#[$doc:meta])* $name:ident,)* })*) => {
+        impl Rules {$($(
+            $(#[$doc])*
+            #[inline]
+            pub(crate) const fn $name(self) -> bool {
+                self as u8 >= Self::$first as u8
+            }
+        )*)*}
+    };
+}
+
+predicates! {
+    Versions {
+        /// A key that is deleted and created again does not restart at version 1.
+        has_unique_versions,
+    }
+    BoundedExpiry {
+        /// An entry removes a bounded number of expired records: see [`crate::machine::Sweep`].
+        bounds_expiry,
+    }
+    BoundedGrowth {
+        /// An entry creates at most [`crate::limits::CREATED_BYTES_MAX`] beyond its own size.
+        bounds_growth,
+        /// The reply of a blocking pop is saved up to [`crate::limits::POP_REPLY_KEPT_BYTES_MAX`].
+        saves_long_pops,
+    }
+    BoundedCleanup {
+        /// The background work of collections counts against an entry's limits, and keeps up with
+        /// the writes that cause it.
+        paces_cleanup,
+        /// A difference of sets reads its small inputs once.
+        reads_small_inputs_once,
+        /// A key does not expire while a cross-shard transaction depends on its comparison.
+        keeps_compared_keys,
+        /// A collection that a command creates and loses again leaves no pages to free.
+        drops_pages_of_lost_collections,
+        /// A lone element that is split off the start of a leaf joins the leaf before it.
+        joins_lone_elements,
+    }
+    LazyIndex {
+        /// Pops leave stale entries in the index of a sorted set, which later removals sweep.
+        pops_lazily,
+        /// A key between two leaves joins the earlier one.
+        fills_earlier_leaf,
+        /// A run of insertions writes directly into the pages.
+        inserts_directly,
+    }
+    RecentRemovals {
+        /// A group remembers the keys that it has removed recently, so that `WATCH` sees a missing
+        /// key come and go.
+        remembers_removals,
+        /// Saved replies have no limit of their own, and a coordinator can free those of its parts.
+        frees_saved_replies,
+        /// A write or a transaction returns up to [`crate::limits::LOGGED_REPLY_BYTES_MAX`].
+        has_large_replies,
+        /// A string may exceed a record.
+        has_large_strings,
+        /// A transaction may be staged in several entries.
+        has_staging,
+        /// `KEYS` runs in a transaction that writes.
+        lists_in_transactions,
+        /// `XREAD` knows the id `+`.
+        knows_last_stream_id,
+        /// A large flush or swap of databases moves its records in the background.
+        flushes_lazily,
+        /// An entry with commands sweeps fewer records than a tick.
+        shortens_awaited_sweeps,
+        /// An unsharded group drops its shard state when its last transaction ends.
+        drops_initial_shard_state,
+    }
+    Level12 {
+        /// A flush keeps the saved replies, and is lazy also beside a slot migration.
+        keeps_replies_at_flush,
+        /// An entry may name the records that it sweeps, and only ticks work off a flush or a swap.
+        has_guided_sweeps,
+        /// Commands skip the expired keys that they do not name, instead of freeing them first.
+        skips_expired_keys,
+        /// A restore takes the backup's settings.
+        restores_settings,
+        /// An element of a collection may exceed a record.
+        has_long_elements,
+        /// A large reply is [pinned](crate::pinned).
+        pins_replies,
     }
 }

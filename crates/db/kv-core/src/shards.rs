@@ -98,7 +98,7 @@ pub enum ShiftStep<'a> {
         /// The slots' version floors: new keys must start above them.
         versions: Vec<(u16, u64)>,
     },
-    /// `Seal`, from a source that remembers its recent removals. Needs feature level 11. Internal.
+    /// `Seal`, from a source that remembers its recent removals.
     SealWithRemovals {
         /// The slots' version floors.
         versions: Vec<(u16, u64)>,
@@ -235,12 +235,12 @@ pub enum PartStep<'a> {
         /// As the `answer` of `Claim`, for [`Decision::Then`] and [`Decision::Otherwise`].
         answers: [&'a [u8]; 2],
     },
-    /// A step of a part that exceeds one entry. Needs feature level 11. Internal.
+    /// A step of a part that exceeds one entry.
     Staged(StagedStep<'a>),
 }
 
 /// A step of a staged part, which also restarts its timeout. Steps are idempotent. The reply is
-/// `Nil` if the part has ended, or the step is out of turn. Internal.
+/// `Nil` if the part has ended, or the step is out of turn.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum StagedStep<'a> {
     /// Prepares an empty part. Reply: `Ok`; `Held` while its slot lock is queued; `Elsewhere` if the
@@ -270,13 +270,13 @@ pub enum StagedStep<'a> {
     },
 }
 
-/// The id of a staged transaction. Internal.
+/// The id of a staged transaction.
 #[must_use]
 pub fn staged_id(unique: [u8; UNIQUE_BYTES]) -> Vec<u8> {
     unique.into_iter().chain([STAGED]).collect()
 }
 
-/// Whether an id is that of a staged transaction. Internal.
+/// Whether an id is that of a staged transaction.
 #[must_use]
 pub fn is_staged(id: &[u8]) -> bool {
     matches!(id.get(UNIQUE_BYTES..), Some([STAGED]))

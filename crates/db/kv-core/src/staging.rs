@@ -1,4 +1,4 @@
-//! Staged transactions: two-phase commit for a change that exceeds one log entry. Internal.
+//! Staged transactions: two-phase commit for a change that exceeds one log entry.
 //!
 //! ```text
 //! Open    Add ..                     Decide    Run ..               Finish

@@ -27,10 +27,10 @@ pub const KEYSPACE_EVENTS: &[u8] = b"doors/notify-keyspace-events";
 pub const MAXMEMORY: [&[u8]; 2] = [b"doors/maxmemory", b"doors/maxmemory-policy"];
 /// The cluster-specific prefix of the roster of nodes that hold read leases.
 pub const LEASES: &[u8] = b"leases/";
-/// The cluster-specific prefix of the marks of the learners that may become voters. Internal.
+/// The cluster-specific prefix of the marks of the learners that may become voters.
 pub const STANDBYS: &[u8] = b"standbys/";
 
-/// The prefix of group 0's copy of the users and the code. Internal.
+/// The prefix of group 0's copy of the users and the code.
 pub const COPY: &[u8] = b"copy";
 
 /// The cluster-specific prefix of the outcomes of restores.
@@ -71,7 +71,7 @@ struct Records {
 }
 
 impl SystemRecords {
-    /// A copy of some records of another state machine, at its revision. Internal.
+    /// A copy of some records of another state machine, at its revision.
     #[must_use]
     pub fn copied(revision: u64, by_name: BTreeMap<Bytes, SystemRecord>) -> Self {
         let bytes = by_name.iter().map(|(name, record)| name.len() + record.value.len()).sum();
@@ -118,7 +118,7 @@ impl SystemRecords {
 
     /// Takes over the scripts of a backup, and its other records unless there are such records
     /// here. Without sharding, any record but scripts and the cluster's settings rules those out.
-    /// From level 12 on, it also takes each setting that was never made here.
+    /// It also takes each setting that was never made here.
     pub(crate) fn adopt(&mut self, backup: &Self, is_sharded: bool, rules: Rules) {
         let is_script = |name: &[u8]| name.starts_with(SCRIPTS);
         let mut own = self.0.by_name.keys();
@@ -131,7 +131,7 @@ impl SystemRecords {
             !self.0.by_name.is_empty() && own.all(|it| is_neutral(it))
         };
         let backup = backup.filtered(|name| match is_setting(name) {
-            true => rules >= Rules::Level12 && self.get(name).is_none(),
+            true => rules.restores_settings() && self.get(name).is_none(),
             false => is_script(name) || takes_all && !is_cluster_specific(name),
         });
         let taken = &backup.0.by_name;
@@ -156,7 +156,7 @@ impl SystemRecords {
     }
 
     /// Changes records if all have the expected versions. Reply: `Version`, the revision of the
-    /// change; or the version that was found instead. Internal.
+    /// change; or the version that was found instead.
     pub fn change(&mut self, change: &SystemChange<'_>) -> Reply {
         for (name, version) in &change.expected {
             let current = self.get(name).map_or(0, |record| record.version);

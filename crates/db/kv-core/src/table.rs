@@ -17,7 +17,7 @@ use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::value::Meta;
 
-/// A record that may be a copy. Internal.
+/// A record that may be a copy.
 pub type Uncached<'a> = Option<(Meta, Cow<'a, [u8]>)>;
 
 /// A record borrowed from the table.
@@ -29,7 +29,7 @@ pub struct Record<'a> {
     pub value: &'a [u8],
 }
 
-/// The keys of some databases in some slots, ordered by slot and name. Internal.
+/// The keys of some databases in some slots, ordered by slot and name.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyRange<'a> {
     /// The slots, ascending.
@@ -95,7 +95,7 @@ pub trait Table {
     /// When the storage can't be read.
     fn list(&mut self, query: &ListQuery<'_>) -> Result<ListPage, Self::Error>;
 
-    /// As [`Self::list`], without the keys whose deadline is at or before `now_ms`. Internal.
+    /// As [`Self::list`], without the keys whose deadline is at or before `now_ms`.
     ///
     /// # Errors
     ///
@@ -114,7 +114,7 @@ pub trait Table {
     /// The number of saved replies ([`crate::value::Kind::Answer`]), and their bytes.
     fn answers(&self) -> (u64, u64);
 
-    /// The number of all records, hidden ones included; the maximum if it is unknown. Internal.
+    /// The number of all records, hidden ones included; the maximum if it is unknown.
     fn records(&self) -> u64 {
         u64::MAX
     }
@@ -142,17 +142,17 @@ pub trait Table {
         Ok(database::count(keys.filter(|key| !excluded.contains(hash_slot(key)))))
     }
 
-    /// Whether [`Self::clear`] takes constant time. Internal.
+    /// Whether [`Self::clear`] takes constant time.
     fn clears_at_once(&self) -> bool {
         true
     }
 
-    /// The slots that [`Self::count_databases`] covers. Internal.
+    /// The slots that [`Self::count_databases`] covers.
     fn scope(&self) -> SlotSet {
         SlotSet::all()
     }
 
-    /// Up to `count_max` of the first users' keys in a range. Internal.
+    /// Up to `count_max` of the first users' keys in a range.
     ///
     /// # Errors
     ///
@@ -318,7 +318,7 @@ pub trait Table {
         Ok(None)
     }
 
-    /// The first `count_max` keys that [`Self::expire`] would remove. Internal.
+    /// The first `count_max` keys that [`Self::expire`] would remove.
     ///
     /// # Errors
     ///
@@ -336,7 +336,7 @@ pub trait Table {
         self.remove(key)
     }
 
-    /// As [`Self::get`], but a record that is only on disk stays there. Internal.
+    /// As [`Self::get`], but a record that is only on disk stays there.
     ///
     /// # Errors
     ///
@@ -345,12 +345,12 @@ pub trait Table {
         Ok(self.get(key)?.map(|it| (it.meta, it.value.into())))
     }
 
-    /// The largest reply of one command. Internal.
+    /// The largest reply of one command.
     fn output_bytes_max(&self) -> usize {
         crate::limits::OUTPUT_BYTES_MAX
     }
 
-    /// `None` if large replies must be built in memory. Internal.
+    /// `None` if large replies must be built in memory.
     fn reply_pins(&self) -> Option<&dyn ReplyPins> {
         None
     }
@@ -362,7 +362,7 @@ pub trait Table {
     }
 
     /// Learns that a key's records here differ from those that a script has read on another replica
-    /// at the same version. A table that wraps another must forward it. Internal.
+    /// at the same version. A table that wraps another must forward it.
     fn report_divergence(&self, _key: &[u8]) {}
 
     /// Receives an effect that no other method implies. Storage ignores it; [`crate::Recorded`]

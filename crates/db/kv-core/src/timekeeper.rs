@@ -83,8 +83,6 @@ pub struct Timekeeper {
     /// The last leader, and the offsets of its count.
     leader: Option<(NodeId, Differences)>,
     peers: BTreeMap<NodeId, Peer>,
-    /// Peers that send no clock reports, because they run an earlier version.
-    silent: BTreeSet<NodeId>,
 }
 
 /// The interval of dates that a majority agrees on.
@@ -105,7 +103,6 @@ impl Timekeeper {
             leads: false,
             leader: None,
             peers: BTreeMap::new(),
-            silent: BTreeSet::new(),
         }
     }
 
@@ -133,22 +130,9 @@ impl Timekeeper {
         ClockReport { date_ms, count_ms: self.in_step.then(|| self.now_ms(now)), leads: self.leads }
     }
 
-    /// Handles a peer's message that has no clock report.
-    pub fn heard_nothing(&mut self, from: NodeId) {
-        self.silent.insert(from);
-    }
-
-    /// Whether all of these members that have contacted this node understand entries with a
-    /// calendar.
-    #[must_use]
-    pub fn all_know_calendars(&self, members: &BTreeSet<NodeId>) -> bool {
-        self.silent.is_disjoint(members)
-    }
-
     /// Handles a peer's report.
     pub fn heard(&mut self, now: Instant, from: NodeId, report: ClockReport) {
         let here = millis(now);
-        self.silent.remove(&from);
         self.peers.retain(|_, peer| now.since(peer.reported_at) <= REPORT_AGE_MAX);
         let peer = self
             .peers
@@ -191,7 +175,7 @@ impl Timekeeper {
         self.applied(now, applied);
         if !self.in_step {
             let agreed = self.agreed(now, date_ms, voters);
-            // Older releases don't report their time; in that case the leader's own clock decides.
+            // Without the reports of a majority, the leader's own clock decides.
             let date_ms = agreed.map_or_else(|| signed(date_ms), |agreed| agreed.reached_ms);
             let count_ms = applied.count_at(date_ms);
             self.ahead_ms = self.ahead_ms.max(count_ms.saturating_sub(millis(now)));

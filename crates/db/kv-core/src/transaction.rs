@@ -80,7 +80,7 @@ pub enum Operand<'a> {
     /// holds, not even `NotEqual`.
     Value(&'a [u8]),
     /// Equal if the key is missing, and has not existed since its slot had this version floor;
-    /// otherwise greater. Needs feature level 11. Internal.
+    /// otherwise greater.
     Missing(u64),
 }
 

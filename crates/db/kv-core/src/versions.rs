@@ -33,7 +33,7 @@ pub(crate) struct Versions {
     pub(crate) remap: Option<Box<Remap>>,
 }
 
-/// The recent removals in some slots, which migrate with them. Internal.
+/// The recent removals in some slots, which migrate with them.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct SlotRemovals(Box<Removals>);
 

@@ -91,7 +91,7 @@ pub trait View {
         self.matching(&pattern.compile())
     }
 
-    /// Runs a collection command that only reads. Internal.
+    /// Runs a collection command that only reads.
     fn call(&self, command: &Command<'_>) -> Result<Reply, Self::Error>
     where
         Self: Sized,
@@ -127,40 +127,6 @@ pub fn answer<V: View>(view: &V, command: &Command<'_>) -> Result<Option<Reply>,
         Command::Transaction(it) => transaction(view, it, foreign.as_ref()).map(Some),
         _ => read(view, command, foreign.as_ref()).map(Some),
     }
-}
-
-/// Estimates the reply of a read without making it. It stops counting beyond
-/// `bytes_max`. Internal.
-///
-/// # Errors
-///
-/// When storage cannot be read.
-pub fn reply_bytes<V: View>(
-    view: &V,
-    command: &Command<'_>,
-    bytes_max: usize,
-) -> Result<usize, V::Error> {
-    let (key, start, end) = match *command {
-        Command::Call(ref call) => {
-            if let ([key], false) = (call.keys(), call.op().is_random || call.reads_unnamed_keys())
-                && let Some((meta, value)) = view.borrow(key)?
-                && meta.kind.data_type() != Kind::String
-                && value.len() <= ESTIMATED_BYTES_MAX
-                && is_whole(meta.kind, &value)
-            {
-                return Ok(value.len());
-            }
-            return call.reply_bytes(&mut Viewed(view), bytes_max);
-        }
-        Command::String(StringCommand::Range { key, start, end }) => (key, start, end),
-        Command::Get { key } | Command::Look { key, with_value: true } => (key, 0, -1),
-        _ => return Ok(0),
-    };
-    let length = Command::String(StringCommand::Length { key }).read(&mut Viewed(view));
-    Ok(match length.transpose()? {
-        Some(Reply::Integer(length)) => offsets(length.try_into().unwrap_or(0), start, end).len(),
-        _ => 0,
-    })
 }
 
 fn transaction<V: View>(

@@ -11,19 +11,19 @@ use crate::transaction::{Compare, Operand, Relation};
 use crate::value::Kind;
 
 impl<'a> Compare<'a> {
-    /// The read whose reply [`Operand::watched`] takes. Needs feature level 11. Internal.
+    /// The read whose reply [`Operand::watched`] takes.
     #[must_use]
     pub const fn watch(key: &'a [u8]) -> Command<'a> {
         Command::Optimistic(OptimisticCommand::Watch { key, since: u64::MAX })
     }
 
-    /// Holds while a key is as it was when it was watched. Internal.
+    /// Holds while a key is as it was when it was watched.
     #[must_use]
     pub const fn unchanged(key: &'a [u8], with: Operand<'a>) -> Self {
         Self { key, relation: Relation::Equal, with }
     }
 
-    /// The read whose reply decides the comparison: see [`Self::holds_for`]. Internal.
+    /// The read whose reply decides the comparison: see [`Self::holds_for`].
     #[must_use]
     pub const fn read(&self) -> Command<'a> {
         let key = self.key;
@@ -35,7 +35,6 @@ impl<'a> Compare<'a> {
     }
 
     /// Whether the comparison holds, given the reply to [`Self::read`]; `None` for an error.
-    /// Internal.
     #[must_use]
     pub fn holds_for(&self, reply: &Reply) -> Option<bool> {
         match reply {
@@ -62,7 +61,6 @@ impl<'a> Compare<'a> {
 
 impl Operand<'static> {
     /// The state of a key, from the reply to [`Compare::watch`] or to a `Look`; `None` for an error.
-    /// Internal.
     #[must_use]
     pub fn watched(reply: &Reply) -> Option<Self> {
         match reply {

@@ -1,7 +1,7 @@
 //! The service `Archive`.
 
 use accounts::commands::ADMINISTRATION;
-use kv_node::api::{ArchivedBackup, Feature, Handle};
+use kv_node::api::{ArchivedBackup, Handle};
 use kv_proto::admin::v1 as pb;
 use kv_proto::reason::failed;
 use tokio::sync::{mpsc, watch};
@@ -30,10 +30,6 @@ impl pb::archive_server::Archive for ArchiveService {
         _request: Request<pb::TakeFullBackupRequest>,
     ) -> Result<Response<Responses>, Status> {
         allow(&self.handle, ADMINISTRATION)?;
-        if !self.handle.database().supports(Feature::Level12) {
-            let text = "a full backup on request needs feature level 12";
-            return Err(rejected(Status::failed_precondition(text)));
-        }
         let (admin, mut closing) = (self.handle.admin().clone(), self.closing.clone());
         let (sender, responses) = mpsc::channel(1);
         drop(tokio::spawn(async move {

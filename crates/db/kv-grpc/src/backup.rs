@@ -12,7 +12,7 @@ use accounts::commands::ADMINISTRATION;
 use engine::EngineError;
 use kv_core::layout::{split_value, take_record};
 use kv_core::{Batch, Command, Kind, Reply, Restore, RestoreStep};
-use kv_node::api::{BackupSource, Feature, Handle, Monitor, SupplyError};
+use kv_node::api::{BackupSource, Handle, Monitor, SupplyError};
 use kv_proto::admin::v1 as pb;
 use kv_proto::reason::failed;
 use pb::RestoreOutcome as Outcome;
@@ -230,16 +230,6 @@ pub(super) async fn restore(
         let text = format!("the backup can't be restored by this release: {error}");
         return Err(Status::invalid_argument(text));
     }
-    if let RestoreStep::Records { records } = step
-        && let Some(missing) =
-            required_features(records).find(|it| !handle.database().supports(*it))
-    {
-        return Err(Status::failed_precondition(format!(
-            "the backup needs feature level {}: restore it once every node of the cluster is \
-             upgraded, and runs without a lower --max-feature-level",
-            missing.level()
-        )));
-    }
     let reply = handle.admin().restore(id, step).await;
     let reply = reply.map_err(|error| status::of_execute(error, handle))?;
     let (outcome, count) = match &reply {
@@ -250,17 +240,6 @@ pub(super) async fn restore(
         other => return Err(Status::internal(format!("an unexpected answer: {other:?}"))),
     };
     Ok(pb::RestoreResponse { outcome: outcome.into(), count: u64::try_from(count).unwrap_or(0) })
-}
-
-fn required_features(mut records: &[u8]) -> impl Iterator<Item = Feature> {
-    core::iter::from_fn(move || take_record(&mut records)).filter_map(|(_, stored)| {
-        match split_value(stored)?.0.kind {
-            Kind::String | Kind::Answer => None,
-            Kind::LargeString => Some(Feature::Level11),
-            Kind::LazySortedSet => Some(Feature::LazyIndex),
-            _ => Some(Feature::Collections),
-        }
-    })
 }
 
 #[cfg(test)]

@@ -33,10 +33,6 @@ impl pb::replicas_server::Replicas for ReplicasService {
         allow(&self.handle, ADMINISTRATION)?;
         let (admin, wanted) = (self.handle.admin().clone(), request.into_inner().groups);
         let mut groups = admin.replica_nodes().await.map_err(|it| refused(&it, &self.handle))?;
-        if !admin.can_verify() {
-            let text = "verification needs feature level 11";
-            return Err(rejected(Status::failed_precondition(text)));
-        }
         if let Some(id) = wanted.iter().find(|id| !groups.contains_key(&GroupId::new(**id))) {
             return Err(rejected(Status::invalid_argument(format!("there is no group {id}"))));
         }

@@ -76,10 +76,9 @@ impl HttpServer {
     /// When serving fails.
     pub async fn serve(
         self,
-        sources: impl Into<Sources>,
+        sources: Sources,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) -> Result<(), HttpError> {
-        let sources = sources.into();
         listen::serve_until(shutdown, |stopped| self.serve_all(sources, stopped)).await
     }
 

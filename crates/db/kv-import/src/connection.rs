@@ -170,7 +170,6 @@ impl Peer {
             // A failover or a resharding, which the cluster's topology will show.
             "ASK" | "MOVED" if self.side == Side::Source => Err(self.transient(text)),
             "NOAUTH" | "NOPERM" | "MOVED" | "OOM" => Err(self.error(text)),
-            _ if text.ends_with("of the cluster is upgraded") => Err(self.error(text)),
             _ => Ok(()),
         }
     }

@@ -9,7 +9,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// This key exists while an import holds deadlines, so that `kontiki status` can warn of one that
-/// was killed. Internal.
+/// was killed.
 pub const HOLD_KEY: &str = "kontiki:import:expiry-held";
 
 /// Twice this is below the latest deadline of a hash field, which is 2^46.

@@ -21,7 +21,7 @@ pub trait Reporter: Send + Sync {
     }
 
     /// Runs a peer's `CLIENT LIST` or `CLIENT KILL`. Returns the number of closed connections, and
-    /// the listed lines. Internal.
+    /// the listed lines.
     fn select_clients(&self, _request: &[u8]) -> (u64, String) {
         (0, String::new())
     }

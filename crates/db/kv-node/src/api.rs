@@ -14,7 +14,6 @@ mod pinned_replies;
 mod pipeline;
 mod problems;
 mod reads;
-mod reply_size;
 mod reply_stream;
 mod reserve;
 mod resources;

@@ -28,13 +28,12 @@ use crate::api::admin::Admin;
 use crate::api::monitor::Monitor;
 use crate::config::Cluster;
 use crate::diagnosis::report::Flush;
-use crate::features::level::Feature;
 use client::{Client, Link};
 pub use request::{ArchiveError, ArchivedBackup, Cut, GroupState, Upload, UploadTask, Uploaded};
 use request::{Progress, Request};
 pub use upload::Uploader;
 
-/// The cluster, for an archiver. Calls block, so they must be made outside the runtime. Internal.
+/// The cluster, for an archiver. Calls block, so they must be made outside the runtime.
 #[derive(Clone, Debug)]
 pub struct ArchiveSource {
     client: Client,
@@ -43,7 +42,7 @@ pub struct ArchiveSource {
     is_open: Arc<Mutex<bool>>,
 }
 
-/// A group's snapshot that is being read. Internal.
+/// A group's snapshot that is being read.
 #[derive(Debug)]
 pub struct GroupSnapshot {
     /// Its last entry.
@@ -52,7 +51,7 @@ pub struct GroupSnapshot {
 }
 
 impl Admin {
-    /// Makes this node retain up to `backlog_max` of log that is not archived yet. Internal.
+    /// Makes this node retain up to `backlog_max` of log that is not archived yet.
     #[must_use]
     pub fn archive_source(&self, backlog_max: ByteSize) -> ArchiveSource {
         self.home.node().archive.enable(backlog_max);
@@ -64,14 +63,14 @@ impl Admin {
     }
 
     /// Has the archiver take a full backup now, and waits until it can be restored. It has every
-    /// write that was acknowledged before. It needs feature level 12. Internal.
+    /// write that was acknowledged before. 
     pub async fn backup_to_archive(&self) -> Result<ArchivedBackup, ArchiveError> {
         Client::new(self.home.clone()).backup().await
     }
 }
 
 impl Monitor {
-    /// Appends the archive's lag, if this node has an archive. Internal.
+    /// Appends the archive's lag, if this node has an archive.
     pub fn collect_archive(&self, text: &mut Exposition) {
         if let Some(lag) = self.home.node().archive.lag() {
             let help = "Age of the latest restore point that this node knows, or else its uptime.";
@@ -87,14 +86,14 @@ impl ArchiveSource {
         self.client.is_leader()
     }
 
-    /// The cluster's unique id, once every member supports archiving.
+    /// The cluster's unique id, once it has one.
     #[must_use]
     pub fn cluster_id(&self) -> Option<u64> {
         let node = self.client.home.node();
         // A cluster that grew from a single node has a random number instead of a name.
         let is_named = matches!(node.config.cluster, Cluster::Static { .. });
         let number = (!is_named).then_some(node.identity.cluster);
-        node.enrolment.id.get().or(number).filter(|_| node.features.has_enabled(Feature::Level11))
+        node.enrolment.id.get().or(number)
     }
 
     /// The name of the latest restore point that this node was told of.
@@ -190,12 +189,11 @@ impl ArchiveSource {
         self.client.home.node().archive.uploads.uploader.get_or_init(|| Arc::downgrade(uploader));
     }
 
-    /// The nodes that can upload a group's data, its leader first. None below feature level 12.
+    /// The nodes that can upload a group's data, its leader first. 
     #[must_use]
     pub fn uploaders(&self, group: GroupId) -> Vec<NodeId> {
-        let is_supported = self.client.home.node().features.has_enabled(Feature::Level12);
-        if is_supported { self.client.leader_first(group) } else { Vec::new() }
-    }
+        self.client.leader_first(group)
+}
 
     /// Runs these uploads at the same time, and returns their results in order.
     #[must_use]

@@ -15,8 +15,6 @@ use stdx::NodeId;
 pub(crate) enum Standing {
     /// No node of this id and cluster name answers at its address.
     Silent,
-    /// It runs a release that does not know the question.
-    OlderRelease,
     /// Its log is empty.
     Empty { store: u64 },
     /// It has data.
@@ -48,7 +46,7 @@ pub(crate) enum Admission {
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub(crate) enum Decision {
     /// Take part in the first election of a new cluster with this id.
-    Found { id: Option<u64> },
+    Found { id: u64 },
     /// Catch up with a cluster that counts this node as a member.
     Follow { id: Option<u64> },
     /// Ask this peer to add the node to its cluster.
@@ -107,10 +105,6 @@ pub(crate) fn decide(known: &Knowledge, is_overdue: bool) -> Decision {
             return Decision::Refuse { peer, admission };
         }
     }
-    // Such a peer reports lost data only in its handshake: see `transport/witnesses.rs`.
-    if known.answers.values().any(|it| *it == Standing::OlderRelease) {
-        return Decision::Found { id: None };
-    }
     let (mut stores, mut silent) = (Vec::new(), None);
     for &peer in &known.founders {
         match known.answers.get(&peer) {
@@ -125,7 +119,7 @@ pub(crate) fn decide(known: &Knowledge, is_overdue: bool) -> Decision {
             Decision::Wait { peer }
         }
         // Every founder picks the same random number.
-        _ => Decision::Found { id: stores.first().copied() },
+        _ => Decision::Found { id: stores.first().copied().unwrap_or(known.store) },
     }
 }
 

@@ -15,7 +15,7 @@ use stdx::{ByteSize, NodeId};
 use thiserror::Error;
 
 use crate::error::StartError;
-use crate::features::level::Feature;
+use crate::features::level::{FULL_STOP, Feature};
 use crate::node::{BoundedClock, KernelClock};
 pub use listen::{Allowance, Demand, Reach, Tls, TlsError};
 pub use raft::Zone;
@@ -73,7 +73,7 @@ pub struct Config {
     /// The storage engine's budget for caching values that are on disk. Dirty values are additional
     /// (`checkpoint_dirty`). Default 4 GiB, but at most half of the machine's or cgroup's memory.
     pub engine_memory: ByteSize,
-    /// Whether new engines compress all tables, and snapshots for followers are compressed. Internal.
+    /// Whether new engines compress all tables, and snapshots for followers are compressed.
     pub engine_compression: bool,
     /// Memory for the latest changes, from which watches resume. Default 64 MiB.
     pub watch_history: ByteSize,
@@ -82,7 +82,7 @@ pub struct Config {
     /// The most log that is written between checkpoints, each of which compacts the log; a small
     /// data set is checkpointed sooner. It bounds what a restart replays. Default 256 MiB.
     pub checkpoint_log: ByteSize,
-    /// The sizes of the thread pools. Internal.
+    /// The sizes of the thread pools.
     pub threads: Threads,
     /// The configuration of the consensus core.
     pub raft: raft::Config,
@@ -277,7 +277,10 @@ impl Config {
             check_address("advertise", address)?;
         }
         self.check_cluster()?;
-        if !(Feature::LEVEL_MIN..=Feature::LEVEL_MAX).contains(&self.feature_level_max) {
+        if self.feature_level_max < Feature::LEVEL_MIN {
+return Err(ConfigError::FeatureLevelTooLow);
+}
+if self.feature_level_max > Feature::LEVEL_MAX {
             return Err(ConfigError::FeatureLevel);
         }
         let sizes = [
@@ -438,6 +441,13 @@ pub enum ConfigError {
     /// This release has no such feature level.
     #[error("the feature level must be from {} to {}", Feature::LEVEL_MIN, Feature::LEVEL_MAX)]
     FeatureLevel,
+    /// This release cannot be held at so low a level.
+    #[error(
+        "this release runs at feature level {} or higher; to upgrade a cluster that is below it, \
+         {FULL_STOP}",
+        Feature::LEVEL_MIN
+    )]
+    FeatureLevelTooLow,
     /// The Raft configuration is invalid.
     #[error("raft: {0}")]
     Raft(#[from] raft::ConfigError),

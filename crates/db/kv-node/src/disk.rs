@@ -30,12 +30,13 @@ use crate::features::Levels;
 use crate::ids::HOME_GROUP;
 
 /// The version of the directory's layout.
-const LAYOUT_VERSION: u32 = 1;
+const LAYOUT_VERSION: u32 = 2;
 
-/// The version with feature levels, which locks out releases that predate them.
-const LAYOUT_VERSION_WITH_LEVELS: u32 = 2;
+/// The layout that `fc7205b` and `09b40e6` stored. It has no feature levels, and stands for level 1.
+const LAYOUT_WITHOUT_LEVELS: u32 = 1;
+const FIRST_LEVEL: u32 = 1;
 
-/// Starts the last line of `IDENTITY`, which earlier releases ignore and do not write.
+/// Starts the last line of `IDENTITY`. A file without that line has no checksum.
 const CHECKSUM: &str = "checksum ";
 
 /// The owner of a data directory.
@@ -139,7 +140,7 @@ pub(crate) struct IdentityFile {
 
 impl IdentityFile {
     pub(crate) fn levels(&self) -> Result<Levels, StartError> {
-        Ok(self.read()?.map_or(Levels::OLDEST, |(_, levels)| levels))
+        Ok(self.read()?.map_or(Levels::LOWEST, |(_, levels)| levels))
     }
 
     /// Replaces the feature levels and keeps the identity.
@@ -162,15 +163,10 @@ impl IdentityFile {
         let Identity { cluster, node, voters, joining, store, promise } = identity;
         let voters: Vec<String> = voters.iter().map(|voter| voter.get().to_string()).collect();
         let state = if *joining { "joining" } else { "member" };
-        let (version, levels) = if levels == Levels::OLDEST {
-            (LAYOUT_VERSION, String::new())
-        } else {
-            let founding = if levels.is_founding { " founding" } else { "" };
-            let line = format!("features {} {}{founding}\n", levels.enabled, levels.pledged);
-            (LAYOUT_VERSION_WITH_LEVELS, line)
-        };
+        let founding = if levels.is_founding { " founding" } else { "" };
+        let levels = format!("features {} {}{founding}\n", levels.enabled, levels.pledged);
         let text = format!(
-            "kontiki {version}\ncluster {cluster:016x}\nnode {}\n\
+            "kontiki {LAYOUT_VERSION}\ncluster {cluster:016x}\nnode {}\n\
              voters {}\nstate {state}\nstore {store:016x}\npromise {}\n{levels}",
             node.get(),
             voters.join(","),
@@ -198,7 +194,7 @@ fn parse_levels(text: &str) -> Option<Levels> {
         pledged: pledged.parse().ok()?,
         is_founding: numbers.is_some(),
     };
-    let is_valid = (Levels::OLDEST.enabled..=levels.pledged).contains(&levels.enabled);
+    let is_valid = (FIRST_LEVEL..=levels.pledged).contains(&levels.enabled);
     is_valid.then_some(levels)
 }
 
@@ -215,7 +211,7 @@ fn parse_identity(file: &Path, text: &str) -> Result<(Identity, Levels), StartEr
     // Line by line, so that the error names the first bad line: another version may have different
     // lines.
     let version = value("kontiki", "expected `kontiki` and the layout's version")?;
-    let Ok(version @ (LAYOUT_VERSION | LAYOUT_VERSION_WITH_LEVELS)) = version.parse() else {
+    let Ok(version @ (LAYOUT_VERSION | LAYOUT_WITHOUT_LEVELS)) = version.parse() else {
         let what = "unsupported layout version: use the release that wrote it";
         return Err(malformed(1, what));
     };
@@ -240,7 +236,7 @@ fn parse_identity(file: &Path, text: &str) -> Result<(Identity, Levels), StartEr
     let promise = value("promise", "").unwrap_or("0");
     let promise = promise.parse().map_err(|_| malformed(7, "expected milliseconds"))?;
     let levels = match version {
-        LAYOUT_VERSION => Some(Levels::OLDEST),
+        LAYOUT_WITHOUT_LEVELS => Some(Levels::at(FIRST_LEVEL)),
         _ => value("features", "").ok().and_then(parse_levels),
     };
     let levels = levels.ok_or_else(|| malformed(8, "expected `features` and two levels"))?;
@@ -296,8 +292,7 @@ mod tests {
         };
         data.set_identity(&identity).unwrap();
         let text = || fs::read_to_string(path.join("IDENTITY")).unwrap();
-        assert!(text().starts_with("kontiki 1\n"), "older releases open it");
-        for levels in [Levels::founding(2), Levels::at(2)] {
+        for levels in [Levels::founding(13), Levels::at(2)] {
             data.identity_file().set_levels(levels).unwrap();
             data.set_identity(&identity).unwrap();
             assert_eq!(data.identity_file().levels().unwrap(), levels);

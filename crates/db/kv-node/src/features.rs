@@ -10,7 +10,6 @@ use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use kv_core::batch::Rules;
 use parking_lot::Mutex;
 use stdx::{Instant, NodeId};
 
@@ -42,19 +41,30 @@ struct State {
 }
 
 impl Features {
-    /// Reads the levels of a data directory, and refuses one that this node is too old for.
+    /// Reads the levels of a data directory. Refuses one that this node is too old for, and durably
+    /// raises one that is below [`Feature::LEVEL_MIN`].
     pub(crate) fn load(
         config: &Config,
         file: IdentityFile,
         identity: &Identity,
     ) -> Result<Self, StartError> {
-        let (levels, supported) = (file.levels()?, config.feature_level_max);
+        let (stored, supported) = (file.levels()?, config.feature_level_max);
+let levels = stored.raised();
         if levels.pledged > supported {
             return Err(StartError::FeatureLevel {
                 dir: config.data_dir.clone(),
                 required: levels.pledged,
                 supported,
             });
+        }
+        if levels != stored {
+            file.set_levels(levels)?;
+            tracing::info!(
+                "raised the data directory from feature level {} to {}: nodes that support less \
+                 are refused from now on",
+                stored.enabled,
+                levels.enabled
+            );
         }
         let founders = identity.voters.iter().copied().collect();
         Ok(Self {
@@ -77,6 +87,11 @@ impl Features {
     /// Checks that a node which supports `level` may be a member. The error is for its operator.
     pub(crate) fn admit(&self, node: NodeId, level: u32) -> Result<(), String> {
         self.state.lock().negotiation.admit(node, level)
+    }
+
+    /// Why one of these members cannot work with this node, and what its operator must do.
+    pub(crate) fn outdated_member(&self, members: &BTreeSet<NodeId>) -> Option<String> {
+        self.state.lock().negotiation.outdated_member(members)
     }
 
     /// Records a peer's levels. An error means that the connection must be closed.
@@ -154,18 +169,7 @@ impl Features {
         if self.is_founding.load(Ordering::Acquire) {
             return self.presumes(feature.level());
         }
-        self.has_enabled(feature)
-    }
-
-    /// As [`Self::supports`], but false until a new node has met its cluster.
-    #[inline]
-    pub(crate) fn has_enabled(&self, feature: Feature) -> bool {
         feature.level() <= self.enabled.load(Ordering::Acquire)
-    }
-
-    /// The rules of new log entries.
-    pub(crate) fn rules(&self) -> Rules {
-        level::rules_at(self.enabled.load(Ordering::Acquire))
     }
 
     /// The feature level in use, and the newest that this node supports.

@@ -24,10 +24,10 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// A cluster with more members is shown as a summary, so that it fits one screen. Internal.
+    /// A cluster with more members is shown as a summary, so that it fits one screen.
     pub const DETAILED_NODES_MAX: usize = 16;
 
-    /// Lists the first ids, and counts the others. Internal.
+    /// Lists the first ids, and counts the others.
     #[must_use]
     pub fn abridge(ids: &[u64]) -> String {
         const LISTED_MAX: usize = 8;
@@ -175,7 +175,7 @@ impl Problem {
         }
     }
 
-    /// The node that it concerns, and what is said of several such nodes. Internal.
+    /// The node that it concerns, and what is said of several such nodes.
     #[must_use]
     pub const fn subject(&self) -> Option<(u64, &'static str)> {
         Some(match *self {
@@ -191,7 +191,7 @@ impl Problem {
     }
 
     /// Condenses the result of [`problems`] for a large cluster, the most severe first. A problem
-    /// of several nodes appears once, after a sentence that names them. Internal.
+    /// of several nodes appears once, after a sentence that names them.
     #[must_use]
     pub fn condense<'a>(problems: &[&'a Self]) -> Vec<(Option<String>, &'a Self)> {
         let runs = problems.chunk_by(|a, b| a.subject().is_some() && a.kind() == b.kind());

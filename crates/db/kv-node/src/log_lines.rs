@@ -88,7 +88,7 @@ fn data(payload: &[u8]) -> Option<(String, String)> {
         shown.push(only.to_owned());
     }
     let text = shown.join(SEPARATOR);
-    // The text is parsed only if it is ASCII, as in earlier releases.
+    // The text is parsed only if it is ASCII.
     let note = if plain && text.is_ascii() { show_header(header) } else { hex(payload) };
     Some((text, note))
 }

@@ -23,7 +23,6 @@ use raft::{LogBase, SnapshotFailure, SnapshotId};
 use stdx::{GroupId, LogIndex, NodeId};
 
 use crate::disk::group_dir;
-use crate::features::level::Feature;
 use crate::node::inbox::Control;
 use crate::node::replica::Replica;
 use crate::node::shared::Shared;
@@ -174,7 +173,7 @@ impl SnapshotThread {
         let Files { replica, spools, receiver } = files;
         let engine = &*replica.engine;
         let compresses = replica.node.config.engine_compression
-            && replica.node.features.has_enabled(Feature::Level11);
+            ;
         let answer = match job {
             Job::Read { group, request } => match spools.read(engine, request, compresses) {
                 Ok(chunk) => Control::ChunkRead(group, chunk),

@@ -157,14 +157,13 @@ impl Survivor {
     }
 
     /// Whether both may belong to one cluster: a node that was down may lack the unique id.
-    /// Internal.
     #[must_use]
     pub fn shares_cluster_with(&self, other: &Self) -> bool {
         let ids = self.cluster_id.zip(other.cluster_id);
         self.identity.cluster == other.identity.cluster && ids.is_none_or(|(one, two)| one == two)
     }
 
-    /// Gives the new directory another node id. Internal.
+    /// Gives the new directory another node id.
     pub const fn revive_as(&mut self, node: NodeId) {
         self.successor = node;
     }
@@ -175,7 +174,7 @@ impl Survivor {
         &self.members
     }
 
-    /// The nodes that may have acknowledged a write: the voters, and the standbys. Internal.
+    /// The nodes that may have acknowledged a write: the voters, and the standbys.
     #[must_use]
     pub fn voters_and_standbys(&self) -> BTreeSet<NodeId> {
         &self.members | &self.standbys
@@ -382,7 +381,7 @@ impl Survivor {
         begin_log(&new.join("wal"), old_log, identity.node, &base)?;
         let id = stdx::random_id();
         ClusterId::create(new.path(), Some(id), true)?;
-        new.create_identity(&identity, self.data.identity_file().levels()?)?;
+        new.create_identity(&identity, self.data.identity_file().levels()?.raised())?;
         Ok(id)
     }
 

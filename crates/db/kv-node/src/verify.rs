@@ -27,14 +27,13 @@ use tokio::time::timeout;
 
 use crate::api::admin::Admin;
 use crate::api::monitor::Monitor;
-use crate::features::level::Feature;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 use crate::shards::ShardError;
 use crate::transport::session::PeerSession;
 use session::{Session, Step, StepReply};
 
-/// The result of comparing a group's replicas. Internal.
+/// The result of comparing a group's replicas.
 #[derive(Debug, Default)]
 pub struct Comparison {
     /// The entry at which they were compared.
@@ -44,7 +43,7 @@ pub struct Comparison {
 }
 
 impl Admin {
-    /// The nodes of every group. Internal.
+    /// The nodes of every group.
     pub async fn replica_nodes(&self) -> Result<BTreeMap<GroupId, Vec<NodeId>>, ShardError> {
         let placed = self.shards(None).await?.groups.into_iter();
         let mut groups: BTreeMap<_, _> = placed.map(|(id, group)| (id, group.nodes)).collect();
@@ -57,13 +56,7 @@ impl Admin {
         Ok(groups)
     }
 
-    /// Whether every member can take part in [`Self::verify`]. Internal.
-    #[must_use]
-    pub fn can_verify(&self) -> bool {
-        self.home.node().features.supports(Feature::Level11)
-    }
-
-    /// Compares the replicas that these nodes have of a group. Internal.
+    /// Compares the replicas that these nodes have of a group.
     pub async fn verify(&self, group: GroupId, nodes: &[NodeId]) -> Comparison {
         let mut round = Round::begin(&self.home, group, nodes).await;
         round.step(|_| Some(Step::Prepare)).await;
@@ -90,7 +83,7 @@ impl Admin {
 }
 
 impl Monitor {
-    /// Appends the last verdict on each local replica. Internal.
+    /// Appends the last verdict on each local replica.
     pub fn collect_verdicts(&self, text: &mut Exposition) {
         let replicas = self.home.node().replicas.all();
         let verdicts = Vec::from_iter(replicas.iter().filter_map(|it| {

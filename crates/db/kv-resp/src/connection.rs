@@ -14,7 +14,6 @@ mod backlog;
 mod batch;
 mod blocking;
 mod cold;
-mod compat;
 mod copies;
 mod database;
 mod dump;
@@ -52,7 +51,7 @@ use kv_commands::{
     Command, Control, Flags, Handler, ListingHandler, Lookup, Read, Role, Shape, unknown,
 };
 use kv_core::Batch;
-use kv_node::api::{Fallback, Feature};
+use kv_node::api::{Fallback};
 use listen::Stream;
 use push_core::{BlockingCommand, PopSession};
 use resp::{Decoder, Encoder, Protocol, Request};
@@ -63,7 +62,7 @@ use self::large_put::LargePut;
 use self::output::Output;
 use super::clients::Client;
 use super::denials::Origin;
-use super::error::{CommandError, check_lengths, not_upgraded};
+use super::error::{CommandError, check_lengths};
 use super::eviction::OUT_OF_MEMORY;
 use super::limits;
 use super::session::{Flow, Frontend, Session};
@@ -93,9 +92,6 @@ enum Next {
     Execute,
     /// The next reads may need records from disk.
     Fetch(Batch),
-    /// Below feature level 12: the executor should run the last write, at this offset of the
-    /// input, if this read is large.
-    Estimate(usize, Batch),
     /// Large replies must be streamed.
     Stream,
     /// Reads must wait for a read barrier.
@@ -324,13 +320,10 @@ impl Connection {
                     self.batch = put.into_batch(|short| observe::replace_segment(self, short));
                     return Some(Next::Execute);
                 }
-                let (at, offset) = (self.done, self.batch.bytes().len());
                 let result = write(&request, &mut self.batch);
-                consume_write(self, command, bytes, result);
-                let write = self.batch.bytes().get(offset..).filter(|_| gets_string)?;
-                let read = compat::candidates(self.frontend.handle.database(), write)?;
-                Some(Next::Estimate(at, read))
-            }
+consume_write(self, command, bytes, result);
+None
+}
             _ => self.dispatch(command),
         }
     }
@@ -499,7 +492,7 @@ fn consume_write(
     connection.count(command);
     match result {
         Ok(shape) => {
-            connection.budget.add_write(command.spec.growth, bytes);
+            connection.budget.add_write();
             connection.pending.push(Pending::Reply(command, shape));
         }
         Err(error) => connection.refuse(error),
@@ -547,10 +540,7 @@ impl From<CommandError> for Rejected {
 fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Command, Rejected> {
     match frontend.commands.lookup(request) {
         Lookup::Known(command) if command.spec.accepts(request.len()) => {
-            check_lengths(frontend.handle.database(), command.spec, request)?;
-            if command.spec.needs_collections() {
-                return check_level(frontend, command);
-            }
+            check_lengths( command.spec, request)?;
             Ok(command)
         }
         Lookup::Known(command) => {
@@ -562,20 +552,6 @@ fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Command, Rejected
             Err(Rejected::Error(unknown::subcommand(container.name, request)))
         }
     }
-}
-
-/// Refuses or replaces a command that some node of the cluster could not decode.
-fn check_level(frontend: &Frontend, command: Command) -> Result<Command, Rejected> {
-    let feature = match command.spec.level {
-        ..=4 => Feature::Collections,
-        5 => Feature::Redis8Commands,
-        _ => Feature::Level11,
-    };
-    if frontend.handle.database().supports(feature) {
-        return Ok(command);
-    }
-    let fallback = command.spec.fallback.map(|spec| Command { spec, ..command });
-    fallback.ok_or_else(|| Rejected::Error(not_upgraded(command.spec.name)))
 }
 
 /// The command of a request, if it may have to wait.
@@ -600,7 +576,6 @@ fn outside_batch(
     is_waiting: bool,
 ) -> Option<Next> {
     if command.spec.flags.has(Flags::READS_ACCESSES)
-        && frontend.handle.database().supports(Feature::Level11)
     {
         // Only the executor can wait for other nodes in the middle of a read.
         return Some(if is_waiting { Next::Execute } else { Next::Scripts(command) });

@@ -1,9 +1,9 @@
 //! Translates the node's errors into error replies.
 
 pub(super) use kv_commands::CommandError;
-use kv_commands::{Role, Spec, has_valid_lengths};
+use kv_commands::{Spec, has_valid_lengths};
 use kv_core::limits::VALUE_BYTES_MAX;
-use kv_node::api::{Database, ExecuteError, Feature, LockError, QueryError, ReadError};
+use kv_node::api::{ExecuteError, LockError, QueryError, ReadError};
 use resp::Request;
 
 /// The error of a command that can be neither queued nor run while a transaction is open.
@@ -74,17 +74,9 @@ impl FromNode for CommandError {
     }
 }
 
-/// The error of a command that needs a newer feature level.
-pub(crate) fn not_upgraded(name: &str) -> CommandError {
-    CommandError::new(format!(
-        "ERR '{name}' is not available until every node of the cluster is upgraded"
-    ))
-}
-
 /// Refuses an argument that exceeds a record, unless it is a value that may be as long as a string.
 #[inline]
 pub(crate) fn check_lengths(
-    database: &Database,
     spec: &Spec,
     request: &Request<'_>,
 ) -> Result<(), CommandError> {
@@ -92,11 +84,9 @@ pub(crate) fn check_lengths(
     if request.consumed() <= VALUE_BYTES_MAX || spec.prefix_len().is_some() {
         return Ok(());
     }
-    let is_message = matches!(spec.role, Role::Publish { .. });
-    let feature = if is_message { Feature::Level12 } else { Feature::Level11 };
     match request.iter().map(<[u8]>::len).max().unwrap_or(0) {
         ..=VALUE_BYTES_MAX => Ok(()),
-        _ if database.supports(feature) && has_valid_lengths(spec, request) => Ok(()),
+        _ if has_valid_lengths(spec, request) => Ok(()),
         bytes => Err(CommandError::generic(format!(
             "an argument of {bytes} bytes exceeds the limit of {VALUE_BYTES_MAX}"
         ))),

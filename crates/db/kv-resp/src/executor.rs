@@ -31,7 +31,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kv_core::{Batch, Reply, ReplyError};
-use kv_node::api::{Database, Feature, ReplySender, Staging};
+use kv_node::api::{Database, ReplySender, Staging};
 use parking_lot::Mutex;
 use script_core::{JobState, ROUNDS_MIN, hash_key};
 
@@ -51,15 +51,14 @@ const TIME_LIMIT_MS: u64 = 300_000;
 const ROUNDS_MAX: usize = 16;
 
 /// Returns true if the router refused a command that the executor can run.
-pub(crate) fn needs_executor(database: &Database, reply: &Reply) -> bool {
-    *reply == Reply::Error(ReplyError::AcrossGroups) && database.supports(Feature::Collections)
+pub(crate) fn needs_executor(reply: &Reply) -> bool {
+    *reply == Reply::Error(ReplyError::AcrossGroups) 
 }
 
 /// Whether other writes have changed the source of a cross-shard rename during every attempt. The
 /// executor can reserve it.
-fn is_starved(database: &Database, batch: &Batch, reply: &Reply) -> bool {
+fn is_starved(batch: &Batch, reply: &Reply) -> bool {
     *reply == Reply::Error(ReplyError::Held)
-        && database.supports(Feature::Collections)
         && batch.each().all(|(mut it, _)| matches!(it.unwrapped(), kv_core::Command::Rename { .. }))
 }
 
@@ -146,7 +145,7 @@ impl Frontend {
         batch: Batch,
     ) -> Result<Vec<Reply>, CommandError> {
         let database = self.handle.database();
-        if let Some(reply) = crate::databases::bulk::run_if_large(database, &batch).await? {
+        if let Some(reply) = crate::databases::run_change(database, &batch).await? {
             return Ok(vec![reply]);
         }
         let batch = Arc::new(batch);
@@ -155,7 +154,7 @@ impl Frontend {
             None => Staging(database).execute_shared(&batch).await,
         };
         let replies = replies.map_err(CommandError::of_execute)?;
-        if !matches!(&replies[..], [reply] if needs_executor(database, reply) || is_starved(database, &batch, reply))
+        if !matches!(&replies[..], [reply] if needs_executor(reply) || is_starved( &batch, reply))
         {
             return Ok(replies);
         }

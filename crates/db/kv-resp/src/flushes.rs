@@ -36,7 +36,7 @@ impl FlushRecorder {
 
     /// Takes the next of those commands, which may have run, and records it if it is a flush.
     pub(crate) fn visit(&mut self, frontend: &Frontend, spec: &Spec, request: &Request<'_>) {
-        let selected = selected_by(frontend.handle.database(), spec, request);
+        let selected = selected_by(spec, request);
         self.database = selected.unwrap_or(self.database);
         if let Some(flush) = self.describe(self.database, spec, request) {
             frontend.handle.monitor().record_flush(flush);

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use bytes::{Bytes, BytesMut};
-use kv_commands::{CommandTable, Handler, Lookup, Placement};
+use kv_commands::{CommandTable, Handler, Lookup};
 use kv_core::Batch;
 use resp::Decoder;
 
@@ -32,7 +32,7 @@ pub fn fuzz_commands(data: &[u8]) {
                     assert_eq!(batch.len(), usize::from(accepted), "{request:?}");
                 }
                 Handler::Read(read) => {
-                    let commands = read.commands(command.spec, &request, Placement::AtData);
+                    let commands = read.commands(command.spec, &request);
                     for command in commands.iter().flatten().take(limits::BATCH_COMMANDS_MAX) {
                         assert!(command.is_read(), "{request:?}");
                         batch.push(command);

@@ -81,9 +81,6 @@ pub(super) const ROUTED_READS_MAX: usize = 128;
 /// The most arguments of such a read.
 pub(super) const KEYS_BEHIND_WRITES_MAX: usize = 64;
 
-/// The most bytes of values that such reads of one batch return.
-pub(super) const VALUE_BYTES_BEHIND_WRITES_MAX: usize = 16 << 20;
-
 /// The most keys that a client watches for its next transaction, and the bytes of their names.
 pub(super) const WATCHED_KEYS_MAX: usize = 32_768;
 pub(super) const WATCHED_BYTES_MAX: usize = 2 << 20;

@@ -120,7 +120,7 @@ impl RespServer {
         Self::start_as(handle, options, false)
     }
 
-    /// Starts a further listener whose `ROLE` is `sentinel`, which some clients check. Internal.
+    /// Starts a further listener whose `ROLE` is `sentinel`, which some clients check.
     ///
     /// # Errors
     ///
@@ -221,7 +221,7 @@ impl RespServer {
         Ok(())
     }
 
-    /// Overrides the number of script threads, or the CPU time that a script may use. Internal.
+    /// Overrides the number of script threads, or the CPU time that a script may use.
     pub fn configure_scripts(&self, threads: Option<NonZeroUsize>, time_limit: Option<Duration>) {
         if let Some(count) = threads {
             self.frontend.executor.set_threads(count);
@@ -237,13 +237,13 @@ impl RespServer {
         self.local
     }
 
-    /// Gives the master further names in Sentinel's protocol. Internal.
+    /// Gives the master further names in Sentinel's protocol.
     pub fn name_master(&self, names: &[String]) {
         names.iter().for_each(|name| self.frontend.sentinel.add_name(Some(name.as_bytes())));
     }
 
     /// The first part of [`Self::shutdown`], which returns once all clients are gone. It may be
-    /// cancelled. Internal.
+    /// cancelled.
     pub async fn close_clients(&self) {
         self.frontend.clients.close();
         // A slow script would delay the shutdown by up to its time limit.

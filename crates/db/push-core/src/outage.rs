@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stdx::{GroupId, Instant};
 
-/// Something that keeps a node from serving. Internal.
+/// Something that keeps a node from serving.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Fault {
     /// The home group has no leader, so the node may be partitioned from the cluster.
@@ -19,7 +19,7 @@ pub enum Fault {
     Behind,
 }
 
-/// What a client waits for. Internal.
+/// What a client waits for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Awaited {
     /// Messages from other nodes, invalidations, or a lock.
@@ -30,7 +30,7 @@ pub enum Awaited {
     Changes,
 }
 
-/// The faults that have outlasted the grace period. Internal.
+/// The faults that have outlasted the grace period.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Outage(BTreeSet<Fault>);
 
@@ -46,7 +46,7 @@ impl Outage {
     }
 }
 
-/// Turns periodic observations into an [`Outage`]. Internal.
+/// Turns periodic observations into an [`Outage`].
 #[derive(Debug)]
 pub struct OutageDetector {
     grace: Duration,

@@ -40,7 +40,7 @@ impl OwnWrites {
         }
     }
 
-    /// As [`Self::begin`] for one key. Internal.
+    /// As [`Self::begin`] for one key.
     pub fn begin_key(&mut self, key: Bytes) {
         self.writing.entry(key).or_default();
     }
@@ -79,7 +79,7 @@ impl OwnWrites {
     }
 
     /// As [`Self::end`] for one key, which the client has certainly changed `own` times. Returns
-    /// true if its invalidation must be sent. Internal.
+    /// true if its invalidation must be sent.
     pub fn end_key(&mut self, key: &[u8], own: usize) -> bool {
         let Some((key, withheld)) = self.writing.remove_entry(key) else {
             return false;

@@ -3,7 +3,7 @@
 use kv_core::{Change, Effect, Effects};
 use stdx::LogIndex;
 
-/// Tells whether a reset of a group's history took changes from a reader. Internal.
+/// Tells whether a reset of a group's history took changes from a reader.
 ///
 /// A reader that had caught up loses nothing by a reset.
 #[derive(Clone, Copy, Debug, Default)]

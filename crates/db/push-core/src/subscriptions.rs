@@ -20,7 +20,7 @@ impl Kind {
     /// All kinds, in the order of their numbers on the wire.
     pub const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
 
-    /// False if a subscription certainly matches no channel of keyspace events. Internal.
+    /// False if a subscription certainly matches no channel of keyspace events.
     #[must_use]
     pub fn may_hear_events(self, name: &[u8]) -> bool {
         const PREFIX: &[u8] = b"__key";
@@ -32,7 +32,7 @@ impl Kind {
         }
     }
 
-    /// The only key whose events a subscription can receive, if there is one. Internal.
+    /// The only key whose events a subscription can receive, if there is one.
     #[must_use]
     pub fn event_key(self, name: &[u8]) -> Option<&[u8]> {
         let rest = name.strip_prefix(b"__keyspace@").filter(|_| self == Self::Channel)?;
@@ -118,7 +118,7 @@ impl<T> Subscriptions<T> {
         exact.map(|it| (it, None)).chain(matching)
     }
 
-    /// Every subscription. Internal.
+    /// Every subscription.
     pub fn all(&self) -> impl Iterator<Item = (Kind, &Bytes, &T)> {
         Kind::ALL.into_iter().zip(&self.names).flat_map(|(kind, names)| {
             names.iter().flat_map(move |(name, all)| all.values().map(move |it| (kind, name, it)))

@@ -60,13 +60,13 @@ impl Tracking {
         evicted
     }
 
-    /// Sets the most keys, and returns those that are evicted. Internal.
+    /// Sets the most keys, and returns those that are evicted.
     pub fn limit_keys(&mut self, keys_max: usize) -> Vec<(Bytes, BTreeSet<u64>)> {
         self.keys_max = keys_max;
         self.make_room(0)
     }
 
-    /// The most keys, the sum of all keys' readers, and the number of prefixes. Internal.
+    /// The most keys, the sum of all keys' readers, and the number of prefixes.
     #[must_use]
     pub fn sizes(&self) -> [usize; 3] {
         [self.keys_max, self.items, self.prefixes.len()]

@@ -17,24 +17,22 @@ pub struct View {
     members: BTreeSet<NodeId>,
     /// The voters, and the outgoing voters of a joint configuration.
     voters: [BTreeSet<NodeId>; 2],
-    is_routable: bool,
     has_lookups: bool,
 }
 
 impl View {
-    /// `is_routable` says whether all members understand the requests that replace broadcasts.
+    /// The view of a cluster with these members and voters.
     #[must_use]
     pub fn new(
         members: BTreeSet<NodeId>,
         voters: [BTreeSet<NodeId>; 2],
-        is_routable: bool,
     ) -> Self {
         let sets = [&members, &voters[0], &voters[1]].into_iter();
         let numbers = sets.flat_map(|set| set.iter().map(|it| it.get()).chain([u64::MAX]));
         let id = hash_key(&Vec::from_iter(numbers.flat_map(u64::to_le_bytes)));
         let voter_count = voters[0].union(&voters[1]).count();
-        let has_lookups = is_routable && members.len() > SMALL_MEMBERS_MAX.max(voter_count + 1);
-        Self { id, members, voters, is_routable, has_lookups }
+        let has_lookups = members.len() > SMALL_MEMBERS_MAX.max(voter_count + 1);
+        Self { id, members, voters, has_lookups }
     }
 
     /// The same at all nodes that know the same members and voters.
@@ -49,17 +47,11 @@ impl View {
         &self.members
     }
 
-    /// Whether all members understand the requests that replace broadcasts.
-    #[must_use]
-    pub const fn is_routable(&self) -> bool {
-        self.is_routable
-    }
-
     /// Whether the cluster has too many nodes to broadcast to. Waiters are then announced only to
     /// the replicas of their keys.
     #[must_use]
     pub fn is_large(&self) -> bool {
-        self.is_routable && self.members.len() > SMALL_MEMBERS_MAX
+         self.members.len() > SMALL_MEMBERS_MAX
     }
 
     /// Whether subscriptions are registered at the directories. That begins one membership change
@@ -69,7 +61,7 @@ impl View {
     pub fn has_registrations(&self) -> bool {
         let has_learners =
             self.voters.iter().any(|it| !it.is_empty() && it.len() < self.members.len());
-        self.is_routable && self.members.len() >= SMALL_MEMBERS_MAX && has_learners
+         self.members.len() >= SMALL_MEMBERS_MAX && has_learners
     }
 
     /// Whether publishers consult the directories: the cluster is large, and has several learners.

@@ -63,9 +63,9 @@ pub struct NodeConfig {
     pub planted: Planted,
     /// The recipients of this node's heartbeats. Without any, its group never quiesces.
     pub pulses_to: Vec<NodeId>,
-    /// The rules of the entries that it proposes. Internal.
+    /// The rules of the entries that it proposes.
     pub rollout: Rollout,
-    /// Whether most entries are applied on another thread. Internal.
+    /// Whether most entries are applied on another thread.
     pub has_apply_pool: bool,
 }
 

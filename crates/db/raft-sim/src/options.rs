@@ -83,7 +83,7 @@ pub struct Options {
     pub snapshot_every: Option<u64>,
     /// The longest delay of applying entries and of reading them back.
     pub lag_max: Duration,
-    /// Whether most entries are applied on another thread. Internal.
+    /// Whether most entries are applied on another thread.
     pub has_apply_pool: bool,
     /// The relative frequency of each fault.
     pub weights: Weights,

@@ -83,7 +83,7 @@ impl Interactive for Swarm {
     }
 }
 
-/// A group whose leader answers reads with neither a lease nor a round to a quorum. Internal.
+/// A group whose leader answers reads with neither a lease nor a round to a quorum.
 #[must_use]
 pub fn with_unconfirmed_reads(seed: u64, size: u32) -> Box<dyn Sandbox> {
     let options = Options { lease_policy: LeasePolicy::Off, ..quiet(size) };

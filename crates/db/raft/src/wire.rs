@@ -18,8 +18,8 @@
 //! optional    0 u8, or 1 u8 and the value; a ticket that voids a lease has a 2 there
 //! ```
 //!
-//! Version 2 adds lease fields to version 1. It is written only when they are used, so nodes that
-//! predate lease policies understand a group without one. Likewise, membership version 3 is written
+//! Version 2 adds lease fields to version 1. It is written only when they are used.
+//! Likewise, membership version 3 is written
 //! only when zones are used.
 //!
 //! Entry indexes are not sent: entries follow `prev_index` without gaps.
@@ -315,7 +315,6 @@ fn encode_append_reply(reply: &AppendEntriesReply, buffer: &mut BytesMut) {
     buffer.put_u64_le(reply.session.0);
     buffer.put_u64_le(reply.round.0);
     put_duration(buffer, reply.promise);
-    // Older releases don't know this flag, but can decode replies in which it is clear.
     let unfit = if reply.unfit { UNFIT } else { 0 };
     match reply.outcome {
         AppendOutcome::Accepted { matched, received } => {

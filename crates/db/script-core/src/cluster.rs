@@ -39,7 +39,7 @@ pub trait Cluster {
     fn group_of(&self, key: &[u8]) -> Option<GroupId>;
 
     /// Which commits are staged; `None` if none can be.
-    fn staging_limits(&self) -> Option<StagingLimits>;
+    fn staging_limits(&self) -> StagingLimits;
 
     /// Whether a staged transaction may hold locks.
     fn is_staging(&self) -> bool;

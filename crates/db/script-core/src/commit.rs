@@ -70,7 +70,7 @@ impl<C: Cluster, O: Observer> Committer<'_, C, O> {
         has_keyspace_lock: bool,
     ) -> Option<Vec<Correction<C::Error>>> {
         let overlay = self.overlay;
-        if locks.is_none() && !overlay.exceeds(&self.cluster.staging_limits()?) {
+        if locks.is_none() && !overlay.exceeds(&self.cluster.staging_limits()) {
             return None;
         }
         let Some(head) = overlay.commit_head() else {

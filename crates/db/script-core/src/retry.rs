@@ -92,7 +92,7 @@ pub fn finish<C: Cluster>(
 /// Whether a job should lock its keys after a conflict, instead of reserving them.
 fn needs_locks<C: Cluster>(cluster: &C, job: &C::Job) -> bool {
     let state = job.state();
-    let Some(limits) = cluster.staging_limits() else { return false };
+    let limits = cluster.staging_limits();
     let exceeds_reservation =
         state.took >= limits.optimistic_time_max || state.contended.len() > RESERVED_MAX.0;
     (exceeds_reservation || state.lists || state.long_conflicts > 0) && job.with_tokens().is_none()

@@ -308,7 +308,7 @@ impl Configuration {
     }
 
     /// The configuration in which the first group of a cluster that has grown large has left. `None`
-    /// if it has already, or is the only group. Internal.
+    /// if it has already, or is the only group.
     #[must_use]
     pub fn vacate_home(&self) -> Option<Self> {
         self.is_large().then(|| self.leave(HOME).ok())?

@@ -113,22 +113,22 @@ pub trait Coordinator: Sync {
     fn wait(&self, backoff: &mut Self::Patience) -> impl Future<Output = bool> + Send;
 
     /// The same after a refusal. A staged transaction may have the keys for longer than the usual
-    /// deadline. Internal.
+    /// deadline.
     fn wait_for_keys(&self, backoff: &mut Self::Patience) -> impl Future<Output = bool> + Send {
         self.wait(backoff)
     }
 
-    /// Which changes are staged, if every node supports that. Internal.
-    fn staging_limits(&self) -> Option<StagingLimits> {
-        None
+    /// The most groups of a parallel commit. A larger transaction has one decision record.
+    fn parallel_parts_max(&self) -> usize {
+        kv_core::shards::PARALLEL_PARTS_MAX
     }
 
-    /// Whether every group [pins](kv_core::pinned) large replies. Internal.
-    fn pins_replies(&self) -> bool {
-        false
-    }
+    /// Which changes are staged.
+    fn staging_limits(&self) -> StagingLimits {
+ StagingLimits::DEFAULT
+ }
 
-    /// Whether a request was refused because a disk is full. Internal.
+    /// Whether a request was refused because a disk is full.
     fn is_disk_full(_error: &Self::Error) -> bool {
         false
     }
@@ -147,15 +147,6 @@ pub trait Coordinator: Sync {
         None
     }
 
-    /// Whether every node supports [`PartStep::Prepare`] and [`Command::Read`].
-    fn supports_slot_locks(&self) -> bool {
-        false
-    }
-
-    /// Whether every node supports [`PartStep::Commit`] and [`PartStep::Intend`].
-    fn supports_parallel_commit(&self) -> bool {
-        false
-    }
 }
 
 /// A command expressed as a transaction.
@@ -232,7 +223,7 @@ pub async fn run_across<C: Coordinator>(
         Command::Fenced(fenced) => (Some(fenced.fence), &fenced.command),
         command => (None, command),
     };
-    if command.is_read_only() && coordinator.supports_slot_locks() {
+    if command.is_read_only()  {
         return read(coordinator, command, fence, attempt).await.or_else(|it| it);
     }
     let (seen, rewrite);
@@ -325,20 +316,16 @@ async fn commit<C: Coordinator>(
         return Ok(Reply::Error(ReplyError::TooLarge));
     }
     let is_keyed = transaction.commands().all(|it| it.first_key().is_some());
-    if !is_keyed && !coordinator.supports_slot_locks() {
-        return Ok(UNSUPPORTED);
-    }
     let scope = shares::scope_of(transaction);
     let mut reserved = Reserved::of(coordinator, &reservations::held_for(transaction));
-    let mut may_be_parallel = coordinator.supports_parallel_commit();
+    let mut may_be_parallel = true;
     let mut policy = Policy {
         stops_at_mismatch: request.is_optimistic(),
         waits_max: request.is_shared.then_some(SHARED_WAITS_MAX),
         ..Policy::default()
     };
-    // Slot locks have a queue, and an optimistic executor reserves its keys itself. Nodes that
-    // support parallel commits all support reservations.
-    let may_queue = is_keyed && !request.is_optimistic() && may_be_parallel;
+    // Slot locks have a queue, and an optimistic executor reserves its keys itself.
+    let may_queue = is_keyed && !request.is_optimistic();
     // Each kind of restart happens once at most, before and after the keys are reserved.
     let outcome = loop {
         let Some(placement) = shares::locate(coordinator, transaction, scope.as_ref(), attempt)

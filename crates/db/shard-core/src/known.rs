@@ -19,7 +19,6 @@ pub struct Known {
     /// The configuration once all passing migrations have completed.
     expected: Option<Configuration>,
     leaders: OnceLock<BTreeMap<GroupId, NodeId>>,
-    greedy_leaders: OnceLock<BTreeMap<GroupId, NodeId>>,
 }
 
 impl Known {
@@ -31,7 +30,6 @@ impl Known {
             givers: configuration.givers(),
             expected: configuration.expected(),
             leaders: OnceLock::new(),
-            greedy_leaders: OnceLock::new(),
             configuration,
         }
     }
@@ -51,13 +49,6 @@ impl Known {
     #[must_use]
     pub fn leaders(&self) -> &BTreeMap<GroupId, NodeId> {
         self.leaders.get_or_init(|| self.configuration.leaders())
-    }
-
-    /// The same below feature level 12. Nodes that disagree would pass a group back and forth.
-    /// Internal.
-    #[must_use]
-    pub fn greedy_leaders(&self) -> &BTreeMap<GroupId, NodeId> {
-        self.greedy_leaders.get_or_init(|| self.configuration.greedy_leaders())
     }
 
     /// Whether no migration is pending or in progress.

@@ -21,7 +21,7 @@ const RECOVERY: Duration = Duration::from_secs(3);
 /// How long a relay is kept without news of its target, and a peer without a probe.
 const EXPIRY: Duration = Duration::from_secs(5);
 
-/// One node's view of its links. Internal.
+/// One node's view of its links.
 #[derive(Debug, Default)]
 pub struct LinkTable {
     peers: BTreeMap<NodeId, Peer>,

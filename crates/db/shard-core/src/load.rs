@@ -49,7 +49,7 @@ impl Loads {
         Self::of_one_among(1, requests, bytes)
     }
 
-    /// The same for the report of one of this many nodes. Internal.
+    /// The same for the report of one of this many nodes.
     #[must_use]
     pub fn of_one_among(nodes: usize, requests: &[u64], bytes: BTreeMap<GroupId, u64>) -> Self {
         let slots_max = SLOTS_MAX.min(CLUSTER_SLOTS_MAX / nodes.max(1));

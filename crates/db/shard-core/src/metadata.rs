@@ -1,4 +1,4 @@
-//! Group 0's copy of the users and the code, which the first group stores. Internal.
+//! Group 0's copy of the users and the code, which the first group stores.
 //!
 //! Every request is authorized by the users, and every function call needs the latest code. The first
 //! group also has keys, so a long command or a replay there would delay the requests of all groups.

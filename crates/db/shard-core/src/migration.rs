@@ -72,7 +72,7 @@ pub trait MigrationHost: Sync {
     /// The version floors of these slots.
     fn versions_of(&self, slots: &SlotSet) -> Vec<(u16, u64)>;
 
-    /// The step that gives the target what is known of the removed keys of these slots. Internal.
+    /// The step that gives the target what is known of the removed keys of these slots.
     fn sealing(&self, slots: &SlotSet) -> ShiftStep<'static> {
         ShiftStep::Seal { versions: self.versions_of(slots) }
     }

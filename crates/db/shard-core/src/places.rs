@@ -124,9 +124,8 @@ impl Configuration {
         leaders
     }
 
-    /// The leaders that releases below feature level 12 prefer: each group's node with the fewest
-    /// leaderships so far.
-    pub(crate) fn greedy_leaders(&self) -> BTreeMap<GroupId, NodeId> {
+    /// A first choice of leaders: each group's node with the fewest leaderships so far.
+    fn greedy_leaders(&self) -> BTreeMap<GroupId, NodeId> {
         let mut counts = BTreeMap::<NodeId, usize>::new();
         let groups = self.groups.iter();
         let busy = groups.filter(|(id, group)| **id == HOME || group.takes_part);

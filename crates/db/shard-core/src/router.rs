@@ -63,7 +63,7 @@ pub trait Router: Coordinator<Error: Clone + Sync> {
     fn observe(&self, command: &Command<'_>);
 
     /// Runs writes with [`route_shared`], together with those of other clients. `None` if they did
-    /// not run. Internal.
+    /// not run.
     fn share(
         &self,
         _writes: &Batch,
@@ -71,12 +71,6 @@ pub trait Router: Coordinator<Error: Clone + Sync> {
         core::future::ready(None)
     }
 
-    /// Runs `List`, `Count` or `Clear` on every group separately. Used only until all nodes
-    /// support slot locks.
-    fn scatter(
-        &self,
-        command: &Command<'_>,
-    ) -> impl Future<Output = Result<Reply, Self::Error>> + Send;
 }
 
 /// Runs a batch and returns one reply per command.
@@ -89,7 +83,8 @@ pub async fn route<R: Router>(
     batch: &Batch,
     order: Order,
 ) -> Result<Vec<Reply>, R::Error> {
-    if let Some(limits) = router.staging_limits().filter(|it| it.is_exceeded_by(batch))
+    let limits = router.staging_limits();
+if limits.is_exceeded_by(batch)
         && let Some(outcome) = Box::pin(run_staged(router, batch, limits)).await
     {
         return outcome.map(|reply| vec![reply]);
@@ -107,7 +102,7 @@ pub async fn route<R: Router>(
 }
 
 /// Completes a batch that was tried in a [shared transaction](route_shared). If it is a pipeline in
-/// strict order that did not reach some group, the commands of the other groups run now. Internal.
+/// strict order that did not reach some group, the commands of the other groups run now.
 ///
 /// # Errors
 ///
@@ -393,7 +388,7 @@ impl<'a, R: Router> Routing<'_, 'a, R> {
         match place {
             _ if self.failed.is_empty() => false,
             Route::Group(group) | Route::Barrier(group) => self.failed.contains(&group),
-            Route::Across | Route::Scatter => {
+            Route::Across => {
                 let mut is_needed = command.is_keyspace_wide();
                 command.for_each_key(&mut |key| {
                     is_needed |= self.failed.contains(&self.router.holder(hash_slot(key), attempt));
@@ -421,7 +416,6 @@ impl<'a, R: Router> Routing<'_, 'a, R> {
                 replies.and_then(|mut it| it.pop().ok_or(R::UNKNOWN))
             }
             Route::Across => run_across(self.router, command, attempt).await,
-            Route::Scatter => self.router.scatter(command).await,
         };
         if matches!(outcome, Err(_) | Ok(NOT_RUN)) {
             self.note_failure(outcome.as_ref().err().is_none_or(is_unreached::<R>));

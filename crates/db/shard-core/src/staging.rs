@@ -35,14 +35,14 @@ struct Origins {
 }
 
 /// Runs a batch of one transaction, which may have tokens, and its tail in stages. `None` if they
-/// cannot be divided, and nothing ran. Internal.
+/// cannot be divided, and nothing ran.
 pub async fn run_with_tail<C: Coordinator>(
     coordinator: &C,
     head: &Batch,
     tail: &dyn Tail,
 ) -> Option<Result<Reply, C::Error>> {
     let (command, _) = head.each().next()?;
-    retry(coordinator, &command, Some(tail), coordinator.staging_limits()?).await
+    retry(coordinator, &command, Some(tail), coordinator.staging_limits()).await
 }
 
 /// Runs a batch of one command in stages. `None` if it cannot be divided, but fits an entry.

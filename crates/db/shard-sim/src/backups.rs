@@ -28,7 +28,7 @@ struct Backup {
     table: MapTable,
 }
 
-/// Takes backups beside transfers, and restores the last. Returns their number. Internal.
+/// Takes backups beside transfers, and restores the last. Returns their number.
 ///
 /// # Errors
 ///
@@ -62,7 +62,7 @@ pub fn run_backups(seed: u64) -> Result<usize, String> {
     Ok(count)
 }
 
-/// Restores random instants of transfers. Returns how many had a prepared transaction. Internal.
+/// Restores random instants of transfers. Returns how many had a prepared transaction.
 ///
 /// # Errors
 ///

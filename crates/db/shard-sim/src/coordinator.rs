@@ -172,20 +172,30 @@ impl Coordinator for Router {
         Some(Arc::clone(lock(&self.world).cached(self.server)))
     }
 
+    /// Some servers commit as those of a very large cluster do, so that both protocols meet.
+    fn parallel_parts_max(&self) -> usize {
+        let is_reliable = lock(&self.world).settings.network == Network::Reliable;
+        if self.server.replica != 0 || is_reliable { kv_core::shards::PARALLEL_PARTS_MAX } else { 0 }
+    }
+
     /// Some servers do not stage, so that both kinds of transaction meet.
-    fn staging_limits(&self) -> Option<StagingLimits> {
+    fn staging_limits(&self) -> StagingLimits {
         let stages = lock(&self.world).staged_chunks.is_some() && self.server.replica != 1;
-        stages.then_some(StagingLimits::SCALED_DOWN)
+        if stages { StagingLimits::SCALED_DOWN } else { StagingLimits::DEFAULT }
     }
 
-    fn supports_slot_locks(&self) -> bool {
-        true
-    }
+}
 
-    /// Nodes learn of a feature level at different times, so both commit protocols run
-    /// concurrently.
-    fn supports_parallel_commit(&self) -> bool {
-        self.server.replica != 0 || lock(&self.world).settings.network == Network::Reliable
+impl Router {
+    /// A planted bug: runs a keyspace-wide command on every group separately.
+    pub(crate) async fn scatter(&self, command: &Command<'_>) -> Result<Reply, Lost> {
+        let known = self.known().ok_or(Lost)?;
+        let (mut batch, mut partials) = (Batch::new(), Vec::new());
+        batch.push(command);
+        for group in known.configuration.held_by_each().into_keys() {
+            partials.extend(self.ask(group, batch.clone()).await?);
+        }
+        Ok(merge(command, partials))
     }
 }
 
@@ -201,15 +211,6 @@ impl shard_core::Router for Router {
         Some(outcome.map(|replies| replies.concat()))
     }
 
-    async fn scatter(&self, command: &Command<'_>) -> Result<Reply, Lost> {
-        let known = self.known().ok_or(Lost)?;
-        let (mut batch, mut partials) = (Batch::new(), Vec::new());
-        batch.push(command);
-        for group in known.configuration.held_by_each().into_keys() {
-            partials.extend(self.ask(group, batch.clone()).await?);
-        }
-        Ok(merge(command, partials))
-    }
 }
 
 /// Retries a command through random servers until one replies.
@@ -221,7 +222,7 @@ pub(crate) async fn retry_until_reply(world: &Shared, batch: &Batch) -> Reply {
             Some((command @ (Command::Count | Command::List(_)), _))
                 if router.is_planted(Planted::KeyspaceScattered) =>
             {
-                shard_core::Router::scatter(&router, &command).await.ok()
+                router.scatter(&command).await.ok()
             }
             _ => router.run(batch).await,
         };

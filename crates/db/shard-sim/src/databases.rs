@@ -31,7 +31,7 @@ type State = [[Option<u8>; NAMES.len()]; DATABASES.len()];
 /// Only the write of the last state may be in flight.
 type History = Arc<Mutex<Vec<State>>>;
 
-/// Runs a seed. Returns the most flushes and swaps that have overlapped in a group. Internal.
+/// Runs a seed. Returns the most flushes and swaps that have overlapped in a group.
 ///
 /// # Errors
 ///

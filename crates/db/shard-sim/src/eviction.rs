@@ -39,7 +39,7 @@ const PERSISTENT_MAX: Duration = Duration::from_millis(150);
 const CATCH_UP: Duration = Duration::from_secs(5);
 
 /// Runs a seed, and returns the number of keys that were evicted under faults. `ignores_versions`
-/// plants a bug: deletions are unconditional. Internal.
+/// plants a bug: deletions are unconditional.
 ///
 /// # Errors
 ///

@@ -35,7 +35,7 @@ const RECOVERY_MAX: Duration = Duration::from_secs(40);
 /// The interval at which a wait checks its condition.
 const CHECK_PERIOD: Duration = Duration::from_millis(50);
 
-/// The measurements of a run, in virtual time. Internal.
+/// The measurements of a run, in virtual time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LargeCluster {
     /// The most messages per second that an idle standby sends.
@@ -52,7 +52,7 @@ pub struct LargeCluster {
     pub transfers: u64,
 }
 
-/// Runs a cluster in three zones, with two groups for each node. Internal.
+/// Runs a cluster in three zones, with two groups for each node.
 ///
 /// # Errors
 ///

@@ -49,13 +49,13 @@ pub struct QueueSummary {
     pub commits: u64,
     /// Scripts that lost a conflict.
     pub conflicts: u64,
-    /// Transactions that committed several scripts. Internal.
+    /// Transactions that committed several scripts.
     pub shared_commits: u64,
-    /// Batches of several transactions. Internal.
+    /// Batches of several transactions.
     pub batches: u64,
-    /// Rounds that reserved keys. Internal.
+    /// Rounds that reserved keys.
     pub reserving_rounds: u64,
-    /// Commits that were given a delta with a wrong checksum. Internal.
+    /// Commits that were given a delta with a wrong checksum.
     pub inexact_deltas: u64,
     /// Blocking moves between groups, which run like scripts.
     pub moves_across: u64,

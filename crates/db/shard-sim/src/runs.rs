@@ -97,7 +97,7 @@ pub fn run_model(seed: u64, bug: Option<RoutingBug>) -> Result<Summary, String> 
     story.end()
 }
 
-/// The same with clients that watch missing keys. Internal.
+/// The same with clients that watch missing keys.
 ///
 /// # Errors
 ///

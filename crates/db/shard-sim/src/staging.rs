@@ -15,7 +15,7 @@ use crate::{Planted, ShardScenario, Shared, keyspace, lock, model, queues, turn}
 const ELEMENTS: usize = 40;
 
 /// Runs a seed of each workload. Returns the number of chunks that coordinators asked to run in
-/// each. Internal.
+/// each.
 ///
 /// # Errors
 ///

@@ -1,8 +1,8 @@
 //! Data directories written by released versions open with all their data.
 //!
 //! `tests/released/COMMIT` holds what the binary of that commit left behind: `up` three nodes that
-//! were stopped gracefully, `text` one node with `--log-format text` that was killed, `groups` the
-//! three nodes with their keys in three groups, `market` a market. The files are archives of `tar
+//! were stopped gracefully, `text` one node with `--log-format text` that was killed,
+//! `market` a market. The files are archives of `tar
 //! --sparse`; spare log segments are left out. [`check`] describes their contents.
 
 use std::fs::File;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use redis::Value;
 
-use crate::cluster::{Cluster, free_ports, run};
+use crate::cluster::{Cluster, free_ports};
 use crate::market;
 use crate::up::Up;
 
@@ -29,13 +29,8 @@ fn unpack(name: &str, directory: &Path) {
 
 /// Reads everything that the archives' writer stored.
 fn check(connection: &mut redis::Connection) {
-    check_moved(connection, 0);
-}
 
-/// The same for keys that were migrated: they expire later by the duration of the migration, at
-/// most `late` seconds.
-fn check_moved(connection: &mut redis::Connection, late: i64) {
-    let mut ask = |command: &str, key: &str| -> Value {
+let mut ask = |command: &str, key: &str| -> Value {
         redis::cmd(command).arg(key).query(connection).unwrap()
     };
     let text = |text: &str| Value::BulkString(text.as_bytes().to_vec());
@@ -59,9 +54,8 @@ fn check_moved(connection: &mut redis::Connection, late: i64) {
             assert_eq!(ask("GET", &key), value, "{key}");
         }
         let expires = ask("EXPIRETIME", &format!("expires:{n}"));
-        let is_right = matches!(expires, Value::Int(at) if (0..=late).contains(&(at - EXPIRES_AT)));
-        assert!(is_right, "{expires:?}");
-    }
+        assert_eq!(expires, Value::Int(EXPIRES_AT));
+}
     let size: u64 = redis::cmd("DBSIZE").query(connection).unwrap();
     assert_eq!(size, 10 * u64::from(COUNT));
 }
@@ -89,32 +83,6 @@ fn a_cluster_of_fc7205b_opens_whole_and_goes_on() {
         change(&mut up.redis(0));
         up.stop();
     }
-}
-
-/// That version stored the shard configurations in group 1.
-#[test]
-fn groups_of_92779bf_open_whole_and_go_on() {
-    let directory = tempfile::tempdir().unwrap();
-    unpack("92779bf/groups.tar.zst", &directory.path().join("data"));
-    let port = free_ports(9);
-    let up = Up::start(directory.path(), port, "3");
-    for node in 0..3 {
-        check(&mut up.redis(node));
-    }
-    let shard = |words: &[&str]| {
-        let endpoint = format!("--endpoint=127.0.0.1:{}", port + 3);
-        let output = run(&[&["shard"], words, &[&endpoint]].concat());
-        assert!(output.status.success(), "{words:?}: {output:?}");
-        String::from_utf8(output.stdout).unwrap()
-    };
-    let earlier = shard(&["query", "2"]);
-    assert!(earlier.contains("10923-16383"), "{earlier}");
-    assert!(earlier.contains("the controller"), "{earlier}");
-    let left = shard(&["leave", "3"]);
-    assert!(left.starts_with("configuration 4:"), "{left}");
-    check_moved(&mut up.redis(0), 2);
-    change(&mut up.redis(0));
-    up.stop();
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread;
 
-use kv::node::Feature;
+use kv_node::node::Feature;
 use rustix::process::Signal;
 
 use crate::cluster::{DEADLINE, Process, free_ports, kontiki, log_of, run, wait_until};
@@ -172,7 +172,5 @@ fn a_sharded_cluster_of_the_previous_release_is_upgraded_with_no_failed_request(
     assert!(refusal.contains("n4 is too old for this cluster"), "{refusal}");
     drop(nodes);
     let refusal = layout.refusal(1);
-    // The second is the wording of `09b40e6`, which has no feature levels.
-    let reasons = ["requires feature level", "another program version's layout"];
-    assert!(reasons.iter().any(|it| refusal.contains(it)), "{refusal}");
+    assert!(refusal.contains("requires feature level"), "{refusal}");
 }

@@ -85,18 +85,12 @@ fn a_planted_divergence_is_named_and_ends_when_the_node_is_replaced() {
 }
 
 #[test]
-fn verification_works_over_tls_for_administrators_once_every_node_is_upgraded() {
+fn verification_works_over_tls_for_administrators() {
     let directory = tempfile::tempdir().unwrap();
     let certificates = Certificates::new(directory.path(), "ours");
     let (node, tls) = (flag(&certificates.node("node")), flag(&certificates.authority()));
-    let mut cluster = Cluster::start_with(directory.path(), 2, &[&node, "--max-feature-level=10"]);
-    for at in 0..2 {
-        exits_with(&cluster, &["verify", &tls], 2, "needs feature level 11");
-        cluster.kill_node(at);
-        cluster.start_node_with(at, std::slice::from_ref(&node));
-        cluster.wait_ready(at);
-    }
-    assert!(verify_all(&cluster, &[&tls], 0).contains("nodes 1, 2 agree"));
+    let cluster = Cluster::start_with(directory.path(), 2, &[&node]);
+assert!(verify_all(&cluster, &[&tls], 0).contains("nodes 1, 2 agree"));
 
     let file = directory.path().join("password");
     fs::write(&file, "a long enough password\n").unwrap();

@@ -101,8 +101,6 @@ fn a_replay_applies_the_deltas_of_scripts() {
     let mut commits = Vec::new();
     for member in ["00000000000000000001", "00000000000000000501", "new"] {
         let mut overlay = Overlay::new(1, 0);
-        overlay.allow_staging();
-        overlay.allow_level_12();
         overlay.begin_unit();
         overlay.execute(&mut replica, &call("zincrby", &["z", "300", member])).unwrap();
         let commit = overlay.commits(&mut BTreeSet::new()).remove(0).batch;

@@ -72,8 +72,6 @@ fn a_fetch_reads_the_pages_that_a_script_edits() {
     let pairs: Vec<_> = (0..5_000).map(|it| format!("{it} {it}")).collect();
     apply(&engine, &call(&format!("zadd ranking {}", pairs.join(" "))));
     let (mut overlay, write) = (Overlay::new(0, 0), call("zincrby ranking 2000 77"));
-    overlay.allow_staging();
-    overlay.allow_level_12();
     overlay.begin_unit();
     overlay.execute(&mut Reads(&engine), &write.each().next().unwrap().0).unwrap();
     let commit = overlay.commits(&mut BTreeSet::new()).remove(0).batch;

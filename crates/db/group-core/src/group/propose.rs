@@ -207,23 +207,19 @@ impl<H: Host> Group<H> {
     /// Each payload has its own allocation, so the log cache's count is what it keeps alive.
     pub(super) fn begin_payload(&self, bytes: usize, calendar_ahead_ms: Option<i64>) -> BytesMut {
         let rules = self.host.rules();
-        let swept = self.names_swept_keys(rules).then_some(&[][..]);
+        let swept = self.host.is_cold().then_some(&[][..]);
         self.payload_with(bytes, (rules, calendar_ahead_ms), swept)
     }
 
     /// The payload of a tick. Only ticks name keys, so that no write waits for their removal.
     pub(super) fn tick_payload(&mut self) -> BytesMut {
         let rules = self.host.rules();
-        let swept = if self.names_swept_keys(rules) { self.host.take_swept_keys() } else { None };
+        let swept = if self.host.is_cold() { self.host.take_swept_keys() } else { None };
         let mut payload = self.payload_with(0, (rules, None), swept.as_deref());
-        if rules >= Rules::Level12 && self.host.pauses_moves() {
+        if self.host.pauses_moves() {
             pause_moves(&mut payload);
         }
         payload
-    }
-
-    fn names_swept_keys(&self, rules: Rules) -> bool {
-        rules >= Rules::Level12 && self.host.is_cold()
     }
 
     fn payload_with(
@@ -289,7 +285,7 @@ impl<H: Host> Group<H> {
     }
 }
 
-/// Queues submissions and delays ticks until a time, which replaces any earlier one. Internal.
+/// Queues submissions and delays ticks until a time, which replaces any earlier one.
 ///
 /// This is best effort: a full queue is proposed, so that no write fails because of a pause.
 pub fn pause_proposals<H: Host>(group: &mut Group<H>, until: Instant) {
@@ -307,7 +303,7 @@ fn backpressure<H: Host>(group: &Group<H>, now: Instant) -> Option<Instant> {
 }
 
 /// The time that a write of this size gets beyond its timeout, for crossing the network: a second
-/// for each whole MiB. Internal.
+/// for each whole MiB.
 #[must_use]
 pub const fn transfer_time(bytes: usize) -> Duration {
     Duration::from_secs((bytes >> 20) as u64)

@@ -97,7 +97,7 @@ impl<H: Host> Group<H> {
 }
 
 /// As [`Group::read`], for readers of the system records alone. They do not wait for an apply task:
-/// see [`Host::publish_system_changes`]. Internal.
+/// see [`Host::publish_system_changes`].
 pub fn read_system<H: Host>(
     group: &mut Group<H>,
     now: Instant,

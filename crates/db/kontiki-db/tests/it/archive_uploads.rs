@@ -301,16 +301,6 @@ fn retention_deletes_segments_and_the_leftovers_of_failed_uploads() {
 }
 
 #[test]
-fn below_feature_level_12_the_leader_uploads_everything() {
-    let cluster = one_group_on_each_node("--archive archive --max-feature-level 11", Vec::new());
-    set_keys(&cluster);
-    let restore = latest(&cluster, "archive");
-    cluster.refuses("backup --to-archive", "needs feature level 12");
-    assert_eq!(files(cluster.dir.path(), "segment"), Vec::<PathBuf>::new());
-    restores(&cluster, &restore, &KEYS);
-}
-
-#[test]
 fn a_full_backup_on_request_does_not_wait_for_the_interval_and_names_its_failure() {
     let mut cluster = Cluster::start(1, "", Vec::new());
     cluster.refuses("backup --to-archive", "runs without --archive");

@@ -141,7 +141,7 @@ fn a_lost_quorum_is_recovered_on_the_survivor_that_lagged() {
 #[test]
 fn an_upgrade_keeps_its_feature_level_until_the_last_step() {
     let [status, wait] = commands(UPGRADES, "Upgrades");
-    let mut cluster = Cluster::start(3, "--max-feature-level 11", Vec::new());
+    let mut cluster = Cluster::start(3, "--max-feature-level 12", Vec::new());
     let restart_all = |cluster: &mut Cluster| {
         for node in 0..3 {
             follow(cluster, wait);
@@ -159,10 +159,10 @@ fn an_upgrade_keeps_its_feature_level_until_the_last_step() {
         let line = status.strip_prefix("kontiki ").unwrap();
         eventually(level, || cluster.run(line).is_ok_and(|it| it.contains(level)));
     };
-    shows(&cluster, "features  level 11");
+    shows(&cluster, "features  level 12");
     cluster.flags.clear();
     restart_all(&mut cluster);
-    shows(&cluster, "features  level 12");
+    shows(&cluster, "features  level 13");
     assert_eq!(cluster.ask::<i32>("GET kept"), 1);
 }
 

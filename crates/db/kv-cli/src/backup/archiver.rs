@@ -15,7 +15,7 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Error, Result};
-use kv::api::{ArchiveSource, Handle, Uploader};
+use kv_node::api::{ArchiveSource, Handle, Uploader};
 
 use chain::Chain;
 use files::{Archive, Discontinuity};

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, ensure};
 use backup::archive::PointId;
-use kv::api::diagnosis::Flush;
+use kv_node::api::diagnosis::Flush;
 
 use super::folder::Folder;
 

@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use anyhow::Result;
 use backup::archive::{Catalog, Timestamp};
 use io_formats::progress::Cancel;
-use kv::api::diagnosis::Flush;
+use kv_node::api::diagnosis::Flush;
 use serde::Serialize;
 
 use super::flushes;

@@ -207,7 +207,7 @@ pub fn chunks(place: &Place, chunks: &mpsc::Sender<Bytes>) -> Result<()> {
     send_chunks(place, chunks, false)
 }
 
-/// As [`chunks`], but each key expires at its original time. Internal.
+/// As [`chunks`], but each key expires at its original time.
 ///
 /// # Errors
 ///

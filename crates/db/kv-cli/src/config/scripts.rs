@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use clap::Args;
-use kv::resp_server::RespServer;
+use kv_resp::RespServer;
 
 use crate::span::Span;
 

@@ -10,7 +10,7 @@ use clap::Args;
 use cli_base::{note, say};
 use kv::client::shard_change::Change;
 use kv::client::{Client, Outcome, StatusResponse};
-use kv::config::is_address;
+use kv_node::config::is_address;
 use kv_proto::admin::v1::Member;
 use kv_proto::shard::v1 as pb;
 use tokio::time::sleep;

@@ -1,14 +1,15 @@
 //! The frontends of a node, started and stopped together.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use kv::grpc::{self, GrpcMetrics};
-use kv::http::{HttpServer, Recorder, Sources};
-use kv::line_server::{self, LineServer};
-use kv::node::Node;
-use kv::resp_server::{self, RespServer};
+use kv_grpc::{GrpcMetrics};
+use kv_http::{HttpServer, Recorder, Sources};
+use kv_line::{LineServer};
+use kv_node::node::Node;
+use kv_resp::{RespServer};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
@@ -35,8 +36,8 @@ impl Frontends {
     pub(crate) fn open(
         node: &mut Node,
         recorder: Recorder,
-        resp: &resp_server::Options,
-        line: Option<&line_server::Options>,
+        resp: &kv_resp::Options,
+        line: Option<&kv_line::Options>,
         http: &crate::config::Http,
     ) -> Result<Self> {
         let http = HttpServer::bind(&http.listen, resp.reach)?
@@ -50,16 +51,16 @@ impl Frontends {
             node.listen_address().context("a listen address is required to serve clients")?;
         let http_address = http.local_addr();
         let (stop, stopping) = watch::channel(false);
-        let sources = Sources::new(
-            handle.clone(),
-            Some(recorder),
-            metrics.clone(),
+        let sources = Sources {
+            handle: handle.clone(),
+            recorder: Some(recorder),
+            frontends: vec![resp.metrics(), Arc::new(metrics.clone())],
             grpc_address,
-            Some(&resp),
-        );
-        let until = stopped(stopping.clone());
+            resp_address: Some(resp.local_addr()),
+        };
+let until = stopped(stopping.clone());
         let grpc = tokio::spawn(async move {
-            grpc::serve(handle, incoming, metrics, until).await.context("gRPC")
+            kv_grpc::serve(handle, incoming, metrics, until).await.context("gRPC")
         });
         let until = stopped(stopping);
         let http = tokio::spawn(async move { http.serve(sources, until).await.context("HTTP") });
@@ -77,7 +78,7 @@ impl Frontends {
     pub(crate) fn open_sentinel(
         &mut self,
         node: &Node,
-        options: &resp_server::Options,
+        options: &kv_resp::Options,
     ) -> Result<()> {
         let sentinel = RespServer::start_sentinel(node.handle(), options);
         self.sentinel = Some(sentinel.context("cannot open --sentinel-listen")?);

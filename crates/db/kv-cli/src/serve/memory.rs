@@ -8,7 +8,7 @@
 use core::pin::pin;
 use core::time::Duration;
 
-use kv::node::Handle;
+use kv_node::node::Handle;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 const INTERVAL: Duration = Duration::from_millis(100);

@@ -1,8 +1,8 @@
 //! The problems that `kontiki status` finds in the nodes' answers, and their text.
 
-use kv::api::health::{Facts, GroupFacts, NodeFacts, Presence, Problem, Replication, problems};
+use kv_node::api::health::{Facts, GroupFacts, NodeFacts, Presence, Problem, Replication, problems};
 use kv::client::StatusResponse;
-use kv::node::describe_error;
+use kv_node::node::describe_error;
 use serde::Serialize;
 
 use super::Cluster;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kv::api::health::{Facts, Problem};
+use kv_node::api::health::{Facts, Problem};
 
 use super::table::{aligned_with_text, size};
 use super::{Cluster, Node};

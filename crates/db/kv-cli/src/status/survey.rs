@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
-use kv::api::health::Facts;
+use kv_node::api::health::Facts;
 use kv::client::{Client, Failed, StatusResponse};
 use kv_proto::admin::v1::DiagnoseResponse;
 use tokio::task::JoinSet;
@@ -167,8 +167,8 @@ impl Survey {
         Ok(answers)
     }
 
-    /// Asks the first node that has answered for the causes of an incident. `None` if it is slow,
-    /// refuses, or runs an older release: the rest of a report is still worth showing.
+    /// Asks the first node that has answered for the causes of an incident. `None` if it is slow
+    /// or refuses: the rest of a report is still worth showing.
     pub(super) async fn diagnose(&self, answers: &Answers) -> Option<DiagnoseResponse> {
         let client = self.clients.get(&answers.statuses.values().next()?.0)?;
         timeout(DIAGNOSIS_TIMEOUT, client.diagnose()).await.ok()?.ok()

@@ -1,6 +1,6 @@
 //! The text of `kontiki status`.
 
-use kv::api::health::Problem;
+use kv_node::api::health::Problem;
 use stdx::ByteSize;
 
 use super::{Clients, Cluster, GROUPS_SHOWN_MAX, Node};

@@ -53,9 +53,8 @@ pub(super) async fn until_safe(args: &ClientArgs, timeout: Duration) -> Result<(
         let collected = collect(args, true).await;
         let is_safe = collected.as_ref().is_ok_and(|cluster| {
             let Progress(led) = &cluster.progress;
-            // Releases before feature level 11 report no groups.
             let are_all_led =
-                led.is_empty() || cluster.groups.iter().all(|it| led.contains_key(&it.id));
+                 cluster.groups.iter().all(|it| led.contains_key(&it.id));
             let is_settled = cluster.is_flawless() && are_all_led;
             goal.take_if(|_| !is_settled);
             is_settled

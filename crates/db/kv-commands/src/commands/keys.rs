@@ -10,7 +10,7 @@ use crate::flags::{Flags, Keys};
 use crate::listing::{Goal, Listing};
 use crate::read::{Done, Results, meta};
 use crate::reply::Shape;
-use crate::spec::{Growth, Spec};
+use crate::spec::{Spec};
 
 /// Keys that one step of `SCAN` examines by default, and at most: a view blocks writes.
 const SCAN_COUNT: i64 = 10;
@@ -119,7 +119,7 @@ pub(super) fn keys_in_slot(request: &Request<'_>) -> Result<Listing, CommandErro
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::write("del", -2, del).growth(Growth::Replaces).keys(Keys::ALL).docs(
+    Spec::write("del", -2, del).keys(Keys::ALL).docs(
         "generic",
         "1.0.0",
         "Deletes keys.",
@@ -166,13 +166,12 @@ pub(crate) const SPECS: &[Spec] = &[
         "1.0.0",
         "The number of keys.",
     ),
-    Spec::write("rename", 3, rename).growth(Growth::Unbounded).keys(Keys::TWO).docs(
+    Spec::write("rename", 3, rename).keys(Keys::TWO).docs(
         "generic",
         "1.0.0",
         "Renames a key, overwriting the destination.",
     ),
     Spec::write("renamenx", 3, renamenx)
-        .growth(Growth::Unbounded)
         .flags(Flags::FAST)
         .keys(Keys::TWO)
         .docs("generic", "1.0.0", "Renames a key if the destination does not exist."),

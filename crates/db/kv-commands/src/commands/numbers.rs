@@ -7,7 +7,7 @@ use crate::arguments::{integer, key};
 use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::reply::Shape;
-use crate::spec::{Growth, Spec};
+use crate::spec::{Spec};
 
 fn add(request: &Request<'_>, batch: &mut Batch, by: i64) -> Result<Shape, CommandError> {
     batch.push(&Command::Increment { key: key(request, 1)?, by });
@@ -45,22 +45,22 @@ fn incrbyfloat(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, Comman
 const COUNTER: Flags = Flags::DENYOOM.with(Flags::FAST);
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::write("incr", 2, incr).growth(Growth::Replaces).flags(COUNTER).keys(Keys::ONE).docs(
+    Spec::write("incr", 2, incr).flags(COUNTER).keys(Keys::ONE).docs(
         "string",
         "1.0.0",
         "Adds 1 to a number.",
     ),
-    Spec::write("decr", 2, decr).growth(Growth::Replaces).flags(COUNTER).keys(Keys::ONE).docs(
+    Spec::write("decr", 2, decr).flags(COUNTER).keys(Keys::ONE).docs(
         "string",
         "1.0.0",
         "Subtracts 1 from a number.",
     ),
-    Spec::write("incrby", 3, incrby).growth(Growth::Replaces).flags(COUNTER).keys(Keys::ONE).docs(
+    Spec::write("incrby", 3, incrby).flags(COUNTER).keys(Keys::ONE).docs(
         "string",
         "1.0.0",
         "Adds to a number.",
     ),
-    Spec::write("decrby", 3, decrby).growth(Growth::Replaces).flags(COUNTER).keys(Keys::ONE).docs(
+    Spec::write("decrby", 3, decrby).flags(COUNTER).keys(Keys::ONE).docs(
         "string",
         "1.0.0",
         "Subtracts from a number.",

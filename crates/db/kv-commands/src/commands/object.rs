@@ -47,9 +47,8 @@ fn freq(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     Ok(())
 }
 
-/// Below feature level 4, `OBJECT ENCODING` and `MEMORY USAGE` are computed from the fetched record.
 const OBJECT: &[Spec] = &[
-    call!("object|encoding").flags(Flags::NO_TOUCH).level(1).docs(
+    call!("object|encoding").flags(Flags::NO_TOUCH).docs(
         "generic",
         "2.2.3",
         "The encoding that Redis would use for the value.",
@@ -74,7 +73,7 @@ const OBJECT: &[Spec] = &[
 ];
 
 const MEMORY: &[Spec] = &[
-    call!("memory|usage").flags(Flags::NO_TOUCH).level(1).docs(
+    call!("memory|usage").flags(Flags::NO_TOUCH).docs(
         "server",
         "4.0.0",
         "An estimate of the memory that a key takes.",

@@ -5,7 +5,7 @@ use crate::role::Role;
 use crate::spec::Spec;
 
 const fn pubsub(name: &'static str, arity: i32) -> Spec {
-    Spec::local(name, arity).flags(Flags::PUBSUB.with(Flags::UNQUALIFIED)).level(4)
+    Spec::local(name, arity).flags(Flags::PUBSUB.with(Flags::UNQUALIFIED))
 }
 
 const fn subscription(name: &'static str, arity: i32) -> Spec {

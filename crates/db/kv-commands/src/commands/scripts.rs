@@ -9,7 +9,6 @@ use crate::spec::{Control, Spec};
 const fn manages(name: &'static str, arity: i32, since: &'static str, text: &'static str) -> Spec {
     Spec::control(name, arity, Control::Script)
         .only_flags(Flags::NOSCRIPT.with(Flags::UNQUALIFIED))
-        .level(4)
         .docs("scripting", since, text)
 }
 

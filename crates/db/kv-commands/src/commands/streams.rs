@@ -46,12 +46,12 @@ pub(crate) const SPECS: &[Spec] = &[
     call!("xrange").docs("stream", "5.0.0", "The entries in a range of IDs."),
     call!("xrevrange").docs("stream", "5.0.0", "The entries in a range, newest first."),
     call!("xdel").flags(Flags::FAST).docs("stream", "5.0.0", "Deletes entries."),
-    call!("xdelex").flags(Flags::FAST).level(5).docs(
+    call!("xdelex").flags(Flags::FAST).docs(
         "stream",
         "8.2.0",
         "Deletes entries, and may drop or respect the groups' references to them.",
     ),
-    call!("xackdel").flags(Flags::FAST).level(5).docs(
+    call!("xackdel").flags(Flags::FAST).docs(
         "stream",
         "8.2.0",
         "Acknowledges pending entries and deletes them.",

@@ -14,7 +14,7 @@ use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::reply::Shape;
 use crate::role::Role;
-use crate::spec::{Growth, Spec};
+use crate::spec::{Spec};
 
 /// The options after the value of `SET` or the key of `GETEX`.
 #[derive(Default)]
@@ -225,15 +225,6 @@ fn append(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandErro
     Ok(Shape::Plain)
 }
 
-fn append_to_record(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
-    batch.push(&Command::Append {
-        key: key(request, 1)?,
-        value: &request[2],
-        returning: AppendReturning::NewLength,
-    });
-    Ok(Shape::Plain)
-}
-
 fn setrange(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
     let offset = u64::try_from(integer(&request[2])?).map_err(|_| CommandError::OFFSET)?;
     let value = &request[3];
@@ -288,18 +279,11 @@ pub fn has_valid_lengths(spec: &Spec, request: &Request<'_>) -> bool {
     request.iter().enumerate().all(|(at, it)| it.len() <= VALUE_BYTES_MAX || is_value(at))
 }
 
-/// Below feature level 11 a string is one record.
-const APPEND_TO_RECORD: Spec = Spec::write("append", 3, append_to_record)
-    .values(|at| at == 2)
-    .flags(Flags::DENYOOM.with(Flags::FAST))
-    .keys(Keys::ONE);
-
 pub(crate) const SPECS: &[Spec] = &[
     Spec::write("set", -3, set)
         .values(|at| at == 2)
         .role(Role::Set)
         .option_access(set_access)
-        .growth(Growth::Replaces)
         .flags(Flags::DENYOOM)
         .keys(Keys::ONE)
         .docs("string", "1.0.0", "Stores a value, conditionally and with an expiry if asked."),
@@ -350,8 +334,6 @@ pub(crate) const SPECS: &[Spec] = &[
     ),
     Spec::write("append", 3, append)
         .values(|at| at == 2)
-        .level(11)
-        .fallback(&APPEND_TO_RECORD)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(Keys::ONE)
         .docs("string", "2.0.0", "Adds to the end of a value."),
@@ -363,11 +345,10 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs("string", "2.2.0", "Overwrites a part of a value, padding with zero bytes."),
     Spec::write("mset", -3, mset)
         .values(|at| at.is_multiple_of(2))
-        .growth(Growth::Replaces)
         .flags(Flags::DENYOOM)
         .keys(Keys::PAIRS)
         .docs("string", "1.0.1", "Stores several values atomically."),
-    call!("msetex").values(|at| at > 1 && !at.is_multiple_of(2)).level(5).docs(
+    call!("msetex").values(|at| at > 1 && !at.is_multiple_of(2)).docs(
         "string",
         "8.4.0",
         "Stores several values, conditionally and with an expiry if asked.",

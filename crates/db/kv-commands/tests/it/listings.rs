@@ -14,7 +14,7 @@ use resp::{Encoder, Protocol, Value, ValueDecoder};
 
 use crate::with_request;
 
-const METHODS: [Method; 3] = [Method::Any, Method::OneRead, Method::Scans];
+const METHODS: [Method; 2] = [Method::Any, Method::OneRead];
 
 /// Keys in the order of a scan, each with its cursor.
 struct Keyspace(Vec<(u64, Bytes)>);
@@ -102,7 +102,7 @@ impl Keyspace {
         let (mut walk, mut reads) = (listing.walk(slots.clone(), method, random), 0);
         while let Some(command) = walk.next_read() {
             let is_scan = matches!(command, Command::Scan { .. } | Command::Transaction(_));
-            assert!(method == Method::Any || is_scan == (method == Method::Scans));
+            assert!(method == Method::Any || !is_scan);
             let reply = self.run(&command, &SlotSet::all());
             walk.feed(&reply, &is_visible).expect("the reply fits");
             reads += 1;

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use bytes::BytesMut;
 use kv_commands::{
-    CommandError, CommandTable, Context, Handler, Lookup, Placement, Source, Spec, write_reply,
+    CommandError, CommandTable, Context, Handler, Lookup, Source, Spec, write_reply,
 };
 use kv_core::{
     Batch, Effect, ListPage, ListQuery, MapTable, Meta, Record, Reply, SlotSet, StateMachine,
@@ -101,7 +101,7 @@ impl Server {
                 Ok(())
             }
             Handler::Read(read) => {
-                let commands = read.commands(spec, request, Placement::AtData)?;
+                let commands = read.commands(spec, request)?;
                 commands.iter().for_each(|command| batch.push(command));
                 let (replies, now_ms) = (self.apply(&batch), || self.now_ms + self.idle_ms);
                 let source = Source::Replies(&replies);

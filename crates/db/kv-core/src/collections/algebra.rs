@@ -16,7 +16,6 @@ use super::{
     Args, Collection, Direction, Done, Failure, Group, KeySpec, Keyspace, Op, Output, integer, is,
     sets, sorted_sets,
 };
-use crate::batch::Rules;
 use crate::number::parse_f64;
 use crate::value::Kind;
 
@@ -235,7 +234,7 @@ impl Expression {
         budget: &mut Budget,
     ) -> Result<BTreeSet<Vec<u8>>, Failure> {
         let mut members = BTreeSet::new();
-        if self.operator == Difference && keyspace.rules() >= Rules::BoundedCleanup {
+        if self.operator == Difference && keyspace.rules().reads_small_inputs_once() {
             let len_max = self.inputs[0].0.len(keyspace) / SMALL_INPUT_RATIO;
             let small = self.inputs.extract_if(1.., |it| it.0.len(keyspace) <= len_max);
             let small: Vec<_> = small.collect();

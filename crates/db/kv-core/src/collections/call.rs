@@ -160,30 +160,13 @@ impl<'a> Call<'a> {
         Ok(self.evaluate(records, true)?.1)
     }
 
-    /// Runs the command only for its look-ups, without writes or a reply. Internal.
+    /// Runs the command only for its look-ups, without writes or a reply.
     ///
     /// # Errors
     ///
     /// The first error of `records`.
     pub fn dry_run<R: Records>(&self, records: &mut R) -> Result<(), R::Error> {
         self.evaluate(records, false).map(drop)
-    }
-
-    /// The size of the reply; the greatest number if that exceeds `bytes_max`. Internal.
-    ///
-    /// # Errors
-    ///
-    /// The first error of `records`.
-    pub fn reply_bytes<R: Records>(
-        &self,
-        records: &mut R,
-        bytes_max: usize,
-    ) -> Result<usize, R::Error> {
-        let mut out = Output::new(false).limited(bytes_max);
-        Ok(match transact(records, &mut |keyspace| self.run(keyspace, &mut out))? {
-            Err(Failure::Reply(ReplyError::AnswerTooLarge)) => usize::MAX,
-            _ => out.bytes(),
-        })
     }
 
     /// As [`Self::read`], but passes on all but the last piece of a long reply, which it returns.

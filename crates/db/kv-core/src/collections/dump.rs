@@ -11,7 +11,6 @@ use super::{
     Args, Direction, Done, Failure, Keyspace, Op, Output, integer, is, length, sets, with_content,
     write_large,
 };
-use crate::batch::Rules;
 use crate::limits::{STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::opcode::Records;
 use crate::reply::ReplyError;
@@ -20,7 +19,8 @@ use crate::value::Kind;
 pub(super) const OPS: &[Op] =
     &[Op::read(502, "dump", 2, dump), Op::write(503, "restore", -4, restore)];
 
-/// The longest string or packed node of a payload, after decompression, below feature level 12.
+/// The longest string or packed node of a payload, after decompression, under rules
+/// without long elements.
 const NODE_BYTES_MAX: usize = 32 << 20;
 
 /// The first byte of the payload of a string.
@@ -239,8 +239,8 @@ fn load(keyspace: &mut Keyspace<'_>, key: &[u8], payload: &[u8], appends: bool) 
     // A collection without elements is invalid.
     let mut outcome = Err(BAD_FORMAT);
     let is_string =
-        payload.starts_with(&[STRING_TYPE]) && keyspace.rules() >= Rules::RecentRemovals;
-    let has_long_elements = keyspace.rules() >= Rules::Level12;
+        payload.starts_with(&[STRING_TYPE]) && keyspace.rules().has_large_strings();
+    let has_long_elements = keyspace.rules().has_long_elements();
     let bytes_max = if is_string || has_long_elements { STRING_BYTES_MAX } else { NODE_BYTES_MAX };
     // The allowance alone limits a large string, and what a long element has beyond a record.
     let counted_max = match (is_string, has_long_elements) {

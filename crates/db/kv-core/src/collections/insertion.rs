@@ -20,7 +20,6 @@ use super::insertable::{ARGUMENTS_MAX, Entries, IfPresent, Insertion, MAPS_MAX};
 use super::lookahead::ROOT_LEVEL_MIN;
 use super::node::Node;
 use super::pages::{PageKey, page_key};
-use crate::batch::Rules;
 use crate::changes::Change;
 use crate::command::Command;
 use crate::database::{qualify, split};
@@ -60,7 +59,7 @@ impl<T: Table> Execution<'_, T> {
         let Some(Command::Call(first)) = commands.first() else {
             return Ok(0);
         };
-        let (op, is_enabled) = (first.op(), self.allowance.rules >= Rules::LazyIndex);
+        let (op, is_enabled) = (first.op(), self.allowance.rules.inserts_directly());
         let (Some(insertion), [key], true) = (op.insertion, first.keys(), is_enabled) else {
             return Ok(0);
         };

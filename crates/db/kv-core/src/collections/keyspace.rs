@@ -494,7 +494,7 @@ impl<'k> Keyspace<'k> {
     fn check_size(&self, key: &[u8], value: &[u8]) -> Done {
         let bytes = key.len() + value.len();
         let fits = bytes <= ELEMENT_BYTES_MAX
-            || self.rules() >= Rules::Level12
+            || self.rules().has_long_elements()
                 && key.len() <= ELEMENT_BYTES_MAX
                 && bytes <= LONG_ELEMENT_BYTES_MAX;
         fits.then_some(()).ok_or(Failure::Reply(ReplyError::TooLarge))

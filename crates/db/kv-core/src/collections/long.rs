@@ -1,4 +1,4 @@
-//! Long leaves: those whose only element exceeds a record, from feature level 12.
+//! Long leaves: those whose only element exceeds a record.
 //!
 //! ```text
 //! page number    count of pieces << 48 | page number of the first piece

@@ -10,7 +10,7 @@ use crate::reply::{Reply, ReplyError, Seen};
 use crate::time::ClusterTime;
 use crate::value::{Kind, Meta};
 
-/// A depth-first walk over the pages of a collection. Internal.
+/// A depth-first walk over the pages of a collection.
 #[derive(Debug)]
 pub struct PageCopy {
     head: Head,
@@ -23,7 +23,7 @@ pub struct PageCopy {
     left: Vec<(u64, u8)>,
 }
 
-/// A record of the copy. Internal.
+/// A record of the copy.
 #[derive(Debug)]
 pub struct CopiedRecord {
     /// The key of a hidden record; empty for the head.

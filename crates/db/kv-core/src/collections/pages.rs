@@ -108,14 +108,14 @@ pub(super) fn id_in(key: &[u8]) -> Option<Id> {
     Some(id)
 }
 
-/// The prefix of the keys of a collection's pages, and a bound on their numbers. Internal.
+/// The prefix of the keys of a collection's pages, and a bound on their numbers.
 #[must_use]
 pub fn page_count(kind: Kind, value: &[u8]) -> Option<(Vec<u8>, u64)> {
     let head = kind.is_collection().then(|| Head::decode(kind, value))??;
     Some((prefix_of(&head.id?).to_vec(), head.next_page))
 }
 
-/// The prefix and the number in the key of a page. Internal.
+/// The prefix and the number in the key of a page.
 #[must_use]
 pub fn split_page_key(key: &[u8]) -> Option<(&[u8], u64)> {
     let (prefix, number) = key.split_at_checked(PREFIX_BYTES).filter(|_| is_reserved(key))?;

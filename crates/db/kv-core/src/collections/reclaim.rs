@@ -96,7 +96,7 @@ impl<T: Table> Execution<'_, T> {
     }
 }
 
-/// Looks up the records that a sweep needs to remove the record of a key. Internal.
+/// Looks up the records that a sweep needs to remove the record of a key.
 ///
 /// # Errors
 ///

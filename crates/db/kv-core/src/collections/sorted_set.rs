@@ -29,7 +29,6 @@ use super::insertable::Entries;
 use super::lookahead::Lookahead;
 use super::tree::Path;
 use super::{Collection, Direction, Done, Failure, Keyspace, Map};
-use crate::batch::Rules;
 use crate::limits::{
     ALARM_ELEMENTS_MAX, BATCH_BYTES_MAX, COMPACT_ELEMENT_BYTES_MAX, COMPACT_ELEMENTS_MAX,
 };
@@ -114,7 +113,7 @@ impl SortedSet {
     /// Removes two batches of the backlog for each batch that insertions of such members could fill.
     /// Alarms alone run once per log entry, which a busy queue outpaces.
     fn pace_backlog(self, keyspace: &mut Keyspace<'_>, member: &[u8]) -> Done {
-        if keyspace.len(self.backlog()) == 0 || keyspace.rules() < Rules::BoundedCleanup {
+        if keyspace.len(self.backlog()) == 0 || !keyspace.rules().paces_cleanup() {
             return Ok(());
         }
         let members = ((BATCH_BYTES_AIM / (member.len() + 1)) as u64).min(ALARM_ELEMENTS_MAX);
@@ -285,8 +284,8 @@ impl SortedSet {
 
     /// The end at which a range of ranks lies, if removing it may narrow the window.
     fn lazy_end(self, keyspace: &Keyspace<'_>, ranks: &Range<u64>) -> Option<Direction> {
-        // A header proves that the feature level is enabled, which scripts do not know otherwise.
-        let is_enabled = self.has_window(keyspace) || keyspace.rules() >= Rules::LazyIndex;
+        // A set that has a window keeps it under any rules.
+        let is_enabled = self.has_window(keyspace) || keyspace.rules().pops_lazily();
         if !is_enabled || self.is_compact(keyspace) || keyspace.len(self.backlog()) > 0 {
             None
         } else if ranks.start == 0 {
@@ -512,7 +511,7 @@ impl SortedSet {
             if batch.is_empty() {
                 return Err(Failure::CORRUPT);
             }
-            if keyspace.rules() >= Rules::BoundedCleanup {
+            if keyspace.rules().paces_cleanup() {
                 keyspace.charge(batch.len())?;
             }
             keyspace.insert_at(self.backlog(), keyspace.len(self.backlog()), &[], &batch)?;

@@ -24,7 +24,6 @@ use super::node::{
     Child, Cut, EntryPosition, NODE_ENTRIES_MAX, Node, NodeRef, SEPARATOR_BYTES_MAX, compare,
 };
 use super::pages::{Id, Pages};
-use crate::batch::Rules;
 
 type Element<'e> = Option<(&'e [u8], &'e [u8])>;
 type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> bool;
@@ -317,7 +316,7 @@ impl<'t, 'k> Tree<'t, 'k> {
         // A gap between leaves belongs to the right one. If that holds a large element, ascending
         // insertions before it would each be split off into a page of their own.
         let joins_left = matches!(&pieces[..], [first, _] if level == 0 && at > 0 && first.view().count() == 1)
-            && self.pages.records.rules() >= Rules::BoundedCleanup;
+            && self.pages.records.rules().joins_lone_elements();
         for piece in pieces {
             let long_page = self.allocate_long(piece.view());
             let page = long_page.or_else(|| page.take()).unwrap_or_else(|| self.allocate());

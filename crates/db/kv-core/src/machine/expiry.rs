@@ -1,7 +1,7 @@
 //! Removes the records whose deadline has passed.
 //!
-//! Every entry begins with a *sweep* in the order of the deadlines. Under [`Rules::BoundedExpiry`]
-//! the sweep has a budget, so that many keys with one deadline do not stall the group. What it
+//! Every entry begins with a *sweep* in the order of the deadlines. The sweep
+//! has a budget, so that many keys with one deadline do not stall the group. What it
 //! leaves is the *backlog*. Views hide the backlog, and a command first expires the keys that it
 //! uses, so only counts can tell that they are still stored.
 //!
@@ -34,7 +34,7 @@ pub const EXPIRE_CHUNK: usize = 256;
 /// The budget of an entry without commands: a few milliseconds of work.
 pub const SWEEP_RECORDS_MIN: usize = 2_048;
 
-/// The budget of an entry with commands, from [`Rules::RecentRemovals`] on. Clients wait for it, and
+/// The budget of an entry with commands. Clients wait for it, and
 /// a write barrier lasts for several entries of every group.
 const COMMANDS_RECORDS_MIN: usize = 128;
 
@@ -69,18 +69,18 @@ impl Sweep {
     pub fn of(payload: &[u8]) -> Self {
         let mut commands = payload;
         let rules = take_payload_header(&mut commands).map_or(Rules::First, |it| it.rules);
-        let is_bounded = rules >= Rules::BoundedExpiry;
+        let is_bounded = rules.bounds_expiry();
         let is_tick = match commands.len() {
             1 => matches!(Command::decode(&mut commands), Ok(Command::Tick)),
             length => length == 0,
         };
-        let is_awaited = rules >= Rules::RecentRemovals && !is_tick;
+        let is_awaited = rules.shortens_awaited_sweeps() && !is_tick;
         let least = if is_awaited { COMMANDS_RECORDS_MIN } else { SWEEP_RECORDS_MIN };
         Self {
             left: is_bounded.then_some(least + payload.len() / BYTES_PER_RECORD),
             is_done: false,
             // No client waits for a step, and the leader sets their pace.
-            has_settled: rules >= Rules::Level12 && (!is_tick || pauses_moves(payload)),
+            has_settled: rules.has_guided_sweeps() && (!is_tick || pauses_moves(payload)),
             is_scaled_down: false,
         }
     }
@@ -143,7 +143,7 @@ impl StateMachine {
             settle::step(&mut self.execution(table))?;
         }
         let count_max = sweep.left.unwrap_or(EXPIRE_CHUNK).min(EXPIRE_CHUNK);
-        let counts_work = self.allowance.rules >= Rules::BoundedCleanup;
+        let counts_work = self.allowance.rules.paces_cleanup();
         let (count, cost) =
             self.expire_in_order(table, count_max, sweep.left.is_some(), counts_work)?;
         sweep.left = sweep.left.map(|left| left.saturating_sub(cost));
@@ -152,7 +152,6 @@ impl StateMachine {
     }
 
     /// Removes a record that the entry names, if it is flushed or due. Returns true if it was due.
-    /// Internal.
     ///
     /// # Errors
     ///
@@ -192,7 +191,7 @@ impl StateMachine {
     /// budget. Call [`Self::sweep`] again until it is done.
     pub fn extend_sweep(&self, sweep: &mut Sweep) {
         let earned = self.allowance.spent() / CREATED_BYTES_PER_RECORD;
-        let may_resume = self.allowance.rules >= Rules::BoundedCleanup && !self.allowance.is_cold;
+        let may_resume = self.allowance.rules.paces_cleanup() && !self.allowance.is_cold;
         if may_resume && sweep.has_backlog() && earned > 0 {
             *sweep = Sweep::at_most(earned);
         }
@@ -230,8 +229,8 @@ impl StateMachine {
         let is_chunk = matches!(command, Command::Part(it) if is_staged(it.id));
         let command = part.as_ref().unwrap_or(command);
         let (rules, mut swapped) = (self.allowance.rules, BTreeSet::new());
-        self.allowance.has_backlog = rules >= Rules::Level12;
-        let frees_all = if rules >= Rules::Level12 {
+        self.allowance.has_backlog = rules.skips_expired_keys();
+        let frees_all = if rules.skips_expired_keys() {
             add_swapped(command, &mut swapped);
             // The keys that later chunks name are not known yet.
             is_chunk && !swapped.is_empty()
@@ -294,7 +293,7 @@ impl StateMachine {
     /// The prepared transactions, if the keys that they have compared must outlive their deadlines.
     fn comparing(&self) -> Option<&Shards> {
         let shards = self.shards.as_deref();
-        shards.filter(|_| self.allowance.rules >= Rules::BoundedCleanup)
+        shards.filter(|_| self.allowance.rules.keeps_compared_keys())
     }
 
     /// Expires one record that is due, or postpones it while another party may extend its life.
@@ -403,8 +402,8 @@ fn is_kept(shards: Option<&Shards>, key: &[u8], due: Meta) -> bool {
         .is_some_and(|it| it.refusal_of(key).is_some() && !it.was_locked_after(key, due.expires_ms))
 }
 
-/// Returns true if a command could see keys of the backlog that it does not name. From
-/// [`Rules::Level12`] on, such commands skip them instead.
+/// Returns true if a command could see keys of the backlog that it does not name. Only the rules
+/// without [`Rules::skips_expired_keys`] ask.
 fn needs_all(command: &Command<'_>, rules: Rules) -> bool {
     match command {
         Command::Transaction(transaction) => transaction.commands().any(|it| needs_all(it, rules)),
@@ -415,7 +414,7 @@ fn needs_all(command: &Command<'_>, rules: Rules) -> bool {
         Command::Restore(_) => true,
         Command::Clear => false,
         // A flush deletes its part of the backlog with the other keys.
-        Command::Database(DatabaseCommand::Flush(_)) => rules < Rules::RecentRemovals,
+        Command::Database(DatabaseCommand::Flush(_)) => !rules.flushes_lazily(),
         other => !other.is_count() && other.is_keyspace_wide() || other.reads_unnamed_keys(),
     }
 }

@@ -34,11 +34,11 @@ impl<T: Table> Execution<'_, T> {
         } else {
             answer_key(slot, name.bytes)
         };
-        let is_session = name.sequence > 0 && self.allowance.rules >= Rules::BoundedGrowth;
+        let is_session = name.sequence > 0 && self.allowance.rules.saves_long_pops();
         // The reply of a pop is the only copy of its elements. If it is too long to be saved, every
         // replica pins it, so that it outlives the leader.
         let is_pop = is_session && matches!(command, Command::Call(_));
-        let can_pin = self.allowance.rules >= Rules::Level12 && self.table.reply_pins().is_some();
+        let can_pin = self.allowance.rules.pins_replies() && self.table.reply_pins().is_some();
         let shared_id = (is_pop && can_pin).then(|| Handle::shared_id(name.bytes, name.sequence));
         if let Some(known) = self.answers().known(&key, name.sequence)? {
             let id = shared_id.filter(|_| known == Reply::Error(ReplyError::AnswerNotKept));
@@ -59,7 +59,7 @@ impl<T: Table> Execution<'_, T> {
         (self.allowance.reply.saved_room, self.allowance.reply.shared_id) = (Some(room), shared_id);
         let reply = self.run_part(command, true)?;
         let saved = self.allowance.reply.saved(&reply);
-        // Below level 12, `Clear` has removed the other saved replies; its own is kept.
+        // Under earlier rules, `Clear` has removed the other saved replies; its own is kept.
         if is_pop && saved.payload_bytes() <= POP_REPLY_KEPT_BYTES_MAX {
             self.answers()
                 .keep_encoded(&key, name.sequence, name.keep_ms, |kept| saved.encode(kept))?;
@@ -85,7 +85,7 @@ impl<T: Table> Answers<'_, T> {
     /// Drops the session's previous reply if it is in another slot. Returns false if the rules
     /// limit the saved replies, and that limit is reached.
     pub(super) fn make_room(&mut self, slot: u16, name: RequestName<'_>) -> Result<bool, T::Error> {
-        if self.rules < Rules::RecentRemovals {
+        if !self.rules.frees_saved_replies() {
             let (count, bytes) = self.table.answers();
             if count >= ANSWERS_MAX || bytes >= ANSWERS_BYTES_MAX {
                 return Ok(false);

@@ -20,7 +20,6 @@ use self::slot_lock::SlotLock;
 use self::stage::{Outcome, Stage};
 pub use self::staged::{staged_bytes, staged_lock_bytes};
 use super::StateMachine;
-use crate::batch::Rules;
 use crate::changes::Change;
 use crate::codec::transaction::take_transaction;
 use crate::command::{Command, Put};
@@ -453,7 +452,7 @@ impl StateMachine {
             || migrations.any(|it| matches!(it.phase, Phase::Frozen | Phase::Sealed))
     }
 
-    /// Whether a staged transaction is in progress. The records may then hold half of it. Internal.
+    /// Whether a staged transaction is in progress. The records may then hold half of it.
     #[must_use]
     pub fn is_staging(&self) -> bool {
         self.shards.as_ref().is_some_and(|it| it.stage.is_some())
@@ -496,7 +495,7 @@ impl StateMachine {
     }
 
     /// The step that ends the migration of some slots from this group. A group remembers removals
-    /// only once every node supports that, so the target can decode it. Internal.
+    /// only once every node supports that, so the target can decode it.
     #[must_use]
     pub fn sealing(&self, slots: &SlotSet) -> ShiftStep<'static> {
         let versions = self.versions_of(slots);
@@ -527,7 +526,7 @@ impl StateMachine {
             }
             Command::Part(part) => {
                 let reply = Participant { machine: self, table, id: part.id }.step(&part.step)?;
-                if self.allowance.rules >= Rules::RecentRemovals {
+                if self.allowance.rules.drops_initial_shard_state() {
                     // An unsharded cluster gets its fast paths back.
                     self.shards.take_if(|it| it.is_initial());
                 }
@@ -643,7 +642,7 @@ impl<T: Table> Migration<'_, T> {
 
     fn freeze(&mut self, slots: &SlotSet) -> Result<Reply, T::Error> {
         let is_served = self.machine.slots().is_none_or(|here| slots.is_subset(here));
-        if self.machine.allowance.rules >= Rules::Level12
+        if self.machine.allowance.rules.skips_expired_keys()
             && is_served
             && !self.machine.expire_slots(self.table, slots)?
         {

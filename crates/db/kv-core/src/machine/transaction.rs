@@ -1,6 +1,5 @@
 //! Execution of transactions.
 
-use crate::batch::Rules;
 use crate::command::Command;
 use crate::execution::Execution;
 use crate::limits::{ANSWER_BYTES_MAX, LOGGED_REPLY_BYTES_MAX};
@@ -19,7 +18,7 @@ impl<T: Table> Execution<'_, T> {
         let commands = transaction.branch(succeeded);
         let mut replies = Vec::with_capacity(if self.wanted { commands.len() } else { 0 });
         let usual_max = self.allowance.reply_bytes_max(ANSWER_BYTES_MAX);
-        let may_be_large = self.allowance.rules >= Rules::RecentRemovals;
+        let may_be_large = self.allowance.rules.has_large_replies();
         let bytes_max = match may_be_large && self.allowance.reply.has_client {
             true => LOGGED_REPLY_BYTES_MAX,
             false => usual_max,

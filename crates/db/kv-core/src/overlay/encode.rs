@@ -90,7 +90,7 @@ struct Encoder<'o, 'a> {
 }
 
 impl Overlay {
-    /// As [`Self::commits`], in a form that costs less for many units. Internal.
+    /// As [`Self::commits`], in a form that costs less for many units.
     #[must_use]
     pub fn encode_commits(&self, reserved: &mut BTreeSet<Bytes>) -> EncodedCommits<'_> {
         let absent = Vec::from_iter(self.absent.iter());

@@ -125,13 +125,13 @@ impl Source for Below<'_> {
 }
 
 impl Overlay {
-    /// Whether a database was flushed or swapped. No savepoint or unit may follow. Internal.
+    /// Whether a database was flushed or swapped. No savepoint or unit may follow.
     #[must_use]
     pub const fn has_layers(&self) -> bool {
         self.layer.is_some()
     }
 
-    /// The uncommitted changes to the keys that are now in a database. Internal.
+    /// The uncommitted changes to the keys that are now in a database.
     #[must_use]
     pub fn changes_of(&self, database: u8) -> DatabaseChanges<'_> {
         let mut changes =
@@ -156,7 +156,6 @@ impl Overlay {
         let mut overlay = Self {
             depth: self.depth + 1,
             sends_clocks: self.sends_clocks,
-            rules: self.rules,
             filter: self.filter,
             size: Size { bytes: FRAMING_BYTES, steps: 1 },
             size_max: self.size_max,

@@ -64,7 +64,7 @@ pub(super) fn apply(overlay: &mut Overlay, at: usize, meta: Meta, patch: Patch<'
 /// Returns true for a string that may be patched.
 pub(super) fn is_long(overlay: &Overlay, entry: &Entry) -> bool {
     let is_long = |it: &(Meta, Bytes)| it.0.kind == Kind::String && it.1.len() >= PATCHED_BYTES_MIN;
-    entry.record.as_ref().is_some_and(is_long) && overlay.is_newest()
+    entry.record.as_ref().is_some_and(is_long) 
 }
 
 /// Treats an entry as a whole record again, before it is replaced or rolled back.

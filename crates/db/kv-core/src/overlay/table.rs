@@ -193,7 +193,7 @@ impl<'o> OverlayTable<'o> {
         overlay.size.bytes += bytes;
         self.note_write(at, record.as_ref().map_or(0, |it| it.0.expires_ms));
         // A large overlay does not keep the old values of its later entries.
-        let may_edit = self.overlay.rules >= Rules::Level12 && at < ENTRIES_KEPT;
+        let may_edit = at < ENTRIES_KEPT;
         let entry = self.overlay.change(at);
         let old = core::mem::replace(&mut entry.record, record);
         if may_edit && !entry.is_dirty {

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub use self::command::DatabaseCommand;
-use crate::batch::Rules;
 use crate::collections::{refusal, transact};
 use crate::command::Command;
 use crate::database::{Counts, prefix, qualify, split};
@@ -113,7 +112,7 @@ fn change<T: Table>(
         settle::finish(execution)?;
     }
     if Versions::remap(execution.versions.as_ref()).is_none()
-        && (execution.allowance.rules < Rules::RecentRemovals
+        && (!execution.allowance.rules.flushes_lazily()
             || !execution.allowance.is_scaled_down && is_quick(execution, first, second)?)
     {
         return match second {
@@ -159,13 +158,13 @@ impl<T: Table> Execution<'_, T> {
     }
 
     /// Returns false if clearing the table would stall its group, because of many saved replies or
-    /// of the records of migrating slots. From level 12 on, it flushes in the background then.
+    /// of the records of migrating slots. It flushes in the background then.
     fn clears_quickly(&self) -> bool {
         let ((replies, bytes), is_cold) = (self.table.answers(), self.allowance.is_cold);
         let replies_max = if is_cold { COLD_KEPT_REPLIES_MAX } else { KEPT_REPLIES_MAX };
         let has_few_replies = replies <= replies_max && bytes <= EAGER_BYTES_MAX as u64;
         let has_few_keys = !is_cold && self.table.count() <= EAGER_KEYS_MAX;
-        self.allowance.rules < Rules::Level12
+        !self.allowance.rules.keeps_replies_at_flush()
             || has_few_replies && (self.table.clears_at_once() || has_few_keys)
     }
 
@@ -174,11 +173,11 @@ impl<T: Table> Execution<'_, T> {
         counts[usize::from(database)] == counts.iter().sum() && self.clears_quickly()
     }
 
-    /// Clears the table. Saved replies belong to no database, so from level 12 on they stay: a
+    /// Clears the table. Saved replies belong to no database, so they stay: a
     /// retried request would run twice without its reply.
     fn clear_keys(&mut self) -> Result<Reply, T::Error> {
         let mut replies = Vec::new();
-        if self.allowance.rules >= Rules::Level12 {
+        if self.allowance.rules.keeps_replies_at_flush() {
             for key in self.table.answer_keys()? {
                 let record = self.table.get(self.table.key(&key))?;
                 let reply = record.filter(|it| it.meta.kind == Kind::Answer);

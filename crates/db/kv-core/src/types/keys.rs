@@ -117,7 +117,7 @@ const MATCHED_KEYS_AIM: usize = 1 << 16;
 
 /// `KEYS` in a transaction that writes. It goes by slot, since a follower has no key index.
 fn matching<T: Table>(execution: &mut Execution<'_, T>, pattern: &[u8]) -> Result<Reply, T::Error> {
-    if execution.allowance.rules < Rules::RecentRemovals {
+    if !execution.allowance.rules.lists_in_transactions() {
         return Ok(Reply::Nil);
     }
     let slots: Vec<_> = execution.table.scope().iter().collect();
@@ -125,7 +125,7 @@ fn matching<T: Table>(execution: &mut Execution<'_, T>, pattern: &[u8]) -> Resul
     let (glob, mut after, mut bytes) = (Glob::for_keys(pattern), None::<Box<[u8]>>, 0);
     let mut page = ListPage { time: execution.time, ..ListPage::default() };
     let now_ms = execution.time.now_ms();
-    let has_backlog = execution.allowance.rules >= Rules::Level12
+    let has_backlog = execution.allowance.rules.skips_expired_keys()
         && !execution.table.due_keys(now_ms, 1)?.is_empty();
     loop {
         let first = after.as_deref().map_or(0, hash_slot);
@@ -204,7 +204,7 @@ impl<T: Table> Execution<'_, T> {
             return Ok(Reply::Ok);
         }
         let time = self.time;
-        let page = match self.allowance.rules >= Rules::Level12 {
+        let page = match self.allowance.rules.skips_expired_keys() {
             true => self.table.list_unexpired(query, time.now_ms())?,
             false => self.table.list(query)?,
         };

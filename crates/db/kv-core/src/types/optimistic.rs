@@ -142,7 +142,7 @@ impl crate::batch::Batch {
     }
 
     /// Returns true if the batch is one wrapped transaction with a [foreseen](Command::foreseen)
-    /// reply, which only the router can run. Internal.
+    /// reply, which only the router can run.
     #[inline]
     #[must_use]
     pub fn is_foreseen(&self) -> bool {

@@ -17,8 +17,7 @@ use crate::wire::{Flag, KEY, List, Number, Signed, Tags, Text, VALUE, put_string
 
 /// String commands beyond those that [`Command`] lists itself.
 ///
-/// These reads run where the value is and return only their result. Nodes below feature level 3
-/// cannot decode them.
+/// These reads run where the value is and return only their result. 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum StringCommand<'a> {
@@ -46,7 +45,7 @@ pub enum StringCommand<'a> {
         /// The key.
         key: &'a [u8],
     },
-    /// A put whose value exceeds [`VALUE_BYTES_MAX`]. Needs feature level 11. Internal.
+    /// A put whose value exceeds [`VALUE_BYTES_MAX`].
     PutLarge(Put<'a>),
     /// The same for `SETRANGE`, or for `APPEND` if the offset is negative. Reply: `Integer`.
     WriteLarge { key: &'a [u8], offset: i64, value: &'a [u8] },

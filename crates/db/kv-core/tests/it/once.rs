@@ -21,7 +21,7 @@ struct World {
 
 impl World {
     fn apply(&mut self, command: &Command<'_>) -> Reply {
-        self.apply_by(Rules::LATEST, command)
+        self.apply_by(Rules::NEWEST, command)
     }
 
     fn apply_by(&mut self, rules: Rules, command: &Command<'_>) -> Reply {

@@ -86,13 +86,6 @@ fn increment(key: &[u8]) -> Command<'_> {
     Command::Increment { key, by: 1 }
 }
 
-fn newest(seed: u64) -> Overlay {
-    let mut overlay = Overlay::new(DATE_MS, seed);
-    overlay.allow_staging();
-    overlay.allow_level_12();
-    overlay
-}
-
 /// A group with the sorted set `ranking`, whose members are named as `valkey-benchmark` does.
 fn with_ranking(members: u64, random: &mut Prng) -> Group {
     let mut group = Group::default();
@@ -115,32 +108,28 @@ fn add_score(group: &mut Group, mut overlay: Overlay, nth: u64, by: u64) -> Batc
 fn a_script_logs_the_changes_to_a_large_sorted_set_instead_of_its_pages() {
     let (members, scripts, mut random) = (100_000, 40, Prng::from_seed(3));
     let mut group = with_ranking(members, &mut random);
-    let mut whole = group.clone();
     for by_max in [2, members] {
-        let (mut edited_bytes, mut whole_bytes) = (0, 0);
+        let mut bytes = 0;
         for seed in 0..scripts {
             let (nth, by) = (random.below(members), random.range(1..by_max));
-            let mut without_deltas = Overlay::new(DATE_MS, seed);
-            without_deltas.allow_staging();
-            for (group, overlay, bytes) in [
-                (&mut group, newest(seed), &mut edited_bytes),
-                (&mut whole, without_deltas, &mut whole_bytes),
-            ] {
-                let commit = add_score(group, overlay, nth, by);
-                *bytes += commit.bytes().len() as u64;
-                group.apply(DATE_MS, &commit);
-            }
+            let commit = add_score(&mut group, Overlay::new(DATE_MS, seed), nth, by);
+            bytes += commit.bytes().len() as u64;
+            let mut direct = group.clone();
+            group.apply(DATE_MS, &commit);
+            let (member, by) = (format!("member:{nth:012}"), by.to_string());
+            let change = call("zincrby", &[b"ranking", by.as_bytes(), member.as_bytes()]);
+            direct.run(&change);
+            let all = call("zrange", &[b"ranking", b"0", b"-1", b"WITHSCORES"]);
+            assert!(group.run(&all) == direct.run(&all));
         }
-        let means = (edited_bytes / scripts, whole_bytes / scripts);
-        assert!(means.0 <= 400 && means.1 > 2_000, "{means:?}");
-        assert!(group.table == whole.table);
+        assert!(bytes / scripts <= 400, "{} bytes", bytes / scripts);
     }
 }
 
 /// A healthy replica, a commit with deltas, the replica after it, and the records that it edits.
 fn edited_ranking() -> (Group, Batch, Group, Vec<Vec<u8>>) {
     let mut before = with_ranking(200, &mut Prng::from_seed(4));
-    let (commit, mut after) = (add_score(&mut before, newest(1), 7, 100), before.clone());
+    let (commit, mut after) = (add_score(&mut before, Overlay::new(DATE_MS, 1), 7, 100), before.clone());
     after.apply(DATE_MS, &commit);
     let edited = before.table.0.iter().filter(|(key, old)| after.table.0[*key] != **old);
     let edited: Vec<_> = edited.map(|(key, _)| key.clone()).collect();
@@ -182,7 +171,7 @@ fn a_script_that_has_read_a_page_with_a_flipped_bit_mostly_leaves_the_healthy_re
     for key in edited.iter().filter(|it| **it != b"ranking") {
         for at in 0..before.table.0[key].1.len() {
             let mut proposer = damaged(&before, key, |value| value[at] ^= 1 << (at % 8));
-            let commit = add_score(&mut proposer, newest(1), 7, 100);
+            let commit = add_score(&mut proposer, Overlay::new(DATE_MS, 1), 7, 100);
             let mut healthy = before.clone();
             healthy.apply(DATE_MS, &commit);
             match &healthy.table {
@@ -228,7 +217,7 @@ fn random_units_behave_as_in_the_log_and_leak_no_page() {
     let (mut direct, mut optimistic) = (Group::default(), Group::default());
     let mut pages_max = 0;
     for round in 0..150 {
-        let mut overlay = if round % 2 == 0 { Overlay::new(DATE_MS, round) } else { newest(round) };
+        let mut overlay = if round % 2 == 0 { Overlay::new(DATE_MS, round) } else { Overlay::new(DATE_MS, round) };
         for _ in 0..3 {
             overlay.begin_unit();
             let mut attempt = direct.clone();
@@ -388,7 +377,6 @@ fn a_deadline_survives_a_migration_or_a_calendar_correction_before_the_commit() 
     for (deadline, left_ms) in [(Deadline::After(100), 100), (date, 70)] {
         let mut group = Group { behind_ms: 50_000, ..Group::default() };
         let mut overlay = Overlay::new(DATE_MS, 1);
-        overlay.send_clocks(true);
         overlay.begin_unit();
         let put =
             Command::Put(Put { expiry: kv_core::Expiry::Set(deadline), ..Put::new(b"k", b"v") });
@@ -419,7 +407,6 @@ fn a_deadline_survives_a_migration_between_two_reads_of_its_slot() {
             ..Put::new(b"{a}second", b"1")
         }));
         let mut overlay = Overlay::new(DATE_MS, 1);
-        overlay.send_clocks(true);
         overlay.begin_unit();
         for (group, key) in [(&mut source, "{a}first"), (&mut target, "{a}second")] {
             overlay.execute(group, &increment(key.as_bytes())).unwrap();
@@ -459,14 +446,10 @@ fn a_deadline_keeps_its_date_between_groups() {
 }
 
 #[test]
-fn only_a_staged_commit_exceeds_an_entry_and_it_compares_every_absent_key() {
+fn a_commit_that_exceeds_an_entry_compares_every_absent_key() {
     let names: Vec<_> = (0..66_000).map(|it| it.to_string()).collect();
     let many = Command::Delete { keys: names.iter().map(String::as_bytes).collect() };
     let (mut group, mut overlay) = (Group::default(), Overlay::new(DATE_MS, 1));
-    overlay.begin_unit();
-    assert_eq!(overlay.execute(&mut group, &many), Err(Interrupt::TooLarge));
-    overlay.roll_back();
-    overlay.allow_staging();
     overlay.begin_unit();
     assert_eq!(overlay.execute(&mut group, &many), Ok(Reply::Integer(0)));
     overlay.roll_back();
@@ -491,7 +474,6 @@ fn patches_of_a_long_string_survive_rollbacks_and_commit_only_their_bytes() {
     let mut optimistic = direct.clone();
     for round in 0..200 {
         let (mut overlay, is_replaced) = (Overlay::new(DATE_MS, round), round % 4 == 0);
-        overlay.allow_staging();
         for _ in 0..3 {
             overlay.begin_unit();
             let mut attempt = direct.clone();
@@ -530,7 +512,6 @@ fn a_large_string_is_read_without_keeping_its_pages() {
     let (key, value, mut group) = (&b"k"[..], b"0123456".repeat(400_000), Group::default());
     let [mut writer, mut reader] = [1, 2].map(|seed| {
         let mut overlay = Overlay::new(DATE_MS, seed);
-        overlay.allow_staging();
         overlay.begin_unit();
         overlay
     });
@@ -554,7 +535,6 @@ fn a_large_overlay_rolls_back_unsaved_writes_and_its_pieces_are_its_commit() {
     let many = Command::Delete { keys: names.iter().map(String::as_bytes).collect() };
     let (mut group, mut overlay) = (Group::default(), Overlay::new(DATE_MS, 1));
     group.run(&increment(b"old"));
-    overlay.allow_staging();
     overlay.begin_unit();
     overlay.execute(&mut group, &many).unwrap();
     overlay.save();

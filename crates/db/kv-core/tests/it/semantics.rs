@@ -497,7 +497,7 @@ fn a_date_means_what_the_calendar_says_when_it_is_given() {
     // The clocks were ahead, and are corrected.
     let mut payload = BytesMut::new();
     begin_payload_with_calendar(&mut payload, 10_000, -4_000);
-    assert_eq!(payload[0], WITH_CALENDAR | Rules::LATEST as u8);
+    assert_eq!(payload[0], WITH_CALENDAR | Rules::NEWEST as u8);
     assert_eq!(apply(&mut payload, b"b", 7_000), (Some(11_000), 6_000));
     let mut payload = BytesMut::new();
     begin_payload(&mut payload, 10_001);

@@ -18,7 +18,7 @@ use crate::node::inbox::ReadScope;
 const PAUSE: Duration = Duration::from_millis(20);
 
 impl Admission {
-    /// Authenticates a user name and password. Internal.
+    /// Authenticates a user name and password.
     ///
     /// # Errors
     ///
@@ -47,7 +47,7 @@ impl Admission {
     }
 
     /// Waits until this node knows every change of users that was acknowledged before the call.
-    /// Returns false if no leader confirms that. Internal.
+    /// Returns false if no leader confirms that.
     pub async fn catch_up_with_users(&self) -> bool {
         let (permissions, arrived) = (self.permissions(), clock::now());
         let mut latest = permissions.catch_up.lock().await;

@@ -66,8 +66,8 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// See [`AdminError`]; only the leader can do it. It is refused until every member supports
-    /// [`crate::node::Feature::ReadLeases`], and if no member is in one of the zones.
+    /// See [`AdminError`]; only the leader can do it. It is refused if no
+    /// member is in one of the zones.
     pub async fn set_lease_everywhere(
         &self,
         lease: Lease,
@@ -89,7 +89,7 @@ impl Admin {
         self.end(ShutdownMode::Together).await;
     }
 
-    /// The first step of [`Self::shutdown`], after which the node still serves. Internal.
+    /// The first step of [`Self::shutdown`], after which the node still serves.
     pub async fn transfer_leaderships(&self) {
         transfer_leaderships(&self.home).await;
     }
@@ -169,7 +169,7 @@ impl Admin {
         Controller::new(&self.home).change_shards(change).await
     }
 
-    /// The node's directory, which also takes large temporary files. Internal.
+    /// The node's directory, which also takes large temporary files.
     #[must_use]
     pub fn data_dir(&self) -> &std::path::Path {
         &self.home.node().config.data_dir

@@ -94,13 +94,13 @@ impl Admission {
         announced.get_or_init(|| format!("{host}:{}", address.port()).into());
     }
 
-    /// Records the port of the listener for Sentinel clients. Only the first call counts. Internal.
+    /// Records the port of the listener for Sentinel clients. Only the first call counts.
     pub fn announce_sentinel(&self, port: u16) {
         self.home.transport.routes().sentinel_port.get_or_init(|| port);
     }
 
     /// Gives clients this `host:port` instead of the listener's address, which a port mapping
-    /// hides. Call it before the frontend starts. Internal.
+    /// hides. Call it before the frontend starts.
     pub fn advertise_resp(&self, address: &str) {
         let routes = self.home.transport.routes();
         routes.resp_address.get_or_init(|| address.into());

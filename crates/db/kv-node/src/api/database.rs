@@ -190,7 +190,7 @@ impl Database {
     }
 
     /// Waits until every node will find a change of the users or the code that has just been
-    /// written. Internal.
+    /// written.
     ///
     /// # Errors
     ///

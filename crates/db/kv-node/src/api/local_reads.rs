@@ -28,20 +28,19 @@ impl LocalReads {
         Self { holder: Some(holder), ..Self::default() }
     }
 
-    /// Whether the reader holds locks. Internal.
+    /// Whether the reader holds locks.
     #[must_use]
     pub const fn has_locks(&self) -> bool {
         self.holder.is_some()
     }
 
-    /// Whether those cover the whole keyspace. Internal.
+    /// Whether those cover the whole keyspace.
     #[must_use]
     pub fn has_keyspace_lock(&self) -> bool {
         self.holder.as_ref().is_some_and(LockHolder::has_keyspace)
     }
 
     /// Answers a count or `KEYS` under that lock. `None` if a group fails, or has lost the lock.
-    /// Internal.
     pub async fn list(&self, database: &Database, read: &Command<'_>) -> Option<Reply> {
         self.holder.as_ref()?.list(&database.router, read).await
     }
@@ -87,7 +86,6 @@ impl LocalReads {
     }
 
     /// As [`Self::answer`], if that would not wait: entering a runtime costs as much as the read.
-    /// Internal.
     #[must_use]
     pub fn answer_now(
         &self,

@@ -77,7 +77,7 @@ impl Monitor {
     }
 
     /// As [`Self::reports`], for a caller that samples all the time. In a large cluster it asks no
-    /// peer, so it has their reports only while another caller does. Internal.
+    /// peer, so it has their reports only while another caller does.
     #[must_use]
     pub fn reports_at_hand(&self) -> BTreeMap<NodeId, NodeReport> {
         let (node, now) = (self.home.node(), clock::now());
@@ -134,13 +134,13 @@ impl Monitor {
         self.home.transport.live_nodes()
     }
 
-    /// The learners that host groups, and replace a voter that fails. Internal.
+    /// The learners that host groups, and replace a voter that fails.
     #[must_use]
     pub fn standbys(&self) -> BTreeSet<NodeId> {
         self.home.standbys()
     }
 
-    /// The peers that this node has a link to. Internal.
+    /// The peers that this node has a link to.
     #[must_use]
     pub fn linked_nodes(&self) -> BTreeSet<NodeId> {
         self.home.transport.linked()
@@ -327,8 +327,7 @@ impl Monitor {
         self.home.node().identity.node
     }
 
-    /// The cluster's id. It is the hash of the cluster's name until the cluster is founded, and
-    /// below feature level 11.
+    /// The cluster's id. It is the hash of the cluster's name until the cluster  has drawn one.
     #[must_use]
     pub fn cluster_id(&self) -> u64 {
         let node = self.home.node();

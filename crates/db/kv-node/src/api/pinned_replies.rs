@@ -18,7 +18,7 @@ const CLAIMED_MAX: usize = 1 << 20;
 /// The most bytes of replies that are put together for one batch.
 const COLLECTED_BYTES_MAX: usize = 2 * LOGGED_REPLY_BYTES_MAX;
 
-/// The replies behind some handles. Dropping this releases their pins. Internal.
+/// The replies behind some handles. Dropping this releases their pins.
 #[derive(Default)]
 pub struct PinnedReplies {
     /// Each has the replies of one node, or the reason why they are lost.

@@ -41,12 +41,6 @@ impl<'a> Pipeline<'a> {
         self.0.is_sharded()
     }
 
-    /// Whether commands on different keys may take effect out of order.
-    #[must_use]
-    pub fn may_reorder_keys(self, order: Order) -> bool {
-        order == Order::PerKey && self.0.is_sharded()
-    }
-
     #[inline]
     fn router_for(self, batch: &Batch) -> &'a Router {
         let is_mixed = batch.len() > 1 && !batch.is_read_only();

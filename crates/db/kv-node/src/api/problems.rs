@@ -4,7 +4,7 @@ use super::Monitor;
 use crate::health::{Facts, GroupFacts, NodeFacts, Presence, Problem, Replication, problems};
 
 impl Monitor {
-    /// The problems that this node sees. It asks no other node. Internal.
+    /// The problems that this node sees. It asks no other node.
     #[must_use]
     pub fn problems(&self) -> Vec<Problem> {
         let (status, live, full_disks) = (self.status(), self.live_nodes(), self.full_disks());

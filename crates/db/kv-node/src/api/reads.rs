@@ -13,8 +13,7 @@ use shard_core::Order;
 use thiserror::Error;
 
 use crate::api::database::answer_batch;
-use crate::api::reply_size::room_after;
-use crate::api::{Database, Feature, LeasedReads, PinnedReplies, Staging};
+use crate::api::{Database, LeasedReads, PinnedReplies, Staging};
 use crate::error::{ExecuteError, ReadError};
 use crate::ids::HOME_GROUP;
 use crate::node::cold::{Fetching, is_cold};
@@ -76,12 +75,6 @@ impl<'a> Reads<'a> {
         Ok(PipelineGuard(Source::Home { replica, basis, view }))
     }
 
-    /// Whether a listing must be a series of scans, because no one read can cover the keyspace.
-    #[must_use]
-    pub fn must_list_by_scans(self) -> bool {
-        self.database.is_sharded() && !self.database.supports(Feature::ScopedRequests)
-    }
-
     /// Whether a failed read may succeed with only some of its keys.
     #[must_use]
     pub fn may_fail_by_key(self) -> bool {
@@ -113,19 +106,11 @@ impl<'a> Reads<'a> {
         replica.data.try_view()?.paged_kind(key)
     }
 
-    /// Whether this node has no replica of a key, and so no hint of its size. Internal.
+    /// Whether this node has no replica of a key, and so no hint of its size.
     #[must_use]
     pub fn is_remote(self, key: &[u8]) -> bool {
         let group = self.database.group_of(key).unwrap_or(HOME_GROUP);
         self.database.home.node().replicas.get(group).is_none()
-    }
-
-    /// Whether a key has such a type, or its record may be only on this node's disk. Internal.
-    #[must_use]
-    pub fn may_have_pages(self, key: &[u8]) -> bool {
-        let group = self.database.group_of(key).unwrap_or(HOME_GROUP);
-        let replica = self.database.home.node().replicas.get(group);
-        replica.is_some_and(|it| is_cold(&it)) || self.paged_kind(key).is_some()
     }
 
     /// Whether this node's replica of a key's group, or else of the home group, applies a command
@@ -137,27 +122,6 @@ impl<'a> Reads<'a> {
         home.node().replicas.get(group).is_some_and(|it| it.data.is_applying_long())
     }
 
-    /// Whether these reads would return more bytes, by this node's replicas. Also a hint.
-    pub async fn may_return_more(self, commands: &Batch, mut bytes: usize) -> bool {
-        let mut groups = BTreeMap::<_, Batch>::new();
-        for (command, encoded) in commands.each() {
-            let group = command.first_key().and_then(|key| self.database.group_of(key));
-            groups.entry(group.unwrap_or(HOME_GROUP)).or_default().push_encoded(encoded);
-        }
-        for (group, commands) in groups {
-            let Some(replica) = self.database.home.node().replicas.get(group) else { continue };
-            if let Some(fetching) = Fetching::of_commands(&replica, commands.bytes()) {
-                fetching.wait().await;
-            }
-            let Some(left) = room_after(self.database, &replica, commands.bytes(), bytes).await
-            else {
-                return true;
-            };
-            bytes = left;
-        }
-        false
-    }
-
     /// The home group's applied time and system records. Unlike a view, they wait for no long command.
     #[must_use]
     pub fn home_state(self) -> (kv_core::ClusterTime, kv_core::SystemRecords) {
@@ -165,20 +129,20 @@ impl<'a> Reads<'a> {
         (replica.time.published(), replica.system_records())
     }
 
-    /// The system records of users and code, as far as this node knows. Internal.
+    /// The system records of users and code, as far as this node knows.
     #[must_use]
     pub fn metadata(self) -> kv_core::SystemRecords {
         self.database.home.metadata()
     }
 
-    /// Whether this node's replica of the home group is restoring a backup. Internal.
+    /// Whether this node's replica of the home group is restoring a backup.
     #[must_use]
     pub fn is_restoring(self) -> bool {
         self.database.home.replica.summary().is_restoring
     }
 
     /// Waits until [`Self::metadata`] is linearizable, which no group's long command or replay
-    /// delays. Internal.
+    /// delays.
     pub async fn wait_for_system(self) -> Result<(), ReadError> {
         self.database.home.confirm_metadata(ReadScope::SystemRecords).await
     }

@@ -14,7 +14,6 @@ use shard_core::Group;
 use stdx::GroupId;
 
 use crate::api::Database;
-use crate::features::level::Feature;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::check_size;
 use crate::shards::backoff::Backoff;
@@ -187,9 +186,6 @@ async fn open_group(
     let home = &database.home;
     if let Some(replica) = home.near(group).filter(|it| !it.is_left_behind()) {
         return PieceStream::local(&replica, reads, freshness).await;
-    }
-    if !database.supports(Feature::Level11) {
-        return Err("it needs a replica on this node until every node is upgraded".to_owned());
     }
     check_size(&reads).map_err(text)?;
     let mut nodes: Vec<_> = match home.node().shards.known() {

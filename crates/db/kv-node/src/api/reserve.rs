@@ -6,7 +6,6 @@ use shard_core::{postpone_keys, release_keys, reserve_keys};
 
 use super::Database;
 use crate::error::ExecuteError;
-use crate::features::level::Feature;
 
 impl Database {
     /// Makes the leaders of some keys delay other writes to them, until they are released or for
@@ -21,9 +20,7 @@ impl Database {
 
     /// Tries to keep reserved keys, and their fields, from expiring for `duration`.
     pub async fn postpone_expiry(&self, keys: &[&[u8]], duration: Duration) {
-        if self.supports(Feature::BoundedExpiry) {
-            postpone_keys(&self.router, keys, duration).await;
-        }
+postpone_keys(&self.router, keys, duration).await;
     }
 
     /// Ends reservations. Those of a group that does not answer expire.

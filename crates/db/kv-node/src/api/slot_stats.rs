@@ -10,7 +10,7 @@ use super::Monitor;
 use crate::node::blocking_permits::run_blocking;
 
 impl Monitor {
-    /// The number of keys in those of some slots that have a replica on this node. Internal.
+    /// The number of keys in those of some slots that have a replica on this node.
     ///
     /// # Errors
     ///

@@ -28,7 +28,7 @@ const RENEWAL_PERIOD: Duration = Duration::from_secs(1);
 /// contain handles of [pinned replies](super::PinnedReplies).
 type Staged = Result<Option<Reply>, ExecuteError>;
 
-/// [`KeyLocks`] that are renewed in the background. If this is dropped, they time out. Internal.
+/// [`KeyLocks`] that are renewed in the background. If this is dropped, they time out.
 #[derive(Debug)]
 pub struct ScriptLocks<'a> {
     locks: KeyLocks<'a, Router>,
@@ -55,7 +55,6 @@ impl<'a> ScriptLocks<'a> {
 }
 
 /// Runs large changes. [`Database::execute`] does so itself if the request shows their size.
-/// Internal.
 #[derive(Clone, Copy, Debug)]
 pub struct Staging<'a>(pub &'a Database);
 
@@ -82,13 +81,13 @@ impl<'a> Staging<'a> {
 
     #[inline]
     pub(super) fn is_needed_by(self, batch: &Batch) -> bool {
-        self.0.router.staging_limits().is_some_and(|it| it.is_exceeded_by(batch))
+        self.0.router.staging_limits().is_exceeded_by(batch)
     }
 
-    /// Which changes are staged; `None` below feature level 11.
+    /// Which changes are staged.
     #[inline]
     #[must_use]
-    pub fn limits(self) -> Option<StagingLimits> {
+    pub fn limits(self) -> StagingLimits {
         self.0.router.staging_limits()
     }
 

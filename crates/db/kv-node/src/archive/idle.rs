@@ -15,7 +15,6 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::archive::request::{ArchiveError, Request, take_all};
-use crate::features::level::Feature;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 use crate::node::inbox::{Admin, Control, RaftPosition};
@@ -32,8 +31,7 @@ pub(super) async fn leaders(home: &ReplicaHandle, groups: &[GroupId]) -> RaftPos
         let replica = node.replicas.get(*group).filter(|_| *group != HOME_GROUP);
         replica.is_some_and(|it| node.archive.is_idle(*group, it.published.applied()))
     };
-    let is_supported = node.features.has_enabled(Feature::Level12);
-    let idle = Vec::from_iter(groups.iter().copied().filter(|it| is_supported && is_idle(it)));
+    let idle = Vec::from_iter(groups.iter().copied().filter(is_idle));
     let mut found = positions(home, &idle).await;
     found.retain(|_, it| it.is_leader && !it.membership.is_joint());
     found

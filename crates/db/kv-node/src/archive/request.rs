@@ -16,7 +16,7 @@
 //! 12 terms     group ..                           the replica's term, or zero, for each
 //! ```
 //!
-//! Requests 9 to 12 need feature level 12. In request 9, `to` is zero for a snapshot.
+//!  In request 9, `to` is zero for a snapshot.
 
 use core::fmt;
 use core::time::Duration;
@@ -27,7 +27,7 @@ use stdx::{GroupId, LogIndex};
 
 use crate::transport::frame::{FrameError, put_chunk, take_chunk, take_u64};
 
-/// Why the cluster could not serve an archiver, which then tries again. Internal.
+/// Why the cluster could not serve an archiver, which then tries again.
 #[derive(Debug)]
 pub struct ArchiveError(String);
 
@@ -49,7 +49,7 @@ impl fmt::Display for ArchiveError {
     }
 }
 
-/// A group between two entries. Internal.
+/// A group between two entries.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupState {
     /// The last applied entry.
@@ -77,7 +77,7 @@ impl GroupState {
     }
 }
 
-/// The state of the cluster at one instant. Internal.
+/// The state of the cluster at one instant.
 #[derive(Clone, Debug)]
 pub struct Cut {
     /// The cluster's date just after that instant.
@@ -98,7 +98,7 @@ pub(crate) struct Progress {
     pub(super) indexes: BTreeMap<GroupId, LogIndex>,
 }
 
-/// One group's part of an upload. Internal.
+/// One group's part of an upload.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct UploadTask {
     /// The group.
@@ -111,7 +111,7 @@ pub struct UploadTask {
     pub data_bytes: u64,
 }
 
-/// Asks a node to write a segment to its own archive. It names no location. Internal.
+/// Asks a node to write a segment to its own archive. It names no location.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Upload {
     /// The name of the restore point that the segment continues.
@@ -124,7 +124,7 @@ pub struct Upload {
     pub tasks: Vec<UploadTask>,
 }
 
-/// The result of an [`Upload`]. Internal.
+/// The result of an [`Upload`].
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Uploaded {
     /// The size of its log entries.
@@ -150,7 +150,7 @@ impl Uploaded {
     }
 }
 
-/// A full backup in the archive. Internal.
+/// A full backup in the archive.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ArchivedBackup {
     /// The cluster's folder in the archive.

@@ -26,7 +26,7 @@ const LOG_STALL_MAX: Duration = Duration::from_secs(20);
 /// The same for snapshots, whose checkpoint and final sync take longer.
 const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(300);
 
-/// Writes segments to the archive that this node's operator has configured. Internal.
+/// Writes segments to the archive that this node's operator has configured.
 pub trait Uploader: fmt::Debug + Send + Sync {
     /// Blocks until the segment is durable. It calls `is_wanted` whenever it makes progress, and
     /// gives up once that returns false.

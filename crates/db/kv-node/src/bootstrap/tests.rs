@@ -187,7 +187,7 @@ fn after_the_timeout_a_majority_founds_without_those_never_seen_with_data() {
     assert_eq!(decide(&known, true), Decision::Wait { peer: id(0) }, "no majority");
     known.record(id(2), Standing::Empty { store: store(2) });
     assert_eq!(decide(&known, false), Decision::Wait { peer: id(0) });
-    assert_eq!(decide(&known, true), Decision::Found { id: Some(store(1)) });
+    assert_eq!(decide(&known, true), Decision::Found { id: store(1) });
     known.record(id(0), data(OLD, Admission::LostData));
     known.record(id(0), Standing::Silent);
     let refusal = Decision::Refuse { peer: id(0), admission: Admission::LostData };
@@ -201,14 +201,7 @@ fn a_node_that_joined_later_prevents_a_founding_only_while_it_answers() {
     known.record(id(4), data(OLD, Admission::LostData));
     assert!(matches!(decide(&known, true), Decision::Refuse { .. }));
     known.record(id(4), Standing::Silent);
-    assert_eq!(decide(&known, false), Decision::Found { id: Some(store(0)) });
-}
-
-#[test]
-fn an_older_release_is_not_waited_for_and_gets_no_id() {
-    let mut known = knowledge(0, 3);
-    known.record(id(1), Standing::OlderRelease);
-    assert_eq!(decide(&known, false), Decision::Found { id: None });
+    assert_eq!(decide(&known, false), Decision::Found { id: store(0) });
 }
 
 #[test]

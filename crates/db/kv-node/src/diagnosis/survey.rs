@@ -13,7 +13,6 @@ use super::state::Recorder;
 use crate::accounts::{Bounds, Known};
 use crate::api::{Database, Monitor};
 use crate::clock;
-use crate::features::level::Feature;
 use crate::node::handle::ReplicaHandle;
 
 /// The longest wait for the other nodes, and for the search for large keys.
@@ -31,32 +30,30 @@ pub enum Viewer<'a> {
 }
 
 impl Monitor {
-    /// This node's samples and counts of errors. Internal.
+    /// This node's samples and counts of errors.
     #[inline]
     #[must_use]
     pub fn recorder(&self) -> &Recorder {
         &self.home.node().recorder
     }
 
-    /// The cluster's date, in milliseconds since 1970. Internal.
+    /// The cluster's date, in milliseconds since 1970.
     #[must_use]
     pub fn date_ms(&self) -> u64 {
         self.home.replica.date_ms()
     }
 
-    /// Logs a flush that a client of this node has run, and tells all nodes of it. Internal.
+    /// Logs a flush that a client of this node has run, and tells all nodes of it.
     pub fn record_flush(&self, flush: Flush) {
         let Flush { command, user, client, .. } = &flush;
         tracing::warn!(target: "kontiki::flush", "{command} by {user} from {client}");
         let node = self.home.node();
-        if node.features.supports(Feature::Level12) {
-            // The flush has run, so its reply does not wait for a node that is frozen.
-            drop(node.push.broadcast(&Request::Flushed(encode(&flush))));
-        }
+// The flush has run, so its reply does not wait for a node that is frozen.
+drop(node.push.broadcast(&Request::Flushed(encode(&flush))));
         node.recorder.add_flush(flush);
     }
 
-    /// The causes of an incident in the whole cluster. Nodes that are slow are left out. Internal.
+    /// The causes of an incident in the whole cluster. Nodes that are slow are left out.
     pub async fn diagnose(&self, viewer: Viewer<'_>) -> Diagnosis {
         let permissions = &self.home.node().permissions;
         let may_run = |command| match viewer {
@@ -89,10 +86,7 @@ impl Monitor {
 
     async fn collect_reports(&self) -> Vec<Diagnosis> {
         let (node, deadline) = (self.home.node(), Instant::now() + WAIT_MAX);
-        let responses = match node.features.supports(Feature::Level12) {
-            true => node.push.broadcast(&Request::Diagnose),
-            false => Vec::new(),
-        };
+let responses = node.push.broadcast(&Request::Diagnose);
         let mut reports = vec![self.own_diagnosis()];
         for response in responses {
             if let Ok(Ok(response)) = timeout_at(deadline, response).await {

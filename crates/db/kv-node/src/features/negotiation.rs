@@ -13,12 +13,16 @@
 //! A new cluster must not wait for this, or for a member that has not started. Its first members
 //! are *founding*: they presume the newest level, and enable it once a majority of them has met.
 //! One that meets a member of an older cluster first takes that cluster's level instead.
+//!
+//! No node runs below [`Feature::LEVEL_MIN`]. One that opens an older directory raises it to that
+//! level alone, before it contacts a peer: if it waited for all members, a dead one could never be
+//! removed. So it refuses the peers that have not been upgraded yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use stdx::NodeId;
 
-use crate::features::level::Feature;
+use crate::features::level::{FULL_STOP, Feature};
 
 /// The durable levels of a node. They never decrease, and `enabled <= pledged`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -30,8 +34,8 @@ pub(crate) struct Levels {
 }
 
 impl Levels {
-    /// The levels of a data directory or peer that predates negotiation.
-    pub(crate) const OLDEST: Self = Self::at(Feature::LEVEL_MIN);
+    /// The lowest levels at which a node runs.
+    pub(crate) const LOWEST: Self = Self::at(Feature::LEVEL_MIN);
 
     pub(crate) const fn at(level: u32) -> Self {
         Self { enabled: level, pledged: level, is_founding: false }
@@ -39,7 +43,13 @@ impl Levels {
 
     /// The initial levels of a first member.
     pub(crate) const fn founding(supported: u32) -> Self {
-        Self { is_founding: supported > Feature::LEVEL_MIN, ..Self::OLDEST }
+        Self { is_founding: supported > Feature::LEVEL_MIN, ..Self::LOWEST }
+    }
+
+    /// The levels at which a node runs whose directory has these.
+    pub(crate) fn raised(self) -> Self {
+        let raise = |level: u32| level.max(Feature::LEVEL_MIN);
+        Self { enabled: raise(self.enabled), pledged: raise(self.pledged), ..self }
     }
 }
 
@@ -48,11 +58,6 @@ impl Levels {
 pub(crate) struct Advertisement {
     pub(crate) supported: u32,
     pub(crate) levels: Levels,
-}
-
-impl Advertisement {
-    /// Stands for a peer that advertises nothing.
-    pub(crate) const OLDEST: Self = Self { supported: Feature::LEVEL_MIN, levels: Levels::OLDEST };
 }
 
 /// One node's view of the negotiation.
@@ -64,6 +69,8 @@ pub(super) struct Negotiation {
     founders: BTreeSet<NodeId>,
     /// The latest advertisement of each connected peer.
     peers: BTreeMap<NodeId, Advertisement>,
+    /// The peers whose latest advertisement was refused, each with the level that it supports.
+    outdated: BTreeMap<NodeId, u32>,
 }
 
 impl Negotiation {
@@ -73,7 +80,8 @@ impl Negotiation {
         levels: Levels,
         founders: BTreeSet<NodeId>,
     ) -> Self {
-        Self { node, own: Advertisement { supported, levels }, founders, peers: BTreeMap::new() }
+        let own = Advertisement { supported, levels };
+Self { node, own, founders, peers: BTreeMap::new(), outdated: BTreeMap::new() }
     }
 
     pub(super) const fn advertisement(&self) -> Advertisement {
@@ -89,6 +97,12 @@ impl Negotiation {
         self.peers.remove(&peer);
     }
 
+    /// Why one of these members cannot work with this node, and what its operator must do.
+    pub(super) fn outdated_member(&self, members: &BTreeSet<NodeId>) -> Option<String> {
+        let (node, level) = self.outdated.iter().find(|(node, _)| members.contains(node))?;
+        self.admit(*node, *level).err()
+    }
+
     /// Checks that a node which supports `level` may be a member.
     pub(super) fn admit(&self, node: NodeId, level: u32) -> Result<(), String> {
         check(node, level, self.own.levels.enabled)
@@ -101,7 +115,10 @@ impl Negotiation {
         theirs: Advertisement,
     ) -> Result<Levels, String> {
         let Advertisement { supported, levels } = self.own;
-        self.admit(peer, theirs.supported)?;
+        self.outdated.remove(&peer);
+self.admit(peer, theirs.supported).inspect_err(|_| {
+self.outdated.insert(peer, theirs.supported);
+})?;
         check(self.node, supported, theirs.levels.enabled)?;
         self.peers.insert(peer, theirs);
         let is_founding = |it: &Advertisement| it.levels.is_founding && it.supported == supported;
@@ -149,6 +166,13 @@ fn check(node: NodeId, supported: u32, enabled: u32) -> Result<(), String> {
     if supported >= enabled {
         return Ok(());
     }
+    if supported < Feature::LEVEL_MIN {
+        return Err(format!(
+            "{node} is too old to work with this release: it supports feature level {supported}, \
+             and level {} is needed; {FULL_STOP}",
+            Feature::LEVEL_MIN
+        ));
+    }
     Err(format!(
         "{node} is too old for this cluster: it supports feature level {supported}, and the \
          cluster has enabled level {enabled}; upgrade {node}"
@@ -160,6 +184,10 @@ mod tests {
     use stdx::Prng;
 
     use super::*;
+
+    const OLD: u32 = Feature::LEVEL_MIN;
+    const NEW: u32 = OLD + 1;
+    const OLD_PEER: Advertisement = Advertisement { supported: OLD, levels: Levels::LOWEST };
 
     fn members(count: u64) -> BTreeSet<NodeId> {
         (1..=count).map(NodeId::new).collect()
@@ -177,22 +205,35 @@ mod tests {
 
     #[test]
     fn a_majority_of_new_founders_enables_the_newest_level() {
-        let mut first = node(1, 5, 2, Levels::founding(2));
+        let mut first = node(1, 5, NEW, Levels::founding(NEW));
         let founder = first.advertisement();
         assert!(receive(&mut first, 2, founder).is_founding);
         assert!(receive(&mut first, 9, founder).is_founding, "not a founder");
-        assert_eq!(receive(&mut first, 3, founder), Levels::at(2));
-        let refusal = first.on_advertisement(NodeId::new(4), Advertisement::OLDEST);
+        assert_eq!(receive(&mut first, 3, founder), Levels::at(NEW));
+        let refusal = first.on_advertisement(NodeId::new(4), OLD_PEER);
         assert!(refusal.unwrap_err().starts_with("n4 is too old"));
     }
 
     #[test]
     fn a_founder_that_meets_an_older_node_first_waits_for_it() {
-        let mut first = node(1, 3, 2, Levels::founding(2));
+        let mut first = node(1, 3, NEW, Levels::founding(NEW));
         let founder = first.advertisement();
-        assert_eq!(receive(&mut first, 2, Advertisement::OLDEST), Levels::OLDEST);
-        assert_eq!(receive(&mut first, 3, founder), Levels::OLDEST);
-        assert_eq!(first.advance(&members(3)), Levels::OLDEST);
+        assert_eq!(receive(&mut first, 2, OLD_PEER), Levels::LOWEST);
+        assert_eq!(receive(&mut first, 3, founder), Levels::LOWEST);
+        assert_eq!(first.advance(&members(3)), Levels::LOWEST);
+    }
+
+    #[test]
+    fn a_member_below_the_lowest_level_is_reported_until_it_is_upgraded() {
+        let mut first = node(1, 3, NEW, Levels::at(OLD - 2).raised());
+        let older = Advertisement { supported: OLD - 1, levels: Levels::at(OLD - 2) };
+        let refusal = first.on_advertisement(NodeId::new(2), older).unwrap_err();
+        assert!(refusal.starts_with("n2 is too old") && refusal.ends_with(FULL_STOP), "{refusal}");
+        first.forget(NodeId::new(2));
+        assert_eq!(first.outdated_member(&members(3)), Some(refusal));
+        assert_eq!(first.outdated_member(&members(1)), None, "it was removed");
+        assert_eq!(receive(&mut first, 2, OLD_PEER), Levels::LOWEST);
+        assert_eq!(first.outdated_member(&members(3)), None);
     }
 
     /// Nodes restart with any release that opens their directory, and advertisements arrive late.
@@ -201,14 +242,14 @@ mod tests {
         let mut upgraded = 0;
         for seed in 0..300 {
             let mut prng = Prng::from_seed(seed);
-            let mut nodes: Vec<_> = (1..=3).map(|id| node(id, 3, 1, Levels::OLDEST)).collect();
+            let mut nodes: Vec<_> = (1..=3).map(|id| node(id, 3, OLD,  Levels::LOWEST)).collect();
             let mut in_flight = Vec::new();
             for _ in 0..1_000 {
                 let (id, at) = (prng.below(3) + 1, prng.index(3));
                 let before = nodes[at].advertisement().levels;
                 match prng.below(20) {
                     0 => {
-                        let release = u32::try_from(prng.below(3)).unwrap() + 1;
+                        let release = u32::try_from(prng.below(3)).unwrap() + OLD;
                         let release = release.max(before.pledged);
                         nodes[at] = node(nodes[at].node.get(), 3, release, before);
                     }
@@ -234,7 +275,7 @@ mod tests {
                 assert!(all().all(is_safe), "seed {seed}: {nodes:?}");
                 assert!(nodes[at].advertisement().levels.enabled >= before.enabled);
             }
-            upgraded += usize::from(nodes[0].advertisement().levels.enabled > 1);
+            upgraded += usize::from(nodes[0].advertisement().levels.enabled > OLD);
         }
         assert!(upgraded > 100, "only {upgraded} runs raised the level");
     }

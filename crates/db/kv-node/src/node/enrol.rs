@@ -14,7 +14,6 @@ use crate::bootstrap::{Admission, Decision, Holder, Knowledge, Standing, decide}
 use crate::config::Cluster;
 use crate::disk;
 use crate::error::{StartError, describe};
-use crate::features::level::Feature;
 use crate::node::abandon;
 use crate::node::handle::ReplicaHandle;
 use crate::node::join::ask_in_turn;
@@ -110,10 +109,8 @@ async fn act(
             node.enrolment.decided(Decision::Follow { id: None });
             return Ok(());
         }
-        Decision::Found { id } => {
-            id.filter(|_| node.features.levels().enabled >= Feature::Level11.level())
-        }
-        Decision::Follow { id } => id,
+        Decision::Found { id } => Some(id),
+Decision::Follow { id } => id,
         Decision::Join { peer } => {
             node.enrolment.decided(decision);
             return join(home, runner, found, peer).await;
@@ -217,12 +214,12 @@ pub(super) async fn watch_identity(home: ReplicaHandle, founders: Vec<NodeId>) {
     }
 }
 
-/// Gives a unique id to a cluster that is known only by its name, once every member can store it.
+/// Gives a unique id to a cluster whose directories have none, as those below feature level 11.
 async fn draw_id(home: &ReplicaHandle) {
     let node = home.node();
     let is_named = matches!(node.config.cluster, Cluster::Static { .. });
     let is_due = is_named && node.enrolment.id.get().is_none();
-    if is_due && node.features.has_enabled(Feature::Level11) && home.replica.published.is_leading()
+    if is_due  && home.replica.published.is_leading()
     {
         match store_id(home, |_, own| own.or_else(|| Some(stdx::random_id()))).await {
             Ok(()) => home.transport.announce(&home.transport.book()),

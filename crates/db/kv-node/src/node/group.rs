@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use group_core::{ApplyTask, Host, InFlight, Leadership, Notice, Outcome};
-use kv_core::batch::Rules;
 use kv_core::remap::Remap;
 use kv_core::{Batch, ClusterTime, Effects, Reply, SystemChange};
 use raft::{Committed, Entry, Membership, Payload, Raft};
@@ -129,10 +128,6 @@ impl Host for Shell {
     fn apply(&mut self, entry: &Entry, replies: Option<&mut Vec<Reply>>) -> Result<(), String> {
         self.replies.flush();
         apply_entry(&self.replica, entry, replies)
-    }
-
-    fn rules(&self) -> Rules {
-        self.replica.node.features.rules()
     }
 
     fn next_deadline(&self) -> Option<u64> {

@@ -179,13 +179,13 @@ impl Owner for PeerEndpoint {
         self.replica.time.report()
     }
 
-    fn on_clocks(&self, from: NodeId, report: Option<ClockReport>) {
+    fn on_clocks(&self, from: NodeId, report: ClockReport) {
         for replica in self.replica.node.replicas.all() {
             // Reports carry the home group's cluster time. Other groups have their own.
-            let report = report.map(|report| match replica.group {
+            let report = match replica.group {
                 HOME_GROUP => report,
                 _ => ClockReport { count_ms: None, leads: false, ..report },
-            });
+};
             replica.time.on_report(from, report);
         }
     }

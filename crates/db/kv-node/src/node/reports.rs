@@ -30,7 +30,6 @@ const LIFETIME: Duration = Duration::from_secs(4);
 const FETCH_PERIOD: Duration = Duration::from_millis(900);
 
 const WANTS_REPORTS: u8 = 1;
-/// Earlier releases take this for [`WANTS_REPORTS`], which is harmless.
 const DISK_FULL: u8 = 2;
 
 /// The reports that this node wants, owes and has received.

@@ -20,7 +20,6 @@ use tokio::time::sleep;
 
 use crate::disk::group_dir;
 use crate::error::describe;
-use crate::features::level::Feature;
 use crate::node::hosting;
 use crate::node::inbox::{Control, Step};
 use crate::node::left::{self, Memory};
@@ -134,17 +133,8 @@ impl Controller {
             left::give_up(&place, memory)
         });
         given_up.await.map_err(|_| RenewError::Ending)??;
-        // With replica targets, the controller restores the count, on this node or another.
-        let is_short = |it: &Group| !it.nodes.is_empty() && !it.nodes.contains(&own);
-        let has_targets = self.node().features.supports(Feature::ReplicaTargets);
-        if returns && !has_targets && known.is_some_and(is_short) {
-            let with = |it: &Configuration| {
-                let mut nodes = it.groups.get(&group).map(nodes_of).unwrap_or_default();
-                nodes.push(own);
-                it.place(group, nodes)
-            };
-            self.change_shards(with).await?;
-        } else if returns && has_targets && !configuration.newcomers.contains(&own) {
+        // The controller restores the group's replica count, on this node or another.
+if returns && !configuration.newcomers.contains(&own) {
             // Its replicas may have gone to other nodes, so it gets its share again.
             let refill = |it: &Configuration| match it.drained.contains(&own) {
                 true => Ok(it.clone()),

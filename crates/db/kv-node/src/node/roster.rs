@@ -16,7 +16,6 @@ use parking_lot::Mutex;
 use raft::{LeasePolicy, Membership, MembershipChange, Zone};
 
 use crate::error::{AdminError, ExecuteError};
-use crate::features::level::Feature;
 use crate::node::handle::ReplicaHandle;
 use crate::node::shared::Shared;
 
@@ -58,7 +57,7 @@ impl Shared {
         };
         let is_included = matches!(members.lease, LeasePolicy::Log(..))
             && self.roster.zones.lock().as_ref().is_some_and(includes)
-            && self.features.supports(Feature::ReadLeases);
+            ;
         let flag = &self.roster.includes_this_node;
         if flag.load(Ordering::Relaxed) != is_included {
             flag.store(is_included, Ordering::Relaxed);
@@ -102,7 +101,7 @@ impl ReplicaHandle {
         }
         let members = published.snapshot().membership;
         if let Some(zones) = &roster {
-            self.validate_roster(zones, &members)?;
+            Self::validate_roster(zones, &members)?;
         }
         if members.lease != policy {
             self.change(MembershipChange::Lease(policy)).await?;
@@ -125,16 +124,9 @@ impl ReplicaHandle {
         }
     }
 
-    fn validate_roster(
-        &self,
-        zones: &BTreeSet<Zone>,
+    fn validate_roster(zones: &BTreeSet<Zone>,
         members: &Membership,
     ) -> Result<(), AdminError> {
-        if !self.node().features.supports(Feature::ReadLeases) {
-            let reason = "the lease policy `everywhere` is not available until every node of the \
-                          cluster is upgraded";
-            return Err(refused(reason.to_owned()));
-        }
         let is_empty = |zone: &&Zone| members.zones.homes.values().all(|home| home != *zone);
         zones.iter().find(is_empty).map_or(Ok(()), |zone| {
             let reason = format!("no node is in zone {zone}: start nodes with --zone");

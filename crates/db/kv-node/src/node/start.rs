@@ -26,7 +26,7 @@ use crate::diagnosis::state::Recorder;
 use crate::disk::{self, DataDir};
 use crate::error::{StartError, describe};
 use crate::eviction::evictor;
-use crate::features::level::Feature;
+use crate::features::level::{FULL_STOP, Feature};
 use crate::features::{Features, Levels};
 use crate::ids::HOME_GROUP;
 use crate::node::checkpointer::{CheckpointThread, Checkpointer};
@@ -287,6 +287,14 @@ async fn new_identity(
         Cluster::Join { members } => {
             let own_address = own_address.expect("a joining node has a listener");
             let welcome = join(config, members, own_address).await?;
+            if welcome.level < Feature::LEVEL_MIN {
+                let reason = format!(
+                    "the cluster is at feature level {}, which is too old for this release: \
+                     {FULL_STOP}",
+                    welcome.level
+                );
+                return Err(StartError::Join { reason: reason.into() });
+            }
             id = welcome.id;
             book.merge(&welcome.book);
             book.save(&data.join("PEERS")).map_err(|source| StartError::Io {
@@ -307,7 +315,7 @@ async fn new_identity(
         promise: config.raft.election_timeout_min,
     };
     // A sole founder has no peer to agree with.
-    let is_sole_founder = config.cluster.peers().len() == 1 && newest >= Feature::Level11.level();
+    let is_sole_founder = config.cluster.peers().len() == 1 ;
     let id = if is_sole_founder { Some(identity.store) } else { id };
     ClusterId::create(data.path(), id, false)?;
     data.create_identity(&identity, levels)?;

@@ -96,10 +96,8 @@ impl Timekeeping {
     pub(crate) fn correction(&self, members: &Membership, applied: ClusterTime) -> Option<i64> {
         let Reading { now, date_ms } = self.read()?;
         let timekeeper = self.timekeeper.lock();
-        let ahead_ms = timekeeper.correction(now, date_ms, &members.voters, applied)?;
-        let all_know = timekeeper.all_know_calendars(&members.members());
-        all_know.then_some(ahead_ms)
-    }
+        timekeeper.correction(now, date_ms, &members.voters, applied)
+}
 
     /// The clock report for peers; `None` if the clocks cannot be read.
     pub(crate) fn report(&self) -> Option<ClockReport> {
@@ -107,14 +105,10 @@ impl Timekeeping {
         Some(self.timekeeper.lock().report(now, date_ms))
     }
 
-    /// Records a peer's clock report, or that its message had none.
-    pub(crate) fn on_report(&self, from: NodeId, report: Option<ClockReport>) {
-        let mut timekeeper = self.timekeeper.lock();
-        match report {
-            Some(report) => timekeeper.heard(clock::now(), from, report),
-            None => timekeeper.heard_nothing(from),
-        }
-    }
+/// Records a peer's clock report.
+pub(crate) fn on_report(&self, from: NodeId, report: ClockReport) {
+self.timekeeper.lock().heard(clock::now(), from, report);
+}
 
     /// Publishes the time of the applied state.
     pub(crate) fn publish(&self, applied: ClusterTime) {

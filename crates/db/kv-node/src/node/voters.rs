@@ -16,7 +16,6 @@ use tokio::time::{sleep, timeout};
 
 use crate::clock;
 use crate::error::{AdminError, ExecuteError, describe};
-use crate::features::level::Feature;
 use crate::node::handle::ReplicaHandle;
 use crate::node::publish::Snapshot;
 
@@ -65,13 +64,6 @@ impl ReplicaHandle {
         let members = self.replica.published.snapshot().membership.members();
         // The change is refused for a member, whose address must then stay as it is.
         if !members.contains(&node) {
-            if members.len() >= SMALL_NODES_MAX && !self.node().features.supports(Feature::Level12)
-            {
-                let reason = format!(
-                    "a cluster has at most {SMALL_NODES_MAX} nodes until every node is upgraded"
-                );
-                return Err(AdminError::Refused { reason: reason.into() });
-            }
             // A former standby may return as a learner that is never to vote.
             if self.replica.published.is_leading() {
                 self.mark(node, false).await?;
@@ -138,7 +130,7 @@ async fn change_voters(home: &ReplicaHandle) -> Result<(), AdminError> {
         let change = home.candidates(&snapshot).next_change(&home.standbys());
         change.filter(|_| home.replica.published.is_leading())
     };
-    if next().is_none() || !home.node().features.supports(Feature::Level12) {
+    if next().is_none()  {
         return Ok(());
     }
     let _turn = home.membership_turn().await;

@@ -25,7 +25,7 @@ pub(crate) struct LargeOperations {
     growing: Arc<Semaphore>,
 }
 
-/// The memory of an admitted operation, until this is dropped. Internal.
+/// The memory of an admitted operation, until this is dropped.
 #[derive(Debug)]
 pub struct WorkingMemory {
     total: Arc<AtomicU64>,

@@ -1,6 +1,6 @@
 //! The part of [`Database`] that publishes, counts subscribers and queues blocked clients.
 //!
-//! Requests to peers need feature level 4. A member that is down is skipped. One that does not
+//!  A member that is down is skipped. One that does not
 //! respond delays a request by at most `leader_wait`, and is skipped until it does.
 
 use core::time::Duration;
@@ -21,7 +21,6 @@ use crate::api::database::Database;
 use crate::error::{ExecuteError, ReadError};
 use crate::eviction::sizes;
 use crate::eviction::state::Eviction;
-use crate::features::level::Feature;
 use crate::node::handle::{ReplicaHandle, execute_error};
 use crate::push::broker::Broker;
 use crate::push::link::BusTraffic;
@@ -53,9 +52,6 @@ impl<'a> Cluster<'a> {
     /// long: it is 0 if some node cannot tell.
     pub async fn usage(self, key: &[u8]) -> Usage {
         const UNKNOWN: Usage = Usage { idle_ms: 0, count: 0 };
-        if !self.0.supports(Feature::Level11) {
-            return UNKNOWN;
-        }
         let hash = hash_key(key);
         let mut usage = self.eviction().inspect(hash);
         for response in self.ask_peers(&Request::Inspect(hash)) {
@@ -92,12 +88,10 @@ impl<'a> Cluster<'a> {
     /// closed connections, and the listed lines.
     pub async fn select_clients(self, request: Bytes) -> (u64, Vec<u8>) {
         let (mut count, mut lines) = (0, Vec::new());
-        if self.0.supports(Feature::Level11) {
-            for response in self.survey(&Request::Clients(request)).await {
+        for response in self.survey(&Request::Clients(request)).await {
                 count += response.counts.iter().sum::<u64>();
                 lines.extend(response.names.concat());
-            }
-        }
+}
         (count, lines)
     }
 
@@ -175,9 +169,6 @@ impl<'a> Cluster<'a> {
     }
 
     fn ask_peers(self, request: &Request) -> Vec<oneshot::Receiver<Response>> {
-        if !self.0.supports(Feature::Collections) {
-            return Vec::new();
-        }
         self.0.home.node().push.broadcast(request)
     }
 }
@@ -208,10 +199,7 @@ impl Database {
     /// As [`Self::publish`] for at most about a megabyte, whose place among this node's messages is
     /// fixed before this returns.
     pub fn publish_now(&self, piece: Vec<Message>) -> impl Future<Output = Vec<u64>> + use<> {
-        let sent = match self.supports(Feature::Collections) {
-            true => publisher::send(&self.home, piece.clone()),
-            false => Sent::Broadcast(Vec::new()),
-        };
+let sent = publisher::send(&self.home, piece.clone());
         let local = piece.into_iter().map(|it| self.broker().deliver(it, None));
         sent.count(local.collect())
     }

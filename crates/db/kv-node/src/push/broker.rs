@@ -104,7 +104,7 @@ impl Broker {
         }
     }
 
-    /// Whether some publisher may not find the latest subscriptions yet. Internal.
+    /// Whether some publisher may not find the latest subscriptions yet.
     #[must_use]
     pub fn is_registering(&self) -> bool {
         self.registrations.is_pending()
@@ -160,7 +160,7 @@ impl Broker {
         self.close_subscribers(|_, name, it| it.opened <= dropped && name != INVALIDATIONS);
     }
 
-    /// Publishes a message to this node's subscribers only. Internal.
+    /// Publishes a message to this node's subscribers only.
     pub fn publish_here(&self, message: Message) {
         self.deliver(message, None);
     }
@@ -180,7 +180,7 @@ impl Broker {
     }
 
     /// Registers the own mailbox of a tracking client that redirects its invalidations, so that it
-    /// is disconnected together with their receiver. Internal.
+    /// is disconnected together with their receiver.
     pub fn redirect_from(&self, client: u64, own: Arc<Mailbox>) {
         self.caches.lock().redirected.insert(client, own);
     }
@@ -253,7 +253,7 @@ impl Broker {
         self.caches.lock().end_writes(client, |own| own.end(batch, replies));
     }
 
-    /// As [`Self::begin_writes`] for a commit that changes each of these keys, or none. Internal.
+    /// As [`Self::begin_writes`] for a commit that changes each of these keys, or none.
     pub fn begin_commit(&self, client: u64, keys: &[Bytes]) {
         for keys in keys.chunks(KEYS_PER_LOCK) {
             let mut caches = self.caches.lock();
@@ -262,7 +262,7 @@ impl Broker {
         }
     }
 
-    /// As [`Self::end_writes`] for such a commit. Internal.
+    /// As [`Self::end_writes`] for such a commit.
     pub fn end_commit(&self, client: u64, keys: &[Bytes], has_succeeded: bool) {
         for keys in keys.chunks(KEYS_PER_LOCK) {
             self.caches.lock().end_writes(client, |own| {
@@ -278,18 +278,18 @@ impl Broker {
         (caches.clients.len(), caches.table.key_count())
     }
 
-    /// Whether any client of this node tracks keys. Internal.
+    /// Whether any client of this node tracks keys.
     #[inline]
     pub fn has_caches(&self) -> bool {
         self.has_caches.load(Ordering::Relaxed)
     }
 
-    /// The most tracked keys, the sum of their readers, and the number of prefixes. Internal.
+    /// The most tracked keys, the sum of their readers, and the number of prefixes.
     pub fn tracking_sizes(&self) -> [usize; 3] {
         self.caches.lock().table.sizes()
     }
 
-    /// Sets the most tracked keys, and invalidates those beyond it. Internal.
+    /// Sets the most tracked keys, and invalidates those beyond it.
     pub fn limit_tracked_keys(&self, keys_max: usize) {
         let mut caches = self.caches.lock();
         for (evicted, readers) in caches.table.limit_keys(keys_max) {

@@ -29,7 +29,6 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::clock;
 use crate::diagnosis::{node_reports, survey};
 use crate::eviction::{expiring, sizes};
-use crate::features::level::Feature;
 use crate::node::handle::ReplicaHandle;
 use crate::push::hub::Hub;
 use crate::push::link::{Link, encode};
@@ -145,7 +144,7 @@ impl Dialer {
 
     /// Runs until the connection fails. Returns true if the peer stopped responding.
     async fn converse(&self, reader: ItemReader<ReadHalf>, writer: WriteHalf) -> bool {
-        self.link.connected(self.transport.owner().features().has_enabled(Feature::Level11));
+        self.link.connected();
         let announced = self.carries_waiters().then(|| {
             self.hub.announce_all(self.peer, &self.link);
             self.link.send(encode(&Request::Ping))

@@ -139,18 +139,13 @@ impl Hub {
         request: &Request,
     ) -> Vec<oneshot::Receiver<Response>> {
         let (is_control, is_publish) =
-            (self.is_control(request), matches!(request, Request::Publish(_)));
+            (request.is_control(), matches!(request, Request::Publish(_)));
         let (links, mut item) = (self.links.read(), None);
         let send = |links: &Links| {
             let items = item.get_or_insert_with(|| encode(request)).clone();
             links.select(is_control).queue(items, is_publish)
         };
         select(&links).into_iter().map(send).collect()
-    }
-
-    /// Earlier releases accept only one connection.
-    fn is_control(&self, request: &Request) -> bool {
-        request.is_control() && self.layout.read().view.is_routable()
     }
 
     /// Orders nodes of which any can answer: those that have failed or are slow come last, and
@@ -170,7 +165,7 @@ impl Hub {
         request: &Request,
         silence_max: Duration,
     ) -> Vec<Response> {
-        let is_control = self.is_control(request);
+        let is_control = request.is_control();
         let select = |it: &Links| Arc::clone(it.select(is_control));
         let mut links: Vec<Arc<Link>> = self.links.read().values().map(select).collect();
         links.retain(|link| link.silence() < silence_max);

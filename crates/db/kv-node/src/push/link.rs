@@ -30,7 +30,7 @@ pub(super) struct Links {
     pub(super) control: Arc<Link>,
 }
 
-/// This node's use of the bus to one peer. Internal.
+/// This node's use of the bus to one peer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct BusTraffic {
     /// The requests that it has queued.
@@ -90,7 +90,7 @@ enum Phase {
     Stalled,
 }
 
-/// A longer request is sent in fragments. None that is valid below feature level 12 is.
+/// A longer request is sent in fragments. 
 const WHOLE_BYTES_MAX: usize = 18 << 20;
 
 /// The items of a request. The peer answers each, so a long one does not look like a stall.
@@ -192,12 +192,12 @@ impl Link {
         self.state.lock().dropped.is_some()
     }
 
-    /// Starts a connection, with the notice of dropped messages if the peer understands it.
-    pub(super) fn connected(&self, may_tell: bool) {
+    /// Starts a connection, with the notice of dropped messages .
+    pub(super) fn connected(&self) {
         let mut state = self.state.lock();
         state.phase = Phase::Connected;
         state.progressed.get_or_insert_with(clock::now);
-        if let Some(dropped) = state.dropped.take().filter(|_| may_tell) {
+        if let Some(dropped) = state.dropped.take() {
             let age = clock::now().since(dropped).as_millis();
             let mut item = ItemBuilder::new(Kind::Missed);
             item.body().put_u64_le(u64::try_from(age).unwrap_or(u64::MAX));

@@ -36,13 +36,13 @@ impl Mailbox {
     }
 
     /// Takes no more notices, because some may be missing. The consumer sends those that are
-    /// queued, and disconnects its client. Internal.
+    /// queued, and disconnects its client.
     pub fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
         self.queue.wake();
     }
 
-    /// Whether [`Self::close`] was called. Internal.
+    /// Whether [`Self::close`] was called.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)

@@ -11,7 +11,6 @@ use stdx::NodeId;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::features::level::Feature;
 use crate::node::handle::ReplicaHandle;
 use crate::push::bus::{Dialer, PROBE_PERIOD};
 use crate::push::layout::Layout;
@@ -50,7 +49,7 @@ pub(crate) fn run(home: ReplicaHandle) -> impl Future<Output = ()> {
             tokio::select! {
                 Ok(()) = members.changed() => upkeep.update(),
                 Ok(()) = shards.changed() => upkeep.update(),
-                _ = ticks.tick() => upkeep.tick(),
+                _ = ticks.tick() => upkeep.probe_waiters(),
             }
             while upkeep.tasks.try_join_next().is_some() {}
         }
@@ -58,22 +57,11 @@ pub(crate) fn run(home: ReplicaHandle) -> impl Future<Output = ()> {
 }
 
 impl Upkeep {
-    fn is_routable(&self) -> bool {
-        self.home.node().features.has_enabled(Feature::Level12)
-    }
-
-    fn tick(&mut self) {
-        if self.is_routable() != self.home.node().push.layout().view.is_routable() {
-            self.update();
-        }
-        self.probe_waiters();
-    }
-
     fn update(&mut self) {
         let (hub, shards) = (Arc::clone(&self.home.node().push), self.home.node().shards.known());
         let membership = self.home.replica.published.snapshot().membership;
         let voters = [membership.voters.clone(), membership.outgoing.clone()];
-        let view = View::new(membership.members(), voters, self.is_routable());
+        let view = View::new(membership.members(), voters);
         let may_move_waiters = view.is_large() || view != hub.layout().view;
         self.update_links(view.members());
         hub.directory.lock().set_view(&view);

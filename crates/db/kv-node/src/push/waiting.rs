@@ -47,7 +47,7 @@ impl Waiting {
     }
 
     /// Asks for the clients that are ahead of this one at the keys that its node does not mirror.
-    /// Call it with each probe's result, before [`Self::choose`] and [`Self::prospect`]. Internal.
+    /// Call it with each probe's result, before [`Self::choose`] and [`Self::prospect`].
     pub async fn survey(&mut self, available: &[u64]) {
         let total = available.iter().copied().fold(0, u64::saturating_add);
         self.rivals = Rivals::default();

@@ -25,7 +25,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::queues::{Outcome, Request, SHARED_BYTES_AIM, SHARED_KEYS_AIM, by_groups};
 use crate::error::ExecuteError;
-use crate::features::level::Feature;
 use crate::ids::SHARED_TRANSACTION;
 use crate::node::handle::check_size;
 use crate::shards::router::Router;
@@ -69,7 +68,7 @@ impl Router {
         let node = self.node();
         let leader = node.leader_of(group).filter(|it| *it != node.identity.node)?;
         // A peer closes the connection if it cannot decode a request.
-        if !node.features.supports(Feature::Level11) || check_size(batch).is_err() {
+        if  check_size(batch).is_err() {
             return None;
         }
         let replaced = async {

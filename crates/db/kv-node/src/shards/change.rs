@@ -7,7 +7,6 @@ use stdx::NodeId;
 
 use super::Known;
 use crate::error::ExecuteError;
-use crate::features::level::Feature;
 use crate::ids::HOME_GROUP;
 use crate::shards::controller::Controller;
 use crate::shards::error::ShardError;
@@ -58,10 +57,7 @@ impl Controller {
     ) -> Result<Configuration, ShardError> {
         for _ in 0..ATTEMPTS {
             let (_, present) = self.present().await?;
-            let mut next = change(&present.configuration)?.recall();
-            if !self.node().features.supports(Feature::ReplicaTargets) {
-                next = next.without_replica_targets();
-            }
+            let next = change(&present.configuration)?.recall();
             self.check_nodes(&next)?;
             if present.version == 0 {
                 self.found_controller().await?;

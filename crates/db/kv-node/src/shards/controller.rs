@@ -10,9 +10,6 @@
 //!
 //! A node that returns with another directory has lost its Raft state, so it is not a founder,
 //! whatever its id.
-//!
-//! Group 0 starts with the configurations that earlier releases kept in the home group, or else
-//! with the initial one.
 
 use std::sync::Arc;
 
@@ -97,25 +94,6 @@ async fn begin(home: &ReplicaHandle) -> Result<ReplicaHandle, String> {
     home.node().shards.news.send_replace(());
     let controller = home.of_group(CONTROLLER);
     controller.ok_or_else(|| ReadError::ShuttingDown.to_string())
-}
-
-/// Removes the records that have moved to group 0 from the home group.
-pub(super) async fn tidy(home: &ReplicaHandle) -> Result<(), ShardError> {
-    let system = home.replica.system_records();
-    let writes: Vec<_> = inherited(&system).map(|(name, _)| (name, None)).collect();
-    if !writes.is_empty() {
-        let expected = Vec::new();
-        GroupClient::new(home)
-            .change_records(HOME_GROUP, SystemChange { expected, writes })
-            .await?;
-    }
-    Ok(())
-}
-
-/// The sharding records that an earlier release wrote into the home group.
-fn inherited(home: &SystemRecords) -> impl Iterator<Item = (&[u8], &[u8])> {
-    let records = home.list(RECORD).filter(|(name, _)| **name != INITIAL_VOTERS);
-    records.map(|(name, record)| (&name[..], &record.value[..]))
 }
 
 impl Shared {
@@ -215,15 +193,10 @@ impl Controller {
 
     /// Writes group 0's initial records, unless another node has done so.
     async fn write_first_records(&self) -> Result<(), ShardError> {
-        let system = self.groups.home()?.replica.system_records();
         let mut first = bytes::BytesMut::new();
-        let mut writes: Vec<_> =
-            inherited(&system).map(|(name, value)| (name, Some(value))).collect();
-        if system.get(RECORD).is_none() {
-            Configuration::first(self.groups.members()?).encode(&mut first);
-            writes.push((RECORD, Some(&first)));
-        }
-        let expected = vec![(RECORD, 0)];
+Configuration::first(self.groups.members()?).encode(&mut first);
+let writes = vec![(RECORD, Some(&first[..]))];
+let expected = vec![(RECORD, 0)];
         self.groups.change_records(CONTROLLER, SystemChange { expected, writes }).await?;
         Ok(())
     }

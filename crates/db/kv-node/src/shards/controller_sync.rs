@@ -19,7 +19,7 @@ use crate::node::handle::ReplicaHandle;
 use crate::node::staleness::reads::keep_asking;
 use crate::shards::ShardError;
 use crate::shards::backoff::Backoff;
-use crate::shards::controller::{Controller, take_part, tidy};
+use crate::shards::controller::{Controller, take_part};
 use crate::shards::leaders::Succession;
 use crate::shards::metadata::keep_copy;
 use crate::shards::rules::{adopt_rules, adopt_rules_to_serve};
@@ -120,7 +120,6 @@ async fn step(
     if adopt_rules(controller, home).await? {
         return Ok(Next::More);
     }
-    tidy(home).await?;
     Ok(Next::Nothing)
 }
 

@@ -12,7 +12,6 @@ use tokio::time::Instant;
 
 use super::ShardError;
 use crate::error::ExecuteError;
-use crate::features::level::Feature;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 use crate::node::shared::Shared;
@@ -87,11 +86,7 @@ fn successor(handle: &ReplicaHandle) -> Option<NodeId> {
     let best = nodes.iter().map(rank).min();
     nodes.retain(|node| Some(rank(node)) == best);
     let nth = usize::try_from(group.get() - 1).unwrap_or(0);
-    let leaders = match handle.node().features.has_enabled(Feature::Level12) {
-        true => known.leaders(),
-        false => known.greedy_leaders(),
-    };
-    let planned = leaders.get(&group).filter(|it| nodes.contains(it));
+    let planned = known.leaders().get(&group).filter(|it| nodes.contains(it));
     let next = planned.or_else(|| nodes.get(nth % nodes.len().max(1)))?;
     // Relative to the latest contact, because a quiesced group hears no peer.
     let latest = snapshot.progress.iter().map(|peer| peer.last_heard).max();

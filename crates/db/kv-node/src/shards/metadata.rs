@@ -11,7 +11,6 @@ use shard_core::metadata::{Header, Update};
 use tokio::time::sleep;
 
 use crate::error::{ReadError, describe};
-use crate::features::level::Feature;
 use crate::node::handle::ReplicaHandle;
 use crate::node::inbox::ReadScope;
 use crate::shards::ShardError;
@@ -42,13 +41,11 @@ impl ReplicaHandle {
     pub(crate) async fn confirm_metadata(&self, scope: ReadScope) -> Result<(), ReadError> {
         let node = self.node();
         // After a restart, the copy may be in the part of group 0's log that is not applied yet.
-        let may_have_copy =
-            || node.metadata.is_complete() || node.features.has_enabled(Feature::Level12);
-        let mut controller = may_have_copy().then(|| self.of_group(CONTROLLER)).flatten();
-        if controller.is_none() {
+        let mut controller = self.of_group(CONTROLLER);
+if controller.is_none() {
             self.barrier_of(scope).await?;
             // A new node is about to replay group 0's log, and with it the old copies.
-            if may_have_copy() && self.replica.system_records().get(INITIAL_VOTERS).is_some() {
+            if  self.replica.system_records().get(INITIAL_VOTERS).is_some() {
                 controller = Some(Box::pin(Controller::new(self).wait_for_controller()).await?);
             }
         }
@@ -80,7 +77,7 @@ impl ReplicaHandle {
     }
 }
 
-/// Brings the copy to at least this revision of the home group, unless the feature level has none.
+/// Brings the copy to at least this revision of the home group.
 async fn update_copy(controller: &Controller, revision: u64) -> Result<(), ShardError> {
     let (node, home) = (controller.node(), controller.groups.home()?);
     let mut backoff = Backoff::new(node.config.execute_timeout);
@@ -89,7 +86,6 @@ async fn update_copy(controller: &Controller, revision: u64) -> Result<(), Shard
         node.metadata.applied(&copied);
         match Header::of(&copied) {
             Some(header) if header.revision >= revision => return Ok(()),
-            None if !node.features.has_enabled(Feature::Level12) => return Ok(()),
             _ => home.barrier_of(ReadScope::SystemRecords).await?,
         }
         let records = home.replica.system_records();
@@ -117,10 +113,8 @@ pub(super) async fn keep_copy(handle: &ReplicaHandle) {
     while leadership.wait_for(|it| it.serves).await.is_ok() {
         let Ok(home) = controller.groups.home() else { return };
         let revision = home.replica.system_records().revision();
-        let is_due = match Header::of(&handle.replica.system_records()) {
-            Some(header) => header.revision < revision,
-            None => handle.node().features.has_enabled(Feature::Level12),
-        };
+let copied = Header::of(&handle.replica.system_records());
+let is_due = copied.is_none_or(|header| header.revision < revision);
         if is_due && let Err(error) = update_copy(&controller, revision).await {
             tracing::debug!("cannot copy the users and the code: {}", describe(&error));
         }

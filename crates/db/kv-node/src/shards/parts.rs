@@ -15,7 +15,6 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::error::{ExecuteError, describe};
-use crate::features::level::Feature;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 use crate::shards::backoff::{Backoff, PERIOD};
@@ -37,7 +36,7 @@ impl Coordinator for Router {
     }
 
     async fn ask(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, ExecuteError> {
-        let replies = match self.logs_large_reads && commands.is_read_only() && self.pins_replies()
+        let replies = match self.logs_large_reads && commands.is_read_only() 
         {
             true => self.ask_reads(group, commands).await?,
             false => self.groups().ask(group, commands).await?,
@@ -80,15 +79,10 @@ impl Coordinator for Router {
         backoff.wait().await
     }
 
-    #[inline]
-    fn staging_limits(&self) -> Option<StagingLimits> {
-        let limits = self.node().shards.staging_limits.get().unwrap_or(&StagingLimits::DEFAULT);
-        self.node().features.supports(Feature::Level11).then_some(*limits)
-    }
-
-    fn pins_replies(&self) -> bool {
-        self.node().features.supports(Feature::Level12)
-    }
+#[inline]
+fn staging_limits(&self) -> StagingLimits {
+*self.node().shards.staging_limits.get().unwrap_or(&StagingLimits::DEFAULT)
+}
 
     fn unique(&self) -> [u8; 16] {
         (u128::from(stdx::random_id()) << 64 | u128::from(stdx::random_id())).to_le_bytes()
@@ -106,13 +100,6 @@ impl Coordinator for Router {
         *error == ExecuteError::DiskFull
     }
 
-    fn supports_slot_locks(&self) -> bool {
-        self.node().features.supports(Feature::ScopedRequests)
-    }
-
-    fn supports_parallel_commit(&self) -> bool {
-        self.node().features.supports(Feature::ParallelCommit)
-    }
 }
 
 impl ReplicaHandle {

@@ -11,7 +11,7 @@ use group_core::Outcome;
 use kv_core::pinned::{no_op, parts_of};
 use kv_core::{Batch, Command, Reply, ReplyError};
 use listen::Boxed;
-use shard_core::{Order, Router as _, merge, route, route_after_sharing, safe_to_retry};
+use shard_core::{Order, Router as _, route, route_after_sharing, safe_to_retry};
 use stdx::GroupId;
 
 use crate::error::{ExecuteError, ReadError};
@@ -167,32 +167,6 @@ impl shard_core::Router for Router {
         self.execute_shared(writes, Order::Strict).await
     }
 
-    /// The result is valid only if no slot migrated meanwhile.
-    async fn scatter(&self, command: &Command<'_>) -> Result<Reply, ExecuteError> {
-        let before = self.controller.certain_shards().await?;
-        let is_read = command.is_read();
-        if !is_read && !before.is_at_rest() {
-            return Ok(Reply::Error(ReplyError::Elsewhere));
-        }
-        let mut batch = Batch::new();
-        batch.push(command);
-        let groups = before.configuration.held_ranges().into_keys();
-        let batches = groups.map(|group| (group, (batch.clone(), Vec::new())));
-        let scattered = async {
-            let mut partials = Vec::new();
-            for (_, outcome) in self.groups().ask_all(batches.collect()).await {
-                partials.push(outcome?.pop().ok_or(ExecuteError::Unknown)?);
-            }
-            let has_moved = self.controller.certain_shards().await?.version != before.version;
-            partials.extend(has_moved.then_some(Reply::Error(ReplyError::Elsewhere)));
-            Ok(merge(command, partials))
-        };
-        match scattered.await {
-            // Some groups may have been cleared.
-            Ok(Reply::Error(_)) | Err(_) if !is_read => Err(ExecuteError::Unknown),
-            outcome => outcome,
-        }
-    }
 }
 
 impl ReplicaHandle {

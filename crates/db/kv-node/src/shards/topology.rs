@@ -165,7 +165,7 @@ impl Monitor {
         client_host(&self.home, local)
     }
 
-    /// The RESP address of this node or a peer, if it is known. Internal.
+    /// The RESP address of this node or a peer, if it is known.
     #[must_use]
     pub fn resp_place(&self, node: NodeId) -> Option<Place> {
         let routes = self.home.transport.routes();
@@ -187,20 +187,20 @@ impl Monitor {
         Place::read((&name, records.get(&name).filter(|_| self.home.transport.is_large())?))
     }
 
-    /// The port of a peer's listener for Sentinel clients, if it has one. Internal.
+    /// The port of a peer's listener for Sentinel clients, if it has one.
     #[must_use]
     pub fn sentinel_port(&self, peer: NodeId) -> Option<u16> {
         *self.home.transport.routes().sentinel_ports.lock().get(&peer)?
     }
 
-    /// This node's RESP address, if it is behind a port mapping. Internal.
+    /// This node's RESP address, if it is behind a port mapping.
     #[must_use]
     pub fn mapped_resp_place(&self) -> Option<Place> {
         let is_mapped = self.home.transport.routes().is_resp_mapped.load(Ordering::Relaxed);
         is_mapped.then(|| self.resp_place(self.node_id()))?
     }
 
-    /// The other members whose RESP addresses are known. Internal.
+    /// The other members whose RESP addresses are known.
     #[must_use]
     pub fn resp_peers(&self) -> Vec<Place> {
         let mut members = self.home.replica.published.snapshot().membership.members();
@@ -209,7 +209,7 @@ impl Monitor {
     }
 
     /// Waits a moment until every neighbour has been asked for its RESP address. A cluster client
-    /// that is shown only this node forgets its other addresses, and then cannot fail over. Internal.
+    /// that is shown only this node forgets its other addresses, and then cannot fail over.
     pub async fn until_peers_are_known(&self) {
         let mut peers = self.home.replica.published.snapshot().membership.members();
         let transport = &self.home.transport;

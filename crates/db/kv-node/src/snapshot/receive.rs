@@ -146,7 +146,6 @@ impl Receiver {
 
     /// Removes the installation's files, once the log's base is the snapshot.
     pub(super) fn forget(&self) {
-        // Remove the data last: earlier releases do not start with only a meta file.
         remove(&self.dir.join("install.meta"));
         remove(&self.dir.join("install.data"));
     }

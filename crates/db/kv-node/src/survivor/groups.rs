@@ -9,9 +9,8 @@ use std::path::Path;
 
 use bytes::BytesMut;
 use engine::{Engine as _, FjallEngine, ReadView, Union};
-use kv_core::batch::{PayloadHeader, Rules};
 use kv_core::shards::{Shift, ShiftStep};
-use kv_core::{Batch, Command, Reply, SlotSet, Stamp, StateMachine};
+use kv_core::{Batch, Command, Reply, SlotSet, StateMachine, begin_payload};
 use stdx::{GroupId, LogIndex, NodeId, Term};
 use wal::CorruptError;
 
@@ -19,7 +18,6 @@ use super::{
     Found, Lost, Revived, Survivor, SurvivorError, apply, copy, open_damaged, open_engine,
 };
 use crate::disk::{DataDir, group_dir};
-use crate::features::level::rules_at;
 use crate::ids::HOME_GROUP;
 use crate::snapshot::pending_installation;
 
@@ -68,7 +66,7 @@ pub(super) fn revive(
         revision: left.engine.applied(),
     });
     let found = found.collect();
-    settle(&groups, rules_of(survivors)?)?;
+    settle(&groups)?;
     let mut missing = SlotSet::all();
     divide(&groups).iter().for_each(|slots| missing.remove(slots));
     if !missing.is_empty() {
@@ -99,13 +97,6 @@ pub(super) fn revive(
         damage,
         groups: found,
         lost: missing,
-    })
-}
-
-/// The rules under which the cluster would have finished its transactions.
-fn rules_of(survivors: &[Survivor]) -> Result<Rules, SurvivorError> {
-    survivors.iter().try_fold(Rules::LATEST, |rules, survivor| {
-        Ok(rules.max(rules_at(survivor.data.identity_file().levels()?.enabled)))
     })
 }
 
@@ -175,21 +166,10 @@ fn run_after(
     span_ms: u64,
     command: &Command<'_>,
 ) -> Result<Reply, SurvivorError> {
-    // These rules remove all expired keys at once.
-    run_under(engine, Rules::LATEST, span_ms, command)
-}
-
-fn run_under(
-    engine: &FjallEngine,
-    rules: Rules,
-    span_ms: u64,
-    command: &Command<'_>,
-) -> Result<Reply, SurvivorError> {
     let mut batch = Batch::new();
     batch.push(command);
     let mut payload = BytesMut::new();
-    let stamp = Stamp { now_ms: engine.view().now_ms() + span_ms, calendar_ahead_ms: None };
-    PayloadHeader { rules, stamp }.encode(&mut payload);
+    begin_payload(&mut payload, engine.view().now_ms() + span_ms);
     payload.extend_from_slice(batch.bytes());
     let (index, term) = (engine.applied().next(), engine.applied_term());
     let mut replies = Vec::new();
@@ -206,15 +186,13 @@ fn divide(groups: &[SurvivingGroup]) -> Vec<SlotSet> {
 }
 
 /// Assigns every slot to the group that has its latest state, and resolves prepared transactions.
-fn settle(groups: &[SurvivingGroup], rules: Rules) -> Result<(), SurvivorError> {
+fn settle(groups: &[SurvivingGroup]) -> Result<(), SurvivorError> {
     let machines = Vec::from_iter(groups.iter().map(|it| it.engine.view().machine().clone()));
     if machines.iter().any(StateMachine::is_restoring) {
         return Err(SurvivorError::Restoring);
     }
-    // A staged part proves a feature level that no survivor may have stored yet.
-    let rules = if machines.iter().any(StateMachine::is_staging) { Rules::NEWEST } else { rules };
     kv_core::offline::resolve(&machines, |nth, command| {
-        run_under(&groups[nth].engine, rules, 0, command)
+        run(&groups[nth].engine, command)
     })
 }
 
@@ -258,7 +236,8 @@ fn unite(
     dir: &Path,
 ) -> Result<(LogIndex, Term), SurvivorError> {
     for left in groups {
-        while left.engine.view().machine().remap().is_some() {
+        // One entry frees a bounded number of expired keys, and takes one step of a flush.
+while left.engine.next_deadline().is_some_and(|it| it <= left.engine.view().now_ms()) {
             run(&left.engine, &Command::Tick)?;
         }
     }
@@ -272,7 +251,8 @@ fn unite(
 
 #[cfg(test)]
 mod tests {
-    use kv_core::shards::{Decision, Part, PartStep, StagedStep, staged_id};
+    use kv_core::machine::SWEEP_RECORDS_MIN;
+use kv_core::shards::{Decision, Part, PartStep, StagedStep, staged_id};
     use kv_core::{Deadline, Expiry, Put, Transaction, hash_slot};
 
     use super::*;
@@ -303,7 +283,7 @@ mod tests {
             shift(&target.engine, id, step).unwrap();
         }
         let groups = [target, source];
-        settle(&groups, Rules::LATEST).unwrap();
+        settle(&groups).unwrap();
         let divided = divide(&groups);
         assert_eq!(divided[1], of(b"c"));
         assert!(divided[0].contains(hash_slot(b"a")) && !divided[0].contains(hash_slot(b"b")));
@@ -333,10 +313,10 @@ mod tests {
             PartStep::Staged(StagedStep::Run { number: 0 }),
         ] {
             let command = Command::Part(Box::new(Part { id: &id, step }));
-            run_under(engine, Rules::NEWEST, 1, &command).unwrap();
+            run_after(engine, 1, &command).unwrap();
         }
-        run_under(engine, Rules::NEWEST, 1_000, &Command::Tick).unwrap();
-        settle(&groups, Rules::LATEST).unwrap();
+        run_after(engine, 1_000, &Command::Tick).unwrap();
+        settle(&groups).unwrap();
         assert_eq!(engine.view().len(), 2);
         // The increment has kept the deadline.
         run_after(engine, 1_000, &Command::Tick).unwrap();
@@ -344,23 +324,37 @@ mod tests {
     }
 
     #[test]
-    fn a_prepared_part_is_finished_under_the_rules_of_its_cluster() {
-        // Only level 11 has strings of this length.
-        for (level, keys) in [(10, 0), (11, 1)] {
-            let dir = tempfile::tempdir().unwrap();
-            let groups = [empty_group(&dir.path().join("all"), SlotSet::all()).unwrap()];
-            let then = vec![Command::SetRange { key: b"a", offset: 17 << 20, value: b"x" }];
-            let part = Box::new(Transaction { then, ..Transaction::default() });
-            for step in [
-                PartStep::Hold { decider: 0, part },
-                PartStep::Decide { slot: 0, decision: Decision::Then },
-            ] {
-                let command = Command::Part(Box::new(Part { id: b"id", step }));
-                run_under(&groups[0].engine, rules_at(level), 1, &command).unwrap();
-            }
-            settle(&groups, rules_at(level)).unwrap();
-            assert_eq!(groups[0].engine.view().len(), keys);
+    fn a_prepared_part_may_write_a_large_string() {
+        let dir = tempfile::tempdir().unwrap();
+        let groups = [empty_group(&dir.path().join("all"), SlotSet::all()).unwrap()];
+        let then = vec![Command::SetRange { key: b"a", offset: 17 << 20, value: b"x" }];
+        let part = Box::new(Transaction { then, ..Transaction::default() });
+        for step in [
+            PartStep::Hold { decider: 0, part },
+            PartStep::Decide { slot: 0, decision: Decision::Then },
+        ] {
+            let command = Command::Part(Box::new(Part { id: b"id", step }));
+            run_after(&groups[0].engine, 1, &command).unwrap();
         }
+        settle(&groups).unwrap();
+        assert_eq!(groups[0].engine.view().len(), 1);
+    }
+
+    #[test]
+    fn more_expired_keys_than_one_entry_frees_stay_out_of_the_union() {
+        let dir = tempfile::tempdir().unwrap();
+        let groups = two_groups(dir.path(), &[b"a"]);
+        let keys = Vec::from_iter((0..3 * SWEEP_RECORDS_MIN).map(|nth| format!("{{a}}{nth}")));
+        let expiry = Expiry::Set(Deadline::After(100));
+        let put = |key| Command::Put(Put { expiry, ..Put::new(key, b"value") });
+        let then = keys.iter().map(|key| put(key.as_bytes())).collect();
+        let puts = Command::Transaction(Box::new(Transaction { then, ..Transaction::default() }));
+        run_after(&groups[0].engine, 1, &puts).unwrap();
+        run_after(&groups[1].engine, 101, &Command::Put(Put::new(b"b", b"value"))).unwrap();
+        align(&groups).unwrap();
+        let united = open(&dir.path().join("united"), HOME_GROUP).unwrap();
+        unite(&groups, &united, dir.path()).unwrap();
+        assert_eq!(united.view().len(), 1);
     }
 
     #[test]

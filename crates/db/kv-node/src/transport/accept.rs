@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use crate::features::level::FULL_STOP;
 use crate::transport::authorize::{is_authorized, refuse};
 use crate::transport::dial::{keep_alive, prepare};
 use crate::transport::frame::{FrameError, ItemBuilder, ItemReader, Kind, PREFACE};
@@ -91,14 +92,13 @@ async fn serve_peer(transport: &Transport, stream: Stream, peer: SocketAddr, que
     }
 }
 
-/// The refusal for a peer with another protocol version. The cluster is then partitioned by
-/// version: the majority serves, and the others catch up once they run the same release.
+/// The refusal for a peer with another protocol version.
 fn refuse_release(preface: [u8; PREFACE.len()]) -> Option<Bytes> {
     let ([name @ .., version], [own_name @ .., own_version]) = (preface, PREFACE);
     let mut refusal = ItemBuilder::new(Kind::Refusal);
     let text = format!(
         "this node runs another release (version {own_version} between nodes, not {version}): \
-         restart the nodes one after the other with the same release"
+         {FULL_STOP}"
     );
     refusal.body().extend_from_slice(text.as_bytes());
     (name == own_name).then(|| refusal.finish())

@@ -1,5 +1,4 @@
-//! Long outcomes, which are sent in fragments from feature level 11, and long published messages,
-//! from level 12.
+//! Long outcomes and long published messages, which are sent in fragments.
 //!
 //! Other items pass between the fragments, but not those of another outcome.
 //!

@@ -396,11 +396,7 @@ pub(crate) fn take_clocks(body: &mut Bytes) -> Result<Option<ClockReport>, Frame
     }))
 }
 
-/// A node that is held at the oldest level sends the same bytes as a release of that level.
 pub(crate) fn put_levels(body: &mut BytesMut, advertised: Advertisement) {
-    if advertised == Advertisement::OLDEST {
-        return;
-    }
     let Advertisement { supported, levels } = advertised;
     let numbers = [supported, levels.enabled, levels.pledged];
     let mut section = numbers.map(u32::to_le_bytes).concat();
@@ -409,22 +405,23 @@ pub(crate) fn put_levels(body: &mut BytesMut, advertised: Advertisement) {
     put_chunk(body, &section);
 }
 
+/// A missing section means level 1, which is refused wherever the level matters.
 pub(crate) fn take_levels(body: &mut Bytes) -> Result<Advertisement, FrameError> {
     if body.first() != Some(&LEVELS) {
-        return Ok(Advertisement::OLDEST);
+        return Ok(Advertisement { supported: 1, levels: Levels::at(1) });
     }
     body.advance(1);
     let mut section = take_chunk(body)?;
     let mut level = || section.try_get_u32_le().map_err(|_| malformed("a level"));
     let (supported, enabled, pledged) = (level()?, level()?, level()?);
-    if ![Levels::OLDEST.enabled, enabled, pledged, supported].is_sorted() {
+    if ![1, enabled, pledged, supported].is_sorted() {
         return Err(malformed("a level"));
     }
     let levels = Levels { enabled, pledged, is_founding: take_u8(&mut section)? != 0 };
     Ok(Advertisement { supported, levels })
 }
 
-/// Takes the place of proofs, so that a release that does not know reports misses nothing else.
+/// An item has either a report or proofs.
 pub(crate) fn put_report(body: &mut BytesMut, section: &[u8]) {
     if !section.is_empty() {
         body.put_u8(REPORT);
@@ -657,9 +654,9 @@ mod tests {
     }
 
     #[test]
-    fn levels_survive_the_wire_and_may_be_missing() {
-        let newer = |levels| Advertisement { supported: 3, levels };
-        for advertised in [Advertisement::OLDEST, newer(Levels::founding(3)), newer(Levels::at(2))]
+    fn levels_survive_the_wire() {
+        let newer = |levels| Advertisement { supported: 13, levels };
+        for advertised in [newer(Levels::founding(13)), newer(Levels::at(12))]
         {
             let mut body = BytesMut::new();
             put_levels(&mut body, advertised);
@@ -669,7 +666,7 @@ mod tests {
             assert_eq!(take_proofs(&mut body), "proofs");
         }
         let mut body = BytesMut::new();
-        put_levels(&mut body, newer(Levels::at(4)));
+        put_levels(&mut body, newer(Levels::at(14)));
         assert!(take_levels(&mut body.freeze()).is_err());
     }
 

@@ -8,7 +8,6 @@ use listen::{ReadHalf, Stream};
 use stdx::NodeId;
 use tokio::sync::mpsc;
 
-use crate::features::level::Feature;
 use crate::transport::frame::{FrameError, ItemReader, Kind, decode_heartbeat, decode_raft};
 use crate::transport::link::{decode_forward, write_items};
 use crate::transport::outbox::Outbox;
@@ -98,8 +97,7 @@ async fn read_items(
             }
             Ok((Kind::Forward, body)) => decode_forward(body).map(|(id, group, batch)| {
                 let connection = Arc::clone(outbox);
-                let may_fragment = transport.owner().features().has_enabled(Feature::Level11);
-                let responder = Responder::Remote { connection, id, may_fragment };
+                let responder = Responder::Remote { connection, id };
                 transport.owner().submit(Submission { group, batch, responder });
             }),
             Ok((Kind::Book, mut body)) => {

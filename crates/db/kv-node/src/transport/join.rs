@@ -33,16 +33,20 @@ const PROMOTE: u8 = 2;
 const HOME: u8 = 3;
 const REPLACE: u8 = 4;
 
-/// A request for promotion in this cluster asks for the peer's standing instead. Earlier releases
-/// refuse it with their cluster's number, whereas they would close the connection on a new kind of
-/// request, which a failing node or a proxy does too.
+/// A request for promotion in this cluster asks for the peer's standing instead.
 const NO_CLUSTER: u64 = 0;
 
 /// Precedes the asker's data directory id. It differs from the tag of the optional levels before it.
 const STORE: u8 = 0x80;
 
-/// The feature levels and the data directory id of a request that needs neither.
-const NO_DETAILS: (Advertisement, u64) = (Advertisement::OLDEST, 0);
+/// The parts of a request that only some kinds have.
+#[derive(Clone, Copy, Debug, Default)]
+struct Details {
+    /// The newest feature level that the asker supports.
+    supported: Option<u32>,
+    /// The id of the asker's data directory.
+    store: Option<u64>,
+}
 
 const DONE: u8 = 0;
 const NOT_LEADER: u8 = 1;
@@ -94,7 +98,8 @@ impl Transport {
     /// Asks a peer whether it has data, and what this node is to its cluster.
     pub(crate) async fn standing_of(&self, peer: NodeId) -> Standing {
         let Identity { cluster, node, store } = self.identity();
-        let question = question(NO_CLUSTER, PROMOTE, node, "", (Advertisement::OLDEST, store));
+        let details = Details { store: Some(store), ..Details::default() };
+let question = question(NO_CLUSTER, PROMOTE, node, "", details);
         let known = self.address(peer);
         let configured = self.configured_address(peer).filter(|it| Some(it) != known.as_ref());
         for address in [known, configured].into_iter().flatten() {
@@ -120,9 +125,8 @@ pub(crate) async fn join(
     own: &str,
     supported: u32,
 ) -> Result<Joined, FrameError> {
-    let levels = Levels::OLDEST;
-    let advertised = Advertisement { supported, levels };
-    ask(tls, member, 0, JOIN, node, own, (advertised, 0)).await
+    let details = Details { supported: Some(supported), ..Details::default() };
+ask(tls, member, NO_CLUSTER, JOIN, node, own, details).await
 }
 
 /// Asks one member to promote this node to voter.
@@ -132,7 +136,7 @@ pub(crate) async fn promote(
     cluster: u64,
     node: NodeId,
 ) -> Result<Joined, FrameError> {
-    ask(tls, member, cluster, PROMOTE, node, "", NO_DETAILS).await
+    ask(tls, member, cluster, PROMOTE, node, "", Details::default()).await
 }
 
 /// Asks one member to remove this node and add it again as a learner, which voids its earlier votes
@@ -143,7 +147,7 @@ pub(crate) async fn replace(
     asker: Identity,
     own: &str,
 ) -> Result<Joined, FrameError> {
-    let details = (Advertisement::OLDEST, asker.store);
+    let details = Details { store: Some(asker.store), ..Details::default() };
     ask(tls, member, asker.cluster, REPLACE, asker.node, own, details).await
 }
 
@@ -155,7 +159,7 @@ pub(crate) async fn declare_home(
     node: NodeId,
     zone: &Zone,
 ) -> Result<Joined, FrameError> {
-    ask(tls, member, cluster, HOME, node, zone.name(), NO_DETAILS).await
+    ask(tls, member, cluster, HOME, node, zone.name(), Details::default()).await
 }
 
 async fn ask(
@@ -165,7 +169,7 @@ async fn ask(
     what: u8,
     node: NodeId,
     text: &str,
-    details: (Advertisement, u64),
+    details: Details,
 ) -> Result<Joined, FrameError> {
     let question = question(cluster, what, node, text, details);
     match exchange(tls, member, &question, ANSWER_TIMEOUT).await? {
@@ -182,7 +186,7 @@ fn question(
     what: u8,
     node: NodeId,
     text: &str,
-    (advertised, store): (Advertisement, u64),
+    Details { supported, store }: Details,
 ) -> Vec<u8> {
     let mut item = ItemBuilder::new(Kind::Ask);
     let body = item.body();
@@ -190,8 +194,10 @@ fn question(
     body.put_u8(what);
     body.put_u64_le(node.get());
     put_text(body, text);
-    put_levels(body, advertised);
-    if store != 0 {
+    if let Some(supported) = supported {
+put_levels(body, Advertisement { supported, levels: Levels::LOWEST });
+}
+if let Some(store) = store {
         body.put_u8(STORE);
         body.put_u64_le(store);
     }
@@ -263,7 +269,6 @@ pub(crate) async fn answer_ask(
     let own_cluster = transport.identity().cluster;
     let features = transport.owner().features();
     let advertised = take_levels(&mut body)?;
-    // Earlier releases send none.
     let has_store = take_u8(&mut body).is_ok_and(|tag| tag == STORE);
     let store = has_store.then(|| take_u64(&mut body)).transpose()?;
     let is_replaced = matches!((store, transport.store_of(node)), (Some(a), Some(b)) if a != b);

@@ -402,14 +402,8 @@ impl Dialler {
         writer.write_all(&hello).await?;
         writer.flush().await?;
         let mut reader = ItemReader::new(reader);
-        let (kind, body) = reader.next().await.map_err(|error| match error {
-            // Older releases close the connection instead of sending a refusal.
-            FrameError::Closed => FrameError::Io(io::Error::other(
-                "it closed the connection at once; does it run an earlier release?",
-            )),
-            error => error,
-        })?;
-        let expected = Some(self.link.peer);
+        let (kind, body) = reader.next().await?;
+let expected = Some(self.link.peer);
         let check = move |transport: &Transport| transport.check_hello(kind, body, expected);
         self.transport.off_thread(check).await?;
         Ok((reader, writer, socket))

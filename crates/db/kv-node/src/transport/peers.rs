@@ -78,7 +78,7 @@ pub(crate) trait Owner: Send + Sync {
     /// This node's clock report.
     fn clocks(&self) -> Option<ClockReport>;
     /// Records a peer's clock report, if it sent one.
-    fn on_clocks(&self, from: NodeId, report: Option<ClockReport>);
+    fn on_clocks(&self, from: NodeId, report: ClockReport);
     /// A peer's heartbeat has a report section.
     fn on_report(&self, from: NodeId, section: Bytes) -> Result<(), FrameError>;
     /// A peer is unreachable.
@@ -571,7 +571,9 @@ impl Transport {
         self.identities().on_cluster_id(from, take_cluster_id(body)?);
         self.inner.mesh.lock().liveness.heard(clock::now(), from);
         self.merge_book(&book);
-        self.owner().on_clocks(from, clocks);
+        if let Some(clocks) = clocks {
+self.owner().on_clocks(from, clocks);
+}
         if let Some(section) = take_report(body)? {
             self.owner().on_report(from, section)?;
         }

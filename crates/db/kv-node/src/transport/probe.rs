@@ -10,7 +10,7 @@
 //!
 //! In a large cluster, each later probe is `0 u8 | node u64 ..`, and asks only for those nodes' ages.
 //!
-//! From feature level 12, a space and the port for Sentinel clients may follow the RESP address.
+//! A space and the port for Sentinel clients may follow the RESP address.
 
 use core::convert::Infallible;
 use core::time::Duration;
@@ -24,7 +24,6 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use crate::clock;
-use crate::features::level::Feature;
 use crate::transport::dial::dial_either;
 use crate::transport::frame::{
     FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind, PREFACE, put_text, take_text, take_u64,
@@ -44,9 +43,7 @@ pub(super) async fn run(transport: Transport, peer: NodeId) -> Infallible {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        if transport.owner().features().has_enabled(Feature::Level11) {
-            connection = probe_and_record(&transport, peer, connection).await;
-        }
+connection = probe_and_record(&transport, peer, connection).await;
         routes.probed.send_if_modified(|peers| peers.insert(peer));
     }
 }
@@ -152,11 +149,9 @@ async fn answer(
         let mut item = ItemBuilder::new(Kind::Chunk);
         let address = routes.resp_address.get().map_or("", |it| it);
         match routes.sentinel_port.get() {
-            Some(port) if transport.owner().features().has_enabled(Feature::Level12) => {
-                put_text(item.body(), &format!("{address} {port}"));
-            }
-            _ => put_text(item.body(), address),
-        }
+            Some(port) => put_text(item.body(), &format!("{address} {port}")),
+None => put_text(item.body(), address),
+}
         for (node, age) in routes.ages(clock::now(), &probe) {
             item.body().put_u64_le(node.get());
             item.body().put_u64_le(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));

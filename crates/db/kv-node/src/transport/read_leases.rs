@@ -1,4 +1,4 @@
-//! Framing of read lease messages, which need [`Feature::ReadLeases`](crate::node::Feature).
+//! Framing of read lease messages.
 
 use std::collections::BTreeMap;
 

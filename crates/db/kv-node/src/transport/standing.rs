@@ -18,7 +18,8 @@ use crate::transport::peers::Owner;
 use crate::transport::stores::{StoreError, Stores};
 use crate::transport::{Book, Identity};
 
-/// Follows a node's name in the refusal of its data directory. Every release sends these words.
+/// Follows a node's name in the refusal of its data directory.  The refused node looks for these
+/// words.
 pub(super) const LOST_DATA: &str = "has lost its data";
 
 const CLUSTER_ID: u8 = 64;
@@ -48,7 +49,7 @@ pub(super) fn peek_cluster_id(mut body: Bytes) -> Result<Option<u64>, FrameError
 pub(super) fn take_standing(body: &mut Bytes, peer: NodeId) -> Result<Standing, FrameError> {
     let id = take_cluster_id(body)?;
     if body.first() != Some(&STANDING) {
-        return Ok(Standing::OlderRelease);
+        return Ok(Standing::Silent);
     }
     body.advance(1);
     let (node, store) = (NodeId::new(take_u64(body)?), take_u64(body)?);

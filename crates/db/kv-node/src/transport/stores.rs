@@ -23,7 +23,7 @@ use crate::error::StartError;
 /// The first line: the file's format.
 const HEADER: &str = "kontiki 1";
 
-/// The extension of the file of removed directories, which earlier releases ignore.
+/// The extension of the file of removed directories.
 const REMOVED: &str = "removed";
 
 /// The number of removed directories that are remembered.

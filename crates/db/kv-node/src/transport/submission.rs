@@ -32,7 +32,7 @@ pub(crate) enum Responder {
     /// A local frontend.
     Local { answer: ReplySender<LocalOutcome> },
     /// A peer, which forwarded the commands over this connection with this id.
-    Remote { connection: Arc<Outbox>, id: u64, may_fragment: bool },
+    Remote { connection: Arc<Outbox>, id: u64 },
 }
 
 impl Responder {
@@ -41,20 +41,15 @@ impl Responder {
         match self {
             Self::Local { answer } => answer.send(Ok(outcome)),
             // The commands have run, so their replies cannot become refusals.
-            Self::Remote { connection, id, may_fragment } => match outcome {
+            Self::Remote { connection, id } => match outcome {
                 Ok(replies)
                     if replies.iter().map(encoded_bytes_max).sum::<usize>() > WHOLE_BYTES_MAX =>
                 {
-                    if may_fragment {
                         let replies = fit(replies, OUTCOME_BYTES_MAX, ReplyError::Undecided);
                         if !connection.push_fragments(Fragments::new(id, &replies)) {
                             connection.push_outcome(id, &Err(ExecuteError::Unknown));
                         }
-                    } else {
-                        connection
-                            .push_outcome(id, &Ok(fit_into_frame(replies, ReplyError::Undecided)));
                     }
-                }
                 outcome => connection.push_outcome(id, &outcome),
             },
         }

@@ -9,7 +9,7 @@ use kv_core::eviction::Policy;
 use kv_core::limits::STRING_BYTES_MAX;
 use kv_core::system::{KEYSPACE_EVENTS, MAXMEMORY};
 use kv_core::{EventFilter, glob_match};
-use kv_node::api::{Feature, visitors};
+use kv_node::api::{visitors};
 use listen::KEEPALIVE;
 use resp::{Encoder, Request, parse_i64};
 
@@ -241,19 +241,6 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
             )));
         };
         let setting = Setting::parse(name, value, now).map_err(|why| refused(name, &why))?;
-        if matches!(setting, Setting::Events(filter) if filter != EventFilter::default())
-            && !frontend.handle.database().supports(Feature::Collections)
-        {
-            return Err(refused(name, "not every node of the cluster is upgraded"));
-        }
-        if let Setting::Eviction(_, new) = &setting
-            && !frontend.handle.database().supports(Feature::Level11)
-        {
-            if new == now {
-                continue;
-            }
-            return Err(refused(name, "not every node of the cluster is upgraded"));
-        }
         settings.push(setting);
     }
     let (timings, mut records) = (&frontend.timings, BTreeMap::new());

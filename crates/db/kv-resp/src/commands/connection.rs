@@ -3,7 +3,6 @@
 use core::sync::atomic::Ordering;
 
 use kv_commands::hello::{Hello, write_greeting};
-use kv_node::api::Feature;
 use resp::{Encoder, Protocol, Request};
 
 use super::client::check_label;
@@ -56,9 +55,6 @@ fn reset(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
 
 fn select(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     let database = kv_commands::databases::number(&request[1])?;
-    if database != 0 && !session.frontend.handle.database().supports(Feature::Collections) {
-        return Err(crate::error::not_upgraded("select"));
-    }
     session.client.select(database);
     out.ok();
     Ok(Flow::Continue)

@@ -9,17 +9,16 @@ use std::time::Instant;
 use bytes::Bytes;
 use engine::ReadView;
 use kv_commands::{
-    Command, Context, Flags, Growth, Placement, Read, ReplyWindow, Source, Spec, returns_value,
+    Command, Context, Flags, Read, ReplyWindow, Source, Spec, returns_value,
     write_reply,
 };
 use kv_core::collections::is_whole;
 use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::pinned::{Handle, parts_of};
 use kv_core::{Kind, Reply, ReplyError, Transaction, hash_slot};
-use kv_node::api::{Database, Feature, Freshness, Pipeline, ReadSet};
+use kv_node::api::{Database, Freshness, Pipeline, ReadSet};
 use resp::{Decoder, Request};
 
-use super::compat::{self, MovedReads, ValueBudget};
 use super::notices::OwnWrites;
 use super::output::Streamed;
 use super::reads::Applied;
@@ -34,7 +33,6 @@ use crate::{databases, limits};
 pub(super) struct Budget {
     /// Reads since the last write.
     reads: usize,
-    values: ValueBudget,
     /// The batch has one command, which may need the executor: see [`Self::admits`].
     is_alone: bool,
     /// No write may follow: a read may have to run again to stream its reply, or there are too
@@ -49,8 +47,8 @@ pub(super) struct Budget {
 impl Budget {
     /// Returns false if the batch must run before this command. A command that the router may
     /// refuse because of its keys' groups gets a batch of its own: otherwise later commands of the
-    /// pipeline would overtake its second attempt. So do `FLUSHDB` and `SWAPDB`, which may take
-    /// several steps, and commands that may be staged.
+    /// pipeline would overtake its second attempt. So do `FLUSHDB` and `SWAPDB`, which may have
+    /// to wait for earlier ones, and commands that may be staged.
     #[inline]
     pub(super) fn admits(
         &mut self,
@@ -70,7 +68,7 @@ impl Budget {
             self.long_strings = (BTreeMap::new(), 0);
             self.window.begin();
         }
-        let fits = spec.growth != Growth::Unbounded || self.add_long_string(spec, request);
+        let fits = self.add_long_string(spec, request);
         let fits = fits && (!spec.fetches(request) || self.window.admit_write());
         let fits = fits && !(self.is_sealed && spec.flags.has(Flags::WRITE));
         !is_waiting || fits && !(is_alone || self.is_alone)
@@ -89,11 +87,10 @@ impl Budget {
         *bytes <= limits::CREATED_BYTES_MAX
     }
 
-    /// Counts a write whose request has this many bytes.
-    pub(super) fn add_write(&mut self, growth: Growth, bytes: usize) {
-        self.reads = 0;
-        self.values.add_write(growth, bytes);
-    }
+    /// Counts a write.
+    pub(super) const fn add_write(&mut self) {
+ self.reads = 0;
+ }
 }
 
 /// Whether a command may copy a large collection, as far as this node can tell.
@@ -136,19 +133,6 @@ fn returns_values_of_several_slots(reads: &[kv_core::Command<'_>]) -> bool {
     is_spread
 }
 
-/// Reads are computed at the data once every node knows their opcodes.
-pub(super) fn placement(database: &Database, spec: &Spec) -> Placement {
-    let feature = match spec.op {
-        Some(_) => Feature::Collections,
-        None => Feature::ComputedReads,
-    };
-    if spec.needs_collections() || database.supports(feature) {
-        Placement::AtData
-    } else {
-        Placement::AtCaller
-    }
-}
-
 impl Connection {
     /// Adds the read that the input begins with to the batch, unless the batch must run first.
     pub(super) fn add_read(&mut self, command: Command, read: Read) -> Option<Next> {
@@ -177,25 +161,12 @@ impl Connection {
         }
         let (at, bytes) = (self.done, request.consumed());
         let is_long = request.len() - 1 > BATCH_COMMANDS_MAX;
-        let reads = if is_long && !database.supports(Feature::Level11) {
-            Err(CommandError::TOO_MANY_KEYS)
-        } else {
-            read.commands(command.spec, &request, placement(database, command.spec))
-        };
-        // A cross-shard read is pinned only when it runs again, which it cannot after a later write.
-        let mut must_be_last = database.is_sharded()
+        let reads = read.commands(command.spec, &request);
+// A cross-shard read is pinned only when it runs again, which it cannot after a later write.
+        let must_be_last = database.is_sharded()
             && reads.as_ref().is_ok_and(|it| returns_values_of_several_slots(it));
-        if compat::is_needed(database) {
-            let (values, has_view) = (&mut self.budget.values, view.is_some());
-            must_be_last = values.is_unknown(&self.frontend, has_view, command.spec, &request);
-            let local = view.zip(reads.as_ref().ok());
-            if local.is_some_and(|(view, reads)| !values.add_reads(&view, reads)) {
-                return Some(Next::Execute);
-            }
-        } else {
-            drop(view);
-        }
-        self.budget.is_sealed |=
+        drop(view);
+self.budget.is_sealed |=
             self.budget.reads >= limits::READS_BEHIND_WRITES_MAX || may_take_long || must_be_last;
         match reads {
             Ok(reads) => {
@@ -224,7 +195,7 @@ impl Connection {
         let began = Instant::now();
         let batch = core::mem::take(&mut self.batch);
         let Budget { is_alone, window, .. } = core::mem::take(&mut self.budget);
-        (self.budget.values.follows_alone, self.reads_at_leader) = (is_alone, false);
+        self.reads_at_leader = false;
         let own = OwnWrites::begin(&self.frontend, &self.client, self.mode, &batch);
         let has_flush = self.pending.iter().any(flushes);
         let recorder = has_flush.then(|| FlushRecorder::new(&self.frontend, &self.client));
@@ -274,7 +245,7 @@ impl Connection {
         let requests = if has_handles { observe::requests_of_segment(self) } else { Vec::new() };
         let (mut replies, mut has_rerun) = (replies.iter(), false);
         let last_write = self.pending.iter().rposition(|it| matches!(it, Pending::Reply(..)));
-        let (mut large, mut moved) = (observe::LargeReplies::default(), MovedReads::default());
+        let mut large = observe::LargeReplies::default();
         for (position, pending) in self.pending.drain(..).enumerate() {
             let (mark, mut out) = (self.output.mark(), self.output.encoder(self.protocol));
             match pending {
@@ -305,7 +276,7 @@ impl Connection {
                     let (spec, precedes_write) = (command.spec, Some(position) < last_write);
                     let copy = || Bytes::copy_from_slice(&self.input[at..][..request.consumed()]);
                     // A read must not return an earlier state than one before it that runs again.
-                    let result = if has_rerun && (!precedes_write || moved.affect(spec, &request)) {
+                    let result = if has_rerun {
                         Err(CommandError::ANSWER_TOO_LARGE)
                     } else if has_handles && parts.iter().any(Handle::is_in) {
                         self.output.stream(Streamed::pinned(command, copy(), parts, false));
@@ -313,9 +284,8 @@ impl Connection {
                     } else {
                         read.answer(spec, &request, Source::Replies(parts), &mut context, &mut out)
                     };
-                    let later = &self.input[at..self.done];
                     if result == Err(CommandError::ANSWER_TOO_LARGE)
-                        && (!precedes_write || moved.add(&self.frontend, spec, &request, later))
+                        && !precedes_write
                     {
                         has_rerun = true;
                         self.output.stream_again(copy(), parts);

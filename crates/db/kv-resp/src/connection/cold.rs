@@ -1,6 +1,6 @@
 //! Finds a pipeline's next reads, so that their evicted records can be fetched concurrently.
 
-use kv_commands::{Command, Handler, Placement};
+use kv_commands::{Command, Handler};
 use kv_core::Batch;
 use resp::{Decoder, Request};
 
@@ -26,7 +26,7 @@ pub(super) fn upcoming_reads(
         match command.spec.handler {
             Handler::Read(read) => {
                 // Invalid arguments are reported when the read runs.
-                let commands = read.commands(command.spec, &request, Placement::AtData);
+                let commands = read.commands(command.spec, &request);
                 commands.iter().flatten().for_each(|it| reads.push(it));
             }
             Handler::Write(_) => {}

@@ -4,7 +4,7 @@
 use kv_commands::{Handler, Spec};
 use kv_core::Batch;
 use kv_core::staging::Tail as _;
-use kv_node::api::{Database, Feature, Freshness, Staging};
+use kv_node::api::{Database, Freshness, Staging};
 use resp::Request;
 
 use super::batch::may_copy_pages;
@@ -46,8 +46,7 @@ impl Copies {
     pub(super) async fn include_a_large_one(plan: &Plan, database: &Database) -> bool {
         let Self { measured, has_more } = &plan.copies;
         let is_keyed = |commands: &Batch| commands.each().all(|it| it.0.first_key().is_some());
-        let is_large = database.supports(Feature::Level11)
-            && plan.bytes <= TRANSACTION_BYTES_MAX
+        let is_large = plan.bytes <= TRANSACTION_BYTES_MAX
             && (*has_more || Staging(database).has_large_copy(measured).await)
             && is_keyed(&plan.commands);
         let Some(tail) = plan.tail.clone().filter(|_| is_large) else { return is_large };

@@ -3,13 +3,11 @@
 
 use bytes::BytesMut;
 use kv_commands::databases::qualify;
-use kv_commands::{Command, Control, Handler, Listing, Role};
-use kv_node::api::Feature;
+use kv_commands::{Command, Control, Handler, Role};
 use resp::{Decoder, encode_request};
 
 use super::{Connection, Next};
 use crate::limits;
-use crate::session::Frontend;
 
 impl Connection {
     /// The database in which the next request runs.
@@ -51,13 +49,5 @@ impl Connection {
         self.input.extend_from_slice(&qualified);
         self.decoder.restart();
         None
-    }
-}
-
-/// Restricts a listing to a client's database.
-pub(super) fn scoped(frontend: &Frontend, database: u8, listing: Listing) -> Listing {
-    match frontend.handle.database().supports(Feature::Collections) {
-        true => listing.in_database(database),
-        false => listing,
     }
 }

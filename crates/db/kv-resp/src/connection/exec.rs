@@ -5,7 +5,6 @@
 //! when it is applied. A read-only transaction runs on one snapshot. With a single group that is a
 //! `ReadView`, from which the replies are written without a copy.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -20,10 +19,9 @@ use kv_core::staging::Tail;
 use kv_core::{Batch, Reply, ReplyError, SlotSet};
 use kv_node::api::accounts::scope_tokens;
 use kv_node::api::shards::Order;
-use kv_node::api::{Database, Feature, Freshness, Pipeline, ReadSet, ReplyStream, Staging};
+use kv_node::api::{Database, Freshness, Pipeline, ReadSet, ReplyStream, Staging};
 use resp::{Request, encode_request};
 
-use super::batch::placement;
 use super::copies::Copies;
 use super::long_reads::may_be_long;
 use super::notices::OwnWrites;
@@ -32,8 +30,8 @@ use super::output::Streamed;
 use super::reads::Applied;
 use super::transaction::{Ending, NOT_IN_TRANSACTION, Queue, for_each_in};
 use super::watched::Watched;
-use super::{Connection, check, compat};
-use crate::databases::{self, selected_by};
+use super::{Connection, check};
+use crate::databases::selected_by;
 use crate::error::{CommandError, FromNode as _};
 use crate::executor::{Contender, Work, needs_executor};
 use crate::limits;
@@ -53,37 +51,29 @@ pub(super) struct Plan {
     pub(super) commands: Batch,
     pub(super) tail: Option<QueueTail>,
     /// The number and the bytes of all commands.
-    pub(super) count: usize,
+    count: usize,
     pub(super) bytes: usize,
-    pub(super) writes: bool,
+    writes: bool,
     /// It only reads, but runs in the log, which pins its large replies.
     is_logged: bool,
     /// It has a read such as `SORT_RO .. BY`, whose keys cannot be pinned.
     reads_unnamed_keys: bool,
-    /// The name of a listing that needs feature level 11 to run in the log.
-    listing: Option<&'static str>,
     /// It must not run under a view: `KEYS` or a long read would block writes, and a command such
     /// as `INFO` takes a view of its own, which deadlocks with a waiting write.
     excludes_view: bool,
     /// The database of the next request.
     database: u8,
-    /// The number of `FLUSHDB` and `SWAPDB` commands.
-    database_changes: usize,
     /// It contains a script, so the executor must run all of it.
     has_script: bool,
     pub(super) copies: Copies,
     /// See [`Copies::include_a_large_one`].
     has_large_copy: bool,
-    /// The number of requests that return stored values.
-    pub(super) fetches: usize,
-    /// The numbers of the collection writes among those.
-    pub(super) pops: BTreeSet<u16>,
-}
+    }
 
 /// The requests of a large transaction that are encoded again while they are staged.
 #[derive(Clone)]
 pub(super) struct QueueTail {
-    pub(super) frontend: Arc<Frontend>,
+    frontend: Arc<Frontend>,
     queue: Arc<Queue>,
     /// Their first segment, and the database of its first request.
     first: usize,
@@ -125,8 +115,7 @@ enum Results<'a, 'v> {
 impl Plan {
     fn of(frontend: &Arc<Frontend>, database: u8, queue: &Arc<Queue>) -> Self {
         let limits = Staging(frontend.handle.database()).limits();
-        let is_large =
-            limits.is_some_and(|it| queue.bytes > it.bytes_max || queue.count > it.steps_max);
+        let is_large = queue.bytes > limits.bytes_max || queue.count > limits.steps_max;
         let mut plan = Self { database, parts: Vec::with_capacity(queue.count), ..Self::default() };
         let (mut head, mut has_key) = (Batch::new(), false);
         for (first, segment) in queue.segments.iter().enumerate() {
@@ -170,7 +159,7 @@ impl Plan {
     }
 
     /// Whether it can run again on pins, outside the log, if its replies turn out to be large.
-    pub(super) fn can_be_streamed(&self) -> bool {
+    fn can_be_streamed(&self) -> bool {
         !self.reads_unnamed_keys
             && self.parts.iter().all(|part| matches!(part, Part::Read(..) | Part::Listing(..)))
     }
@@ -185,14 +174,13 @@ impl Plan {
     /// Whether the executor can run it without tokens, and does so better: in the log, a scan would
     /// delay all writes for as long as `KEYS`, and a large copy until it is done. Only the executor
     /// asks other nodes for accesses.
-    fn prefers_executor(&self, database: &Database) -> bool {
+    fn prefers_executor(&self) -> bool {
         let is_scan = |part: &&Part| matches!(part, Part::Listing(_, it) if it.is_scan());
         let scans = self.parts.iter().filter(is_scan).count();
         let asks = |part: &Part| matches!(part, Part::Read(it, ..) if it.spec.flags.has(Flags::READS_ACCESSES));
         self.has_large_copy
             || (self.writes && scans > 0 || self.parts.iter().any(asks))
                 && self.tail.is_none()
-                && database.supports(Feature::Level11)
                 && self.commands.each().filter(|it| it.0.first_key().is_none()).count() == scans
     }
 
@@ -215,11 +203,6 @@ impl Plan {
         Ok(match command.spec.handler {
             Handler::Write(write) => {
                 self.writes = true;
-                self.database_changes += usize::from(databases::is_changed_by(command.spec));
-                if command.spec.fetches(request) {
-                    self.fetches += 1;
-                    self.pops.extend(command.spec.op.map(|op| op.number));
-                }
                 let shape = write(request, &mut self.commands)?;
                 if command.spec.keys.last == 2 {
                     self.copies.add(frontend.handle.database(), command.spec, request);
@@ -227,29 +210,24 @@ impl Plan {
                 Part::Write(command, shape)
             }
             Handler::Read(read) => {
-                let placement = placement(frontend.handle.database(), command.spec);
-                let reads = read.commands(command.spec, request, placement)?;
+                let reads = read.commands(command.spec, request)?;
                 reads.iter().for_each(|read| self.commands.push(read));
                 self.excludes_view = self.excludes_view
                     || !self.writes
                         && may_be_long(frontend.handle.database(), command.spec, request);
                 self.reads_unnamed_keys |= reads.iter().any(kv_core::Command::reads_unnamed_keys);
-                self.fetches += 1;
                 Part::Read(command, read, reads.len())
             }
             Handler::Listing(parse) => {
-                let listing = super::database::scoped(frontend, self.database, parse(request)?);
+                let listing = parse(request)?.in_database(self.database);
                 let walk = walk(&listing, Method::OneRead);
                 let read = walk.next_read().ok_or(CommandError::NO_REPLY)?;
                 self.commands.push(&read);
-                if !read.is_count() {
-                    self.listing = Some(command.spec.name);
-                }
                 self.excludes_view |= listing.is_keys();
                 Part::Listing(command, listing)
             }
             Handler::Local => {
-                self.database = selected_by(frontend.handle.database(), command.spec, request)
+                self.database = selected_by(command.spec, request)
                     .unwrap_or(self.database);
                 self.excludes_view |= !command.spec.flags.has(Flags::UNDER_VIEW);
                 Part::Local(command)
@@ -283,8 +261,7 @@ impl Connection {
         let contender =
             plan.contend(&frontend, watched, terms.is_empty() && !self.mode.is_tracking);
         if plan.has_script
-            || terms.is_empty() && plan.prefers_executor(database)
-            || plan.overflows(database, terms).await?
+            || terms.is_empty() && plan.prefers_executor()
             || contender.as_ref().is_some_and(|it| it.is_contended)
         {
             if !terms.is_empty() {
@@ -298,24 +275,14 @@ impl Connection {
         if fits_a_view && let Some(ending) = self.answer_from_a_view(queue, &plan, watched).await? {
             return Ok(ending);
         }
-        let is_upgraded = database.supports(Feature::Level11);
-        if let Some(name) = plan.listing.filter(|_| writes && !is_upgraded) {
-            return Err(CommandError::new(format!(
-                "EXECABORT Transaction discarded: '{name}' reads the whole keyspace and is not \
-                 supported in a transaction that writes until all nodes are upgraded"
-            )));
-        }
         // A read becomes one command per key.
-        if plan.count > if is_upgraded { STAGED_KEYS_MAX } else { BATCH_COMMANDS_MAX } {
+        if plan.count > STAGED_KEYS_MAX {
             return Err(CommandError::TOO_MANY_KEYS);
         }
-        if plan.database_changes > 0 {
-            databases::bulk::check_transaction(database, &plan.commands).await?;
-        }
         let mut reply = run(self, queue, &mut plan, watched, terms).await?;
-        let is_cut = !writes && is_upgraded && plan.is_cut(reply.as_ref());
+        let is_cut = !writes && plan.is_cut(reply.as_ref());
         // The log cannot pin unnamed keys, and their read may have been cut for its duration.
-        if is_cut && !plan.reads_unnamed_keys && !compat::is_needed(database) {
+        if is_cut && !plan.reads_unnamed_keys  {
             plan = make_plan(&frontend, self.client.database(), queue).await;
             plan.is_logged = true;
             reply = Box::pin(run(self, queue, &mut plan, watched, terms)).await?;
@@ -323,7 +290,7 @@ impl Connection {
         match reply {
             Some(Reply::Transaction(done))
                 if is_cut && !plan.is_logged
-                    || !writes && is_upgraded && done.replies.iter().any(needs_further_reads) =>
+                    || !writes && done.replies.iter().any(needs_further_reads) =>
             {
                 Box::pin(self.execute_optimistically(queue, watched)).await
             }
@@ -333,7 +300,7 @@ impl Connection {
                 Ok(Ending::Answered)
             }
             Some(Reply::Transaction(_)) => Ok(Ending::Discarded),
-            Some(reply) if (!writes || terms.is_empty()) && needs_executor(database, &reply) => {
+            Some(reply) if (!writes || terms.is_empty()) && needs_executor(&reply) => {
                 Box::pin(self.execute_optimistically(queue, watched)).await
             }
             Some(Reply::Error(error)) => Err(CommandError::of_reply(error, "exec")),
@@ -434,7 +401,6 @@ impl Connection {
         });
         let bytes_max = ReplyStream::scaled_bytes_max(frontend.handle.database());
         is_cut |= output.bytes().saturating_sub(start) > bytes_max;
-        let is_cut = is_cut && frontend.handle.database().supports(Feature::Level11);
         if let Some(watched) = watched.filter(|_| is_cut && !has_pins && plan.can_be_streamed()) {
             output.rewind(mark);
             output.stream(Streamed::Transaction(
@@ -530,7 +496,7 @@ async fn run(
     let (database, writes) = (frontend.handle.database(), plan.writes || terms.has_fence());
     let user = connection.auth.user();
     let with_tokens = |batch: Batch| match writes && !terms.is_empty() {
-        true => scope_tokens(&frontend.handle, user, terms.wrap(&batch)),
+        true => scope_tokens(user, terms.wrap(&batch)),
         false => batch,
     };
     // `NOLOOP` needs all commands at once.

@@ -34,7 +34,7 @@ impl Connection {
         self.done += request.consumed();
         self.count(command);
         let job = listing.map(|listing| Job {
-            listing: super::database::scoped(&self.frontend, self.client.database(), listing),
+            listing: listing.in_database(self.client.database()),
             name: command.spec.name,
             protocol: self.protocol,
             freshness: self.freshness(),
@@ -80,12 +80,7 @@ impl Job {
             None => SlotSet::all(),
         };
         let iteration = cursor.map(|cursor| (cursor, slots.clone()));
-        let method = if database.reads(self.freshness).must_list_by_scans() {
-            Method::Scans
-        } else {
-            Method::Any
-        };
-        let mut walk = self.listing.walk(slots, method, random::number());
+        let mut walk = self.listing.walk(slots, Method::Any, random::number());
         let is_visible = frontend.handle.admission().permissions().listable(user, self.name);
         let outcome = complete(&mut walk, database, self.freshness, is_visible).await;
         if let Some((cursor, slots)) = iteration {

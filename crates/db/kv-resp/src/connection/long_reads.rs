@@ -4,52 +4,37 @@ use engine::ViewTimer;
 use kv_commands::{Flags, Spec};
 use kv_core::ClusterTime;
 use kv_core::opcode::{Found, Records};
-use kv_node::api::{Database, Feature, Freshness};
+use kv_node::api::{Database, Freshness};
 use resp::Request;
 
 use crate::error::CommandError;
 
 /// The records of a view, for one request. If that takes too long, it fails as if its reply were
 /// too large, and so runs again on a pin or in the executor.
-pub(super) struct Timed<'a, R> {
+pub(super) struct Timed<R> {
     records: R,
-    timer: ViewTimer,
-    database: &'a Database,
-    spec: &'a Spec,
-    request: &'a Request<'a>,
+    /// `None` unless the request is a collection command, which can run again.
+    timer: Option<ViewTimer>,
 }
 
-impl<'a, R> Timed<'a, R> {
+impl<R> Timed<R> {
     #[inline]
-    pub(super) fn new(
-        records: R,
-        database: &'a Database,
-        spec: &'a Spec,
-        request: &'a Request<'a>,
-    ) -> Self {
-        Self { records, timer: ViewTimer::default(), database, spec, request }
+    pub(super) fn new(records: R, spec: &Spec) -> Self {
+        Self { records, timer: spec.op.map(|_| ViewTimer::default()) }
     }
 
     /// Counts a record that is about to be read.
     #[inline]
     fn admit(&mut self) -> Result<(), CommandError> {
-        match self.timer.admit_page() || !self.can_run_again() {
+        match self.timer.as_mut().is_none_or(ViewTimer::admit_page) {
             true => Ok(()),
             false => Err(CommandError::ANSWER_TOO_LARGE),
         }
     }
 
-    /// A pin has only the keys that its request names, and the executor needs feature level 11.
-    #[cold]
-    fn can_run_again(&self) -> bool {
-        let args = || self.request.iter().collect::<Vec<_>>();
-        self.spec.op.is_some_and(|op| {
-            self.database.supports(Feature::Level11) || !(op.reads_unnamed_keys)(&args())
-        })
-    }
 }
 
-impl<R: Records<Error = CommandError>> Records for Timed<'_, R> {
+impl<R: Records<Error = CommandError>> Records for Timed<R> {
     type Error = CommandError;
 
     fn time(&self) -> ClusterTime {

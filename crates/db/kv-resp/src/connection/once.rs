@@ -170,7 +170,7 @@ impl Connection {
         self.done += bytes;
         match result {
             Ok((command, shape)) => {
-                let batch = scope_tokens(&self.frontend.handle, self.auth.user(), batch);
+                let batch = scope_tokens(self.auth.user(), batch);
                 self.batch.append(&batch);
                 self.budget.add_write(command.spec.growth, bytes);
                 self.count(command);

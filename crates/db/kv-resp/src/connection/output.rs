@@ -30,8 +30,6 @@ pub(super) type States = Vec<(Vec<u8>, Operand<'static>)>;
 pub(super) enum Streamed {
     /// One encoded read.
     Read(Bytes),
-    /// Below feature level 12: one encoded write, which has had no effect yet.
-    Write(Bytes),
     /// The encoded reads of a transaction.
     Transaction(Bytes, States),
     /// A request that has run in the log.

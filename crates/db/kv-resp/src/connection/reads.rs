@@ -84,7 +84,7 @@ impl Connection {
             let reads = || read_set(spec, request);
             guard.read(reads, |view| {
                 let records =
-                    &mut Timed::new(Applied(view), frontend.handle.database(), spec, request);
+                    &mut Timed::new(Applied(view), spec);
                 read.answer(spec, request, Source::Local(records), context, encoder)
             })
         });

@@ -108,7 +108,6 @@ impl Connection {
 async fn run_step(connection: &mut Connection, step: Next) {
     match step {
         Next::Execute => connection.execute().await,
-        Next::Estimate(at, read) => Box::pin(connection.divert_if_large(at, read)).await,
         Next::Barrier => connection.wait_to_read().await,
         Next::Listing(command, parse) => connection.list(command, parse).await,
         Next::Transaction => run_transaction(connection).await,

@@ -8,15 +8,14 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use kv_commands::{Context, Handler, Method, Placement, Read, Spec, StreamedReply, Walk};
+use kv_commands::{Context, Handler, Method, Read, Spec, StreamedReply, Walk};
 use kv_core::pinned::Handle;
 use kv_core::streamed::Piece;
 use kv_core::{Batch, Command, Compare, Reply, SlotSet};
-use kv_node::api::{Database, Feature, Freshness, PinnedReplies, ReplyStream};
+use kv_node::api::{Database, Freshness, PinnedReplies, ReplyStream};
 use resp::{Decoder, Encoder, Request};
 use tokio::time::timeout;
 
-use super::database::scoped;
 use super::output::{Pinned, States, Streamed};
 use super::{Connection, check, observe};
 use crate::error::CommandError;
@@ -70,12 +69,12 @@ impl Plan {
             let spec = check(frontend, &request).map_err(|_| CommandError::NO_REPLY)?.spec;
             let part = match spec.handler {
                 Handler::Read(read) => {
-                    let reads = read.commands(spec, &request, Placement::AtData)?;
+                    let reads = read.commands(spec, &request)?;
                     reads.iter().for_each(|it| plan.reads.push(it));
                     Part::Read(read, reads.len())
                 }
                 Handler::Listing(parse) => {
-                    let listing = scoped(frontend, database, parse(&request)?);
+                    let listing = parse(&request)?.in_database(database);
                     let walk = listing.walk(SlotSet::all(), Method::OneRead, random::number());
                     plan.listings.push(&walk.next_read().ok_or(CommandError::NO_REPLY)?);
                     Part::Listing(Box::new(walk))
@@ -112,7 +111,6 @@ impl Connection {
             let mut unsent = Unsent::default();
             let outcome = match &streamed {
                 Streamed::Read(request) => send(self, request, None, &mut unsent).await,
-                Streamed::Write(request) => execute(self, request.clone(), None, &mut unsent).await,
                 Streamed::Transaction(requests, watched) => {
                     send(self, requests, Some(watched), &mut unsent).await
                 }
@@ -137,7 +135,7 @@ impl Connection {
             self.output.end_stream(unsent.bytes);
             let parties = (&*self.frontend, &*self.client, &self.auth);
             match &streamed {
-                Streamed::Read(request) | Streamed::Write(request) => {
+                Streamed::Read(request)  => {
                     observe::replied(parties, request, bytes);
                 }
                 Streamed::Pinned(it) if !it.is_in_transaction => {
@@ -307,9 +305,6 @@ async fn execute(
     watched: Option<&States>,
     unsent: &mut Unsent,
 ) -> Result<(), Failure> {
-    if !connection.frontend.handle.database().supports(Feature::Level11) {
-        return Err(Failure::Read(CommandError::ANSWER_TOO_LARGE));
-    }
     let states = watched.cloned().unwrap_or_default();
     let work = Work::Transaction(connection.caller(), vec![requests], states);
     let outcome = connection.frontend.run_optimistically(work).await.map_err(Failure::Read)?;

@@ -119,9 +119,9 @@ impl Connection {
             return self.refuse(CommandError::fixed(error));
         }
         let staging = Staging(self.frontend.handle.database()).limits();
-        queue.push(&request, staging.map_or(usize::MAX, |it| it.chunk_bytes.min(it.bytes_max)));
+        queue.push(&request, staging.chunk_bytes.min(staging.bytes_max));
         queue.selected =
-            selected_by(self.frontend.handle.database(), command.spec, &request).or(queue.selected);
+            selected_by(command.spec, &request).or(queue.selected);
         self.output.encoder(self.protocol).raw(b"+QUEUED\r\n");
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use engine::ReadView;
 use kv_commands::arguments::{from, is_key};
 use kv_core::{Command, Compare, Operand, Reply};
-use kv_node::api::{Database, Feature, Freshness};
+use kv_node::api::{Database, Freshness};
 use resp::Request;
 use tokio::time::{Instant, sleep};
 
@@ -110,19 +110,13 @@ async fn read_states(database: &Database, keys: &[Vec<u8>]) -> Result<Vec<Reply>
     if keys.is_empty() {
         return Ok(Vec::new());
     }
-    let sees_removals = database.supports(Feature::Level11);
-    let reads = keys.iter().map(|key| match sees_removals {
-        true => Compare::watch(key),
-        false => Command::Look { key, with_value: false },
-    });
-    let reads: Vec<_> = reads.collect();
-    let mut replies = query::read_all(database, &reads, Freshness::Linearizable).await?.0;
+    let reads: Vec<_> = keys.iter().map(|key| Compare::watch(key)).collect();
+let mut replies = query::read_all(database, &reads, Freshness::Linearizable).await?.0;
     // Background cleanup must change a version, by which scripts validate pages. So the watch
     // begins after it; only a write can start another.
     let mut began = None;
     for (read, reply) in reads.iter().zip(&mut replies) {
-        while sees_removals
-            && matches!(reply, Reply::Seen(_))
+        while matches!(reply, Reply::Seen(_))
             && began.get_or_insert_with(Instant::now).elapsed() < limits::CLEANUP_WAIT_MAX
         {
             sleep(CLEANUP_CHECK_PERIOD).await;

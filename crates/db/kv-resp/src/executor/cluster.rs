@@ -51,7 +51,7 @@ impl<'a> Cluster for NodeCluster<'a> {
         self.0.group_of(key)
     }
 
-    fn staging_limits(&self) -> Option<StagingLimits> {
+    fn staging_limits(&self) -> StagingLimits {
         Staging(self.0).limits()
     }
 

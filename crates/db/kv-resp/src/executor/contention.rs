@@ -8,7 +8,7 @@ use std::collections::hash_map::Entry;
 use foldhash::HashMap;
 use kv_core::Batch;
 use kv_node::api::shards::is_shareable;
-use kv_node::api::{Database, Feature};
+use kv_node::api::{Database};
 use parking_lot::Mutex;
 use script_core::hash_key;
 
@@ -35,8 +35,7 @@ impl Contention {
         commands: &'k Batch,
         watched: impl Iterator<Item = &'k [u8]>,
     ) -> Option<Contender<'_>> {
-        let may_run = database.is_sharded() && database.supports(Feature::Collections);
-        if !may_run || commands.bytes().len() > TRANSACTION_BYTES_MAX {
+        if !database.is_sharded() || commands.bytes().len() > TRANSACTION_BYTES_MAX {
             return None;
         }
         let mut keys: Vec<_> = watched.collect();

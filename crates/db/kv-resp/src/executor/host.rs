@@ -9,15 +9,15 @@ use bytes::{Bytes, BytesMut};
 use engine::ReadView;
 use kv_commands::databases::{number, qualify};
 use kv_commands::{
-    AccessCounts, Command, Context, Flags, Handler, Listing, Lookup, Method, Placement, Role,
+    AccessCounts, Command, Context, Flags, Handler, Listing, Lookup, Method, Role,
     write_reply,
 };
 use kv_core::eviction::Pressure;
-use kv_core::overlay::{Interrupt, OVERLAY_BYTES_MAX, Overlay, Source};
+use kv_core::overlay::{Interrupt, PRELOADED_BYTES_MAX, Overlay, Source};
 use kv_core::{Batch, Operand, Reply, ReplyError, SlotSet, TransactionReply};
 use kv_node::api::diagnosis::Flush;
 use kv_node::api::push::{Cluster, Kind, Message};
-use kv_node::api::{Feature, Freshness, LocalReads, Staging, WorkingMemory};
+use kv_node::api::{Freshness, LocalReads, Staging, WorkingMemory};
 use kv_script::Abort;
 use resp::{Decoder, Encoder, Request, encode_request};
 use script_core::Listings;
@@ -173,29 +173,15 @@ impl Node {
                 Some(stop) => return stop,
                 None => CommandError::NO_REPLY,
             },
-            Interrupt::TooLarge if self.frontend.handle.database().supports(Feature::Level11) => {
-                CommandError::fixed(
-                    "ERR a script or cross-shard command may write 1 GiB, read 2 GiB, use 16 \
-                     million keys and pages, and flush or swap 64 times; nothing was written",
-                )
-            }
             Interrupt::TooLarge => CommandError::fixed(
-                "ERR a script or cross-shard command may write 16 MiB, read 256 MiB, and use \
-                 65,536 keys and pages; nothing was written",
+                "ERR a script or cross-shard command may write 1 GiB, read 2 GiB, use 16 million \
+                 keys and pages, and flush or swap 64 times; nothing was written",
             ),
-            Interrupt::Unsupported
-                if self.frontend.handle.database().supports(Feature::Level12) =>
-            {
-                CommandError::fixed(
-                    "CROSSSLOT a script or a cross-shard collection command cannot be combined with \
-                     lock commands, or under a token with a whole-database command; nothing was written",
-                )
-            }
             Interrupt::Unsupported => CommandError::fixed(
-                "CROSSSLOT FLUSHALL, FLUSHDB, SWAPDB and lock commands cannot be combined with a script or a \
-                 cross-shard collection command; nothing was written",
+                "CROSSSLOT a script or a cross-shard collection command cannot be combined with \
+                 lock commands, or under a token with a whole-database command; nothing was written",
             ),
-        })
+})
     }
 }
 
@@ -365,7 +351,7 @@ impl Host {
                 if reads.len() > 1 { *firsts.entry(read.first_key()).or_insert(at) } else { at };
             let reply = if first == at { self.execute(read)? } else { replies[first].clone() };
             bytes += reply.payload_bytes();
-            if bytes > OVERLAY_BYTES_MAX && reads.len() > 1 {
+            if bytes > PRELOADED_BYTES_MAX && reads.len() > 1 {
                 let text = "ERR one command of a script may read 256 MiB; nothing was written";
                 return Err(CommandError::fixed(text).into());
             }
@@ -416,7 +402,7 @@ impl Host {
                 self.batch = batch;
                 shape.map(drop)
             }
-            Handler::Read(read) => match read.commands(spec, request, Placement::AtData) {
+            Handler::Read(read) => match read.commands(spec, request) {
                 Ok(commands) => {
                     let mut replies = self.read_each(&commands)?;
                     if let [reply] = &mut replies[..]
@@ -508,7 +494,7 @@ impl Host {
         } else if reads.has_locks() {
             // The listing would wait for them. The next attempt locks the keyspace.
             return Err(Stop::Conflict);
-        } else if frontend.handle.database().supports(Feature::Level11) {
+        } else {
             self.listings.begin();
         }
         self.overlay.depend_on_writes();
@@ -564,7 +550,7 @@ impl Host {
                 return Err(CommandError::fixed(text));
             }
         };
-        crate::error::check_lengths(frontend.handle.database(), command.spec, request)?;
+        crate::error::check_lengths( command.spec, request)?;
         let user = caller.user.as_deref().ok_or(NOT_ALLOWED)?;
         if !user.is_unrestricted()
             && let Err(denied) = allows(frontend, user, command, request)

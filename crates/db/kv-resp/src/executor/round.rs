@@ -12,7 +12,7 @@ use kv_commands::{Control, Handler};
 use kv_core::Batch;
 use kv_core::overlay::Overlay;
 use kv_node::api::push::Message;
-use kv_node::api::{Database, Feature, Freshness, ReplyBatch, Staging};
+use kv_node::api::{Database, Freshness, ReplyBatch, Staging};
 use resp::{Decoder, Encoder, Request};
 use script_core::{Answer, Cluster as _, Listings, Needs, Retries, Round, Tokens, distinct_keys};
 
@@ -130,19 +130,12 @@ impl Rounds {
         self.finish(&cluster, ran);
     }
 
-    /// An empty overlay that uses the cluster's features.
+    /// An empty overlay.
     fn overlay(&mut self, cluster: &NodeCluster<'_>) -> Overlay {
         let mut overlay = self.spare.take().unwrap_or_else(|| Overlay::new(0, 0));
         let NodeCluster(database) = cluster;
         overlay.reset(cluster.date_ms(), random::number());
         overlay.select_events(database.event_filter());
-        overlay.send_clocks(database.supports(Feature::CommitClocks));
-        if database.supports(Feature::Level11) {
-            overlay.allow_staging();
-        }
-        if database.supports(Feature::Level12) {
-            overlay.allow_level_12();
-        }
         overlay
     }
 
@@ -346,7 +339,7 @@ impl Rounds {
             requests,
             &mut Decoder::new(limits::REQUEST),
             |command, request| {
-                caller.database = selected_by(frontend.handle.database(), command.spec, request)
+                caller.database = selected_by(command.spec, request)
                     .unwrap_or(caller.database);
                 let reply = match command.spec.handler {
                     // Libraries are not changed by the commit, and a retry would change them twice.

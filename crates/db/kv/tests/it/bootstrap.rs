@@ -3,9 +3,9 @@
 
 use std::fs;
 
-use kv::config::Config;
-use kv::node::{Feature, NodeStatus};
-use kv::survivor::Survivor;
+use kv_node::config::Config;
+use kv_node::node::{NodeStatus};
+use kv_node::survivor::Survivor;
 use stdx::NodeId;
 
 use crate::cluster::{TestCluster, contents, n, read, within, write};
@@ -135,14 +135,10 @@ async fn a_cluster_with_keys_is_kept_and_reports_the_recovered_one() {
     assert_eq!(read(&cluster.handle(n(3)), "key").await.as_deref(), Some("old"));
 }
 
-/// Also in a cluster without a unique id, whose nodes an empty one cannot tell from new ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_are_wiped_one_after_the_other_form_a_new_cluster() {
-    let held = |config: &mut Config| config.feature_level_max = 10;
-    for tune in [patient, held] {
-        let mut cluster = with_a_key(tune).await;
-        let old = until_whole(&cluster).await;
-        cluster.tune = patient;
+    let mut cluster = with_a_key(patient).await;
+let old = until_whole(&cluster).await;
         for id in [2, 1, 3].map(n) {
             cluster.kill(id);
             wipe(&cluster, id);
@@ -156,27 +152,6 @@ async fn nodes_that_are_wiped_one_after_the_other_form_a_new_cluster() {
         until_whole(&cluster).await;
         cluster.until("a new id", |all| all.iter().all(|it| it.cluster_id != old)).await;
         assert_eq!(read(&cluster.handle(n(2)), "key").await, None);
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgrade_gives_a_cluster_an_id_of_its_own_which_then_stays() {
-    let mut cluster = with_a_key(|config| config.feature_level_max = 10).await;
-    let of_name = until_whole(&cluster).await;
-    cluster.tune = |_| {};
-    for id in [1, 2, 3].map(n) {
-        cluster.shut_down(id).await;
-        cluster.start(id).await;
-        cluster.leader().await;
-    }
-    cluster.until("a new id", |all| all.iter().all(|it| it.cluster_id != of_name)).await;
-    let unique = until_whole(&cluster).await;
-    assert!(cluster.handle(n(1)).database().supports(Feature::Level11));
-    for id in [1, 2, 3].map(n) {
-        cluster.kill(id);
-    }
-    cluster.start(n(2)).await;
-    assert_eq!(cluster.handle(n(2)).monitor().status().cluster_id, unique);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

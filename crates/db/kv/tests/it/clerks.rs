@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kv::client::{Client, Consistency, Expected, Expiry, Options, Swap};
-use kv::node::Handle;
+use kv_node::node::Handle;
 use kv_core::{AppendReturning, Batch, Command, Reply, RequestName};
 use parking_lot::Mutex;
 use sim::linear::{Call, History, Operation, Outcome, Verdict};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::EngineError;
-use kv::config::{Cluster, Config, OnFatal};
-use kv::node::{Handle, Node, NodeStatus, Role, StartError};
+use kv_node::config::{Cluster, Config, OnFatal};
+use kv_node::node::{Handle, Node, NodeStatus, Role, StartError};
 use kv_core::{Batch, Reply};
 use stdx::{ByteSize, NodeId};
 use tempfile::TempDir;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kv::client::{RestoreOutcome, RestoreStep};
-use kv::config::Config;
-use kv::node::{Feature, Handle};
-use kv::resp_server::Options;
+use kv_node::config::Config;
+use kv_node::node::{Handle};
+use kv_resp::Options;
 use kv_core::collections::{Call, Op, Token, tokens};
 use kv_core::{Batch, Command, ListQuery, Reply, SlotSet, hash_slot};
 use stdx::ByteSize;
@@ -168,81 +168,4 @@ async fn a_collection_migrates_while_it_is_written_and_is_restored_from_a_backup
     assert_eq!(run(&new.handle(), &Command::Clear).await, Reply::Ok);
     // No page is left. The restore's outcome is a saved reply, which a flush keeps.
     assert_eq!(back_up(&new.client).await.count, 1);
-}
-
-fn refusal(name: &str) -> String {
-    format!("-ERR '{name}' is not available until every node")
-}
-
-/// Sends requests to one node, and checks how the first line of each reply begins.
-async fn assert_replies(tune: fn(&mut Config), exchanges: &[(&str, String)]) {
-    let mut cluster = TestCluster::new(1);
-    cluster.tune = tune;
-    cluster.start(n(1)).await;
-    cluster.leader().await;
-    let server = listen(cluster.handle(n(1)), Options::default());
-    let mut stream = BufReader::new(TcpStream::connect(server.local_addr()).await.unwrap());
-    for (request, expected) in exchanges {
-        let (request, mut reply) = (format!("{request}\r\n"), String::new());
-        stream.write_all(request.as_bytes()).await.unwrap();
-        within("a reply", stream.read_line(&mut reply)).await.unwrap();
-        assert!(reply.starts_with(expected), "{request}: {reply}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn collection_commands_are_refused_until_every_node_supports_them() {
-    let exchanges = [
-        ("HSET h f v", refusal("hset")),
-        ("HGET h f", refusal("hget")),
-        ("SELECT 1", refusal("select")),
-        ("SWAPDB 0 1", refusal("swapdb")),
-        ("FLUSHDB", "+OK".to_owned()),
-        ("DBSIZE", ":0".to_owned()),
-        ("KONTIKI.ONCE token HSET h f v", refusal("hset")),
-        ("SET s abc\r\nMEMORY USAGE s", "+OK".to_owned()),
-        ("", ":60".to_owned()),
-    ];
-    assert_replies(|it| it.feature_level_max = Feature::Collections.level() - 1, &exchanges).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn newer_commands_are_refused_until_every_node_supports_them() {
-    let exchanges = [
-        ("MSETEX 1 k v", refusal("msetex")),
-        ("XDELEX s IDS 1 1", refusal("xdelex")),
-        ("XACKDEL s g IDS 1 1", refusal("xackdel")),
-        ("DELIFEQ k v", ":0".to_owned()),
-    ];
-    assert_replies(|it| it.feature_level_max = Feature::Redis8Commands.level() - 1, &exchanges)
-        .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_with_collections_is_refused_until_every_node_supports_them() {
-    assert_not_restored(
-        |it| it.feature_level_max = Feature::Collections.level() - 1,
-        kv_core::Kind::Hash,
-    )
-    .await;
-    assert_not_restored(
-        |it| it.feature_level_max = Feature::LazyIndex.level() - 1,
-        kv_core::Kind::LazySortedSet,
-    )
-    .await;
-}
-
-async fn assert_not_restored(tune: fn(&mut Config), kind: kv_core::Kind) {
-    let mut cluster = TestCluster::new(1);
-    cluster.tune = tune;
-    cluster.start(n(1)).await;
-    cluster.leader().await;
-    let _server = crate::watch::open(cluster.nodes.get_mut(&n(1)).unwrap());
-    let options = kv::client::Options::new([cluster.address(n(1)).to_owned()]);
-    let client = kv::client::Client::new(&options).unwrap();
-    let mut records = Vec::new();
-    let meta = kv_core::Meta { kind, version: 1, expires_ms: 0 };
-    kv_core::layout::put_record(&mut records, KEY, meta, b"\0\0");
-    let outcome = within("a step", client.restore(1, RestoreStep::Records(records.into()))).await;
-    assert!(format!("{outcome:?}").contains("is upgraded"), "{outcome:?}");
 }

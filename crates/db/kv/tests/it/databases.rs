@@ -1,7 +1,7 @@
 //! Numbered databases on one node and on three groups.
 
-use kv::node::Handle;
-use kv::resp_server::Options;
+use kv_node::node::Handle;
+use kv_resp::Options;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 

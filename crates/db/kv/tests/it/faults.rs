@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use kv::node::{ExecuteError, Handle};
+use kv_node::node::{ExecuteError, Handle};
 use kv_core::Reply;
 use stdx::{ByteSize, NodeId};
 use wal::disk::{CrashPlan, MemoryDisk};
@@ -93,7 +93,7 @@ fn is_retryable(error: ExecuteError) -> bool {
 }
 
 /// A cluster whose logs are in memory.
-async fn on_memory_disks(size: u64, tune: fn(&mut kv::config::Config)) -> TestCluster {
+async fn on_memory_disks(size: u64, tune: fn(&mut kv_node::config::Config)) -> TestCluster {
     let mut cluster = TestCluster::new(size);
     cluster.tune = tune;
     for id in 1..=size {

@@ -1,13 +1,14 @@
 //! A node with all its frontends open.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::num::NonZeroUsize;
 
-use kv::grpc::{self, GrpcMetrics};
-use kv::http::{HttpServer, Sources};
-use kv::line_server::{self, LineServer};
-use kv::node::Handle;
-use kv::resp_server::{Options, RespServer};
+use kv_grpc::{GrpcMetrics};
+use kv_http::{HttpServer, Sources};
+use kv_line::{LineServer};
+use kv_node::node::Handle;
+use kv_resp::{Options, RespServer};
 use listen::Reach;
 pub(crate) use testkit::{Client, show};
 use tokio::sync::oneshot;
@@ -50,13 +51,19 @@ impl Frontends {
         let metrics = GrpcMetrics::default();
         let web = HttpServer::bind("127.0.0.1:0", Reach::ThisMachine).unwrap();
         let http = web.local_addr();
-        let sources = Sources::new(handle.clone(), None, metrics.clone(), grpc, Some(&resp));
+        let sources = Sources {
+            handle: handle.clone(),
+            recorder: None,
+            frontends: vec![resp.metrics(), Arc::new(metrics.clone())],
+            grpc_address: grpc,
+            resp_address: Some(resp.local_addr()),
+        };
         let (stop_grpc, stopping_grpc) = oneshot::channel::<()>();
         let (stop_http, stopping_http) = oneshot::channel::<()>();
         let servers = vec![
             tokio::spawn(async move {
                 let stopping = async { drop(stopping_grpc.await) };
-                grpc::serve(handle, incoming, metrics, stopping).await.unwrap();
+                kv_grpc::serve(handle, incoming, metrics, stopping).await.unwrap();
             }),
             tokio::spawn(async move {
                 web.serve(sources, async { drop(stopping_http.await) }).await.unwrap();
@@ -88,9 +95,9 @@ impl Frontends {
 
 /// Opens a node's line frontend on a free port.
 pub(crate) fn open_line(handle: &Handle) -> LineServer {
-    let options = line_server::Options {
+    let options = kv_line::Options {
         listen: "127.0.0.1:0".to_owned(),
-        ..line_server::Options::default()
+        ..kv_line::Options::default()
     };
     LineServer::start(handle.clone(), &options).unwrap()
 }

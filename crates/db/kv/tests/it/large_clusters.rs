@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use kv::config::Config;
-use kv::node::{AdminError, NodeStatus};
+use kv_node::config::Config;
+use kv_node::node::{AdminError, NodeStatus};
 use stdx::NodeId;
 use testkit::DEADLINE;
 use testkit::clock::eventually;
@@ -28,7 +28,7 @@ async fn a_large_cluster_has_five_voters_and_all_vote_again_when_it_shrinks() {
         cluster.nodes.insert(node.handle().monitor().node_id(), node);
     }
     let has_standbys = async || {
-        cluster.nodes.values().map(kv::node::Node::handle).all(|handle| {
+        cluster.nodes.values().map(kv_node::node::Node::handle).all(|handle| {
             let it = handle.monitor();
             it.standbys().len() == 11
                 && voters(&it.status()).len() == 5
@@ -52,18 +52,4 @@ async fn a_large_cluster_has_five_voters_and_all_vote_again_when_it_shrinks() {
     cluster.handle(cluster.leader().await).admin().remove_member(failed).await.unwrap();
     cluster.until("all vote again", |all| all.iter().all(|it| voters(it).len() == 15)).await;
     write(&other, "key", "other value").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_seventeenth_member_needs_the_upgrade() {
-    let mut cluster = TestCluster::new(1);
-    cluster.tune = |config| config.feature_level_max = 11;
-    cluster.start(n(1)).await;
-    let handle = cluster.handle(cluster.leader().await);
-    for id in 2..=16 {
-        handle.admin().add_member(n(id), &free_address()).await.unwrap();
-        cluster.until("the member", |all| all[0].members.len() as u64 == id).await;
-    }
-    let refused = handle.admin().add_member(n(17), &free_address()).await;
-    assert!(matches!(refused, Err(AdminError::Refused { reason }) if reason.contains("upgraded")));
 }

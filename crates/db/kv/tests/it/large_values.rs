@@ -1,9 +1,9 @@
 //! Large replies, strings and databases behave as in Redis, on one group and on three.
 
 use bytes::BytesMut;
-use kv::api::{Feature, Freshness, ReplyStream};
-use kv::resp_server::Options;
-use kv::shards::Order;
+use kv_node::api::{Freshness, ReplyStream};
+use kv_resp::Options;
+use kv_node::shards::Order;
 use kv_core::collections::{Call, Op, Token, tokens};
 use kv_core::limits::VALUE_BYTES_MAX;
 use kv_core::streamed::Piece;
@@ -16,7 +16,6 @@ use tokio::task::spawn_blocking;
 use crate::cluster::{TestCluster, n};
 use crate::frontends::{Client, Frontends, show};
 use crate::shards::{group, settled};
-use crate::staging::enabled;
 use crate::topology::{listen, three_groups};
 
 /// Clients of a cluster and of Redis.
@@ -58,19 +57,6 @@ async fn compare(is_sharded: bool, run: fn(&mut Pair)) {
     compare_with(Options::default(), is_sharded, run).await;
 }
 
-async fn compare_at_level_11(run: fn(&mut Pair)) {
-    let Some(redis) = Redis::start() else { return };
-    let mut cluster = TestCluster::new(1);
-    cluster.tune = |config| config.feature_level_max = 11;
-    cluster.start(n(1)).await;
-    let handle = cluster.handle(n(1));
-    cluster.until("feature level 11", |_| handle.database().supports(Feature::Level11)).await;
-    let server = listen(handle, Options::default());
-    let clients = [server.local_addr(), redis.address()].map(Client::connect);
-    let keys = ["a", "b"].map(str::to_owned);
-    spawn_blocking(move || run(&mut Pair { clients, keys })).await.unwrap();
-}
-
 async fn compare_with(options: Options, is_sharded: bool, run: fn(&mut Pair)) {
     let Some(redis) = Redis::start() else { return };
     let mut keys = ["a", "b"].map(str::to_owned);
@@ -82,7 +68,6 @@ async fn compare_with(options: Options, is_sharded: bool, run: fn(&mut Pair)) {
             keys.find(|key| configuration.holder(hash_slot(key.as_bytes())) == group(id)).unwrap()
         });
     }
-    enabled(&cluster).await;
     let server = listen(cluster.handle(n(1)), options);
     let clients = [server.local_addr(), redis.address()].map(Client::connect);
     spawn_blocking(move || run(&mut Pair { clients, keys })).await.unwrap();
@@ -165,7 +150,7 @@ fn logged_replies(pair: &mut Pair) {
     assert!(matches!(replies[..], [_, Value::Bulk(_), Value::Integer(1)]));
 }
 
-/// Transactions with large replies, which the executor runs below level 12.
+/// Transactions with large replies.
 fn pinned_replies(pair: &mut Pair) {
     pair.check(&format!("SETRANGE A 34603008 x|{}PING", "RPUSH B #11000|".repeat(2)));
     pair.check("MULTI|PING|GET A|EXEC");
@@ -186,30 +171,6 @@ fn remote_replies(pair: &mut Pair) {
     }
     // This element exceeds a message between nodes.
     pair.check("RPUSH A #66000 x|LPOP A|LPOP A");
-}
-
-/// Transactions that would return more than the log can, and that the executor cannot run.
-fn refusals(pair: &mut Pair) {
-    let client = &mut pair.clients[0];
-    assert_eq!(client.line("SETRANGE {k}large 399999999 x"), ":400000000");
-    assert_eq!(client.line("SETRANGE {k}plain 15999999 x"), ":16000000");
-    let element = "v".repeat(1 << 20);
-    for _ in 0..17 {
-        assert!(matches!(client.call(&["RPUSH", "{k}list", &element]), Value::Integer(_)));
-    }
-    for requests in [
-        "RENAME {k}large {k}t|GET {k}t|GETRANGE {k}t 1 -1|GETDEL {k}t|".to_owned(),
-        "GET {k}plain|".repeat(68),
-        "GET {k}plain|".repeat(66) + "LPOP {k}list 17|",
-    ] {
-        assert_eq!(client.line("MULTI"), "+OK");
-        for request in (requests + "FLUSHALL").split('|') {
-            assert_eq!(client.line(request), "+QUEUED");
-        }
-        let reply = client.line("EXEC");
-        assert!(reply.contains("would exceed 1 GiB"), "{reply:.200}");
-        assert_eq!(client.line("EXISTS {k}large {k}plain {k}list"), ":3");
-    }
 }
 
 fn strings(pair: &mut Pair) {
@@ -298,16 +259,6 @@ async fn a_large_remote_read_precedes_a_write_in_strict_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn below_level_12_a_transaction_whose_replies_would_be_lost_writes_nothing() {
-    compare_at_level_11(refusals).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn below_level_12_logged_replies_equal_those_of_redis() {
-    compare_at_level_11(logged_replies).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_replies_on_one_group_need_no_executor() {
     compare(false, pinned_replies).await;
 }
@@ -390,7 +341,6 @@ async fn long_elements_equal_those_of_redis_on_three_groups() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_as_long_as_a_string_reaches_another_node() {
     let cluster = TestCluster::started(3).await;
-    enabled(&cluster).await;
     let servers = [1, 2].map(|id| listen(cluster.handle(n(id)), Options::default()));
     let [mut publisher, mut subscriber] =
         servers.each_ref().map(|it| Client::connect(it.local_addr()));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use kv::node::{BoundedClock, Handle, Role, Scope};
+use kv_node::node::{BoundedClock, Handle, Role, Scope};
 use kv_core::Reply;
 use raft::{Lease, LeaseClock, LeasePolicy, TrueTime};
 use stdx::NodeId;
@@ -24,7 +24,7 @@ const fn log(millis: u64) -> LeasePolicy {
 }
 
 /// Starts three nodes with a lease policy. Also returns the leader.
-async fn under(policy: LeasePolicy, tune: fn(&mut kv::config::Config)) -> (TestCluster, NodeId) {
+async fn under(policy: LeasePolicy, tune: fn(&mut kv_node::config::Config)) -> (TestCluster, NodeId) {
     let mut cluster = TestCluster::new(3);
     cluster.tune = tune;
     for id in 1..=3 {
@@ -112,7 +112,7 @@ async fn an_inherited_lease_serves_the_frontends_with_one_group_and_with_two() {
         let handle = cluster.handle(next);
         cluster.until("reads", |_| read_now(&handle, "b").is_some()).await;
 
-        let resp = listen(handle.clone(), kv::resp_server::Options::default());
+        let resp = listen(handle.clone(), kv_resp::Options::default());
         let reads = "GET b\r\nMGET b {b}2\r\nWATCH b\r\n";
         let replies = "$1\r\nv\r\n*2\r\n$1\r\nv\r\n$-1\r\n+OK\r\n";
         assert_reply(resp.local_addr(), reads, replies).await;
@@ -148,7 +148,7 @@ async fn writes_wait_while_a_new_leader_waits_an_old_lease_out() {
 async fn the_policy_changes_under_load_and_no_read_is_stale() {
     let (cluster, leader) = under(log(500), |_| {}).await;
     let stop = Arc::new(AtomicBool::new(false));
-    let handles: Vec<Handle> = cluster.nodes.values().map(kv::node::Node::handle).collect();
+    let handles: Vec<Handle> = cluster.nodes.values().map(kv_node::node::Node::handle).collect();
     let load = tokio::spawn({
         let stop = Arc::clone(&stop);
         async move {
@@ -208,7 +208,7 @@ impl BoundedClock for TestClock {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clock_that_is_no_longer_sure_of_the_time_costs_the_lease_and_nothing_else() {
     let policy = LeasePolicy::Log(lease(1_000), LeaseClock::Interval);
-    let tune: fn(&mut kv::config::Config) = |config| config.bounded_clock = Arc::new(TestClock);
+    let tune: fn(&mut kv_node::config::Config) = |config| config.bounded_clock = Arc::new(TestClock);
     let (cluster, leader) = under(policy, tune).await;
     for sure in [true, false, true] {
         SURE.store(sure, Ordering::Relaxed);

@@ -7,8 +7,8 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use kv::line_server::{LineServer, Options};
-use kv::node::{Handle, LineStatus};
+use kv_line::{LineServer, Options};
+use kv_node::node::{Handle, LineStatus};
 
 use crate::cluster::{TestCluster, n, within};
 use crate::frontends::{Frontends, open_line};

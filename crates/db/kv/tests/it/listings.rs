@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use kv::node::Handle;
+use kv_node::node::Handle;
 use kv_core::{Batch, Command, ListQuery, Put, Reply, Transaction};
 
 use crate::cluster::{TestCluster, n, within};

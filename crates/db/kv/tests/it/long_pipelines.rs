@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Write as _};
 
 use bytes::BytesMut;
-use kv::resp_server::Options;
+use kv_resp::Options;
 use kv_core::hash_slot;
 use resp::{Value, encode_request};
 

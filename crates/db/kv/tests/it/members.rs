@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kv::config::{Cluster, Config};
-use kv::node::{AdminError, Node, Role};
+use kv_node::config::{Cluster, Config};
+use kv_node::node::{AdminError, Node, Role};
 use stdx::NodeId;
 
 use crate::cluster::{TestCluster, contents, free_address, n, read, within, write};
@@ -31,7 +31,7 @@ async fn a_single_node_grows_into_three_by_joining() {
         cluster.nodes.insert(n(id), node);
         cluster
             .until("a vote for the new node", |statuses| {
-                let voter = |it: &kv::node::NodeStatus| {
+                let voter = |it: &kv_node::node::NodeStatus| {
                     it.members.iter().any(|member| member.node_id == n(id) && member.voter)
                 };
                 statuses.len() == usize::try_from(id).unwrap() && statuses.iter().all(voter)
@@ -70,7 +70,7 @@ async fn a_member_is_added_promoted_and_removed_by_hand() {
     let config = Config { listen: address, ..joining(&cluster, n(4), follower) };
     let node = started(config).await;
     cluster.nodes.insert(n(4), node);
-    let is_voter = |it: &kv::node::NodeStatus| {
+    let is_voter = |it: &kv_node::node::NodeStatus| {
         it.members.iter().any(|member| member.node_id == n(4) && member.voter)
     };
     cluster.until("a vote for node 4", |statuses| statuses.iter().all(is_voter)).await;
@@ -188,7 +188,7 @@ async fn a_voter_that_lost_its_data_counts_again_only_after_it_was_removed() {
     cluster.nodes.insert(wiped, node);
     cluster
         .until("its vote", |statuses| {
-            let is_voter = |it: &kv::node::NodeStatus| {
+            let is_voter = |it: &kv_node::node::NodeStatus| {
                 let mut members = it.members.iter();
                 members.any(|member| member.node_id == wiped && member.voter)
             };
@@ -235,7 +235,7 @@ async fn a_node_is_found_after_only_its_own_entry_in_peers_was_edited() {
         peers.insert(n(3), address.clone());
         let node = cluster.try_start_with(config).await.unwrap();
         cluster.nodes.insert(n(3), node);
-        let knows = |status: &kv::node::NodeStatus| {
+        let knows = |status: &kv_node::node::NodeStatus| {
             status.members.iter().any(|it| it.address.as_deref() == Some(&address))
         };
         cluster.until("the new address", |all| all.iter().all(knows)).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv::config::Config;
+use kv_node::config::Config;
 use stdx::NodeId;
 
 use crate::cluster::{TestCluster, read, write};

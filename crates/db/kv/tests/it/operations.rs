@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use kv::client::{Client, Expiry, Options};
-use kv::shards::Health;
+use kv_node::shards::Health;
 use kv_core::{Batch, Command};
 use kv_proto::kv::v1 as pb;
 use stdx::{ByteSize, Prng};
@@ -134,7 +134,7 @@ async fn disk_space_returns_after_deletes_without_further_writes() {
         batch.put(key.as_bytes(), &value);
         within("a write", handle.database().execute(batch)).await.unwrap();
     }
-    let is_on_disk = |nodes: &[kv::node::NodeStatus]| nodes[0].disk.engine_bytes > 28 << 20;
+    let is_on_disk = |nodes: &[kv_node::node::NodeStatus]| nodes[0].disk.engine_bytes > 28 << 20;
     cluster.until("checkpoints", is_on_disk).await;
     let keys = keys[4..].iter().map(String::as_bytes).collect();
     run(&handle, &Command::Delete { keys }).await;

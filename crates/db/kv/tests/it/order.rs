@@ -5,8 +5,8 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::thread;
 
-use kv::resp_server::Options;
-use kv::shards::Order;
+use kv_resp::Options;
+use kv_node::shards::Order;
 use kv_core::hash_slot;
 use resp::Value;
 

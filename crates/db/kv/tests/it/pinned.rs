@@ -2,9 +2,9 @@
 
 use std::io::{self, BufRead as _, BufReader, Read as _};
 
-use kv::api::{PinnedReplies, Pipeline};
-use kv::resp_server::Options;
-use kv::shards::Order;
+use kv_node::api::{PinnedReplies, Pipeline};
+use kv_resp::Options;
+use kv_node::shards::Order;
 use kv_core::collections::{Call, Op, Token, tokens};
 use kv_core::pinned::{Handle, no_op};
 use kv_core::{Batch, Command, Once, Reply, RequestName};
@@ -12,7 +12,6 @@ use tokio::task::spawn_blocking;
 
 use crate::cluster::{TestCluster, n};
 use crate::frontends::Client;
-use crate::staging::enabled;
 use crate::topology::listen;
 
 /// No estimate could foresee these replies: the transaction itself creates the string.
@@ -20,7 +19,6 @@ use crate::topology::listen;
 async fn a_transaction_that_writes_returns_more_than_a_gibibyte() {
     const LENGTH: u64 = 300_000_000;
     let cluster = TestCluster::started(1).await;
-    enabled(&cluster).await;
     let server = listen(cluster.handle(n(1)), Options::default());
     let mut client = Client::connect(server.local_addr());
     let exchange = move || {
@@ -63,7 +61,6 @@ fn in_session(sequence: u64, command: Command<'_>) -> Batch {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_long_reply_of_a_pop_outlives_the_leader() {
     let mut cluster = TestCluster::started(3).await;
-    enabled(&cluster).await;
     let (leader, element) = (cluster.leader().await, vec![b'e'; 6 << 20]);
     let handle = cluster.handle(leader);
     for _ in 0..3 {
@@ -91,7 +88,6 @@ async fn the_long_reply_of_a_pop_outlives_the_leader() {
 async fn a_reply_of_many_tiny_elements_is_saved_for_a_retry() {
     const COUNT: usize = 300_000;
     let cluster = TestCluster::started(1).await;
-    enabled(&cluster).await;
     let handle = cluster.handle(n(1));
     for _ in 0..6 {
         let arguments = [&b"list"[..]].into_iter().chain(vec![&b"e"[..]; COUNT / 6]);

@@ -30,7 +30,7 @@ use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use kv::resp_server::{Options, RespServer};
+use kv_resp::{Options, RespServer};
 use kv_core::hash_slot;
 use resp::Value;
 use stdx::NodeId;

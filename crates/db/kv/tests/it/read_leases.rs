@@ -6,8 +6,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use kv::client::{Client, Consistency, LeaseMode};
-use kv::config::Config;
-use kv::node::{AdminError, Feature, Handle, NodeStatus, Scope};
+use kv_node::config::Config;
+use kv_node::node::{AdminError, Handle, NodeStatus, Scope};
 use kv_core::{Batch, Command, Deadline, Expiry, Put, Reply};
 use raft::{Lease, LeaseClock, LeasePolicy};
 use stdx::NodeId;
@@ -134,7 +134,7 @@ pub(crate) async fn assert_reply(address: SocketAddr, request: &str, expected: &
 async fn a_holder_serves_every_frontend_without_any_other_node() {
     let mut cluster = stable_cluster().await;
     let holder = cluster.handle(n(3));
-    let resp = listen(holder.clone(), kv::resp_server::Options::default());
+    let resp = listen(holder.clone(), kv_resp::Options::default());
     let line = open_line(&holder);
     let _grpc = crate::watch::open(cluster.nodes.get_mut(&n(3)).unwrap());
     let options = kv::client::Options::new([cluster.address(n(3)).to_owned()]);
@@ -170,7 +170,7 @@ async fn only_reads_that_an_entry_in_flight_affects_wait() {
     write(&leader, "a/key", "old").await;
     write(&leader, "b/key", "quiet").await;
     until_holders(&cluster, &[1, 2, 3]).await;
-    let resp = listen(leader.clone(), kv::resp_server::Options::default());
+    let resp = listen(leader.clone(), kv_resp::Options::default());
     let fields = "HSET hash f v\r\nHPEXPIRE hash 500 FIELDS 1 f\r\n";
     assert_reply(resp.local_addr(), fields, ":1\r\n*1\r\n:1\r\n").await;
     let brief = Put { expiry: Expiry::Set(Deadline::After(500)), ..Put::new(b"brief", b"1") };
@@ -265,34 +265,6 @@ async fn holders_are_chosen_by_zone_and_stay_so_after_a_restart() {
     let is_log = |_: &[_]| holder.monitor().lease_policy_name() == "log";
     cluster.until("the new policy", is_log).await;
     until_holders(&cluster, &[1]).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_policy_is_refused_until_every_node_supports_it() {
-    let mut cluster = TestCluster::new(3);
-    cluster.tune = |config| config.feature_level_max = Feature::ReadLeases.level() - 1;
-    for id in 1..=3 {
-        cluster.start(n(id)).await;
-    }
-    cluster.leader().await;
-    cluster.tune = |_| {};
-    for id in 1..=3 {
-        within("a refusal", async {
-            loop {
-                let leader = cluster.handle(cluster.leader().await);
-                let admin = leader.admin();
-                let refused = admin.set_lease_everywhere(lease(2), vec![]).await;
-                assert_eq!(leader.monitor().lease_policy_name(), "promised");
-                if refused.unwrap_err().to_string().ends_with("is upgraded") {
-                    break;
-                }
-            }
-        })
-        .await;
-        cluster.shut_down(n(id)).await;
-        cluster.start(n(id)).await;
-    }
-    enable(&cluster).await;
 }
 
 /// A key's value, if a routed read completes without waiting for anything.

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use kv::resp_server::{Options, RespServer};
+use kv_resp::{Options, RespServer};
 use kv_core::hash_slot;
 use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, Value};

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use kv::node::NodeStatus;
+use kv_node::node::NodeStatus;
 
 use crate::cluster::{TestCluster, n, within};
 use crate::shard_controller::controlled_by;

@@ -155,34 +155,3 @@ async fn reads_between_writes_see_exactly_what_stands_before_them() {
     assert_eq!(pipeline(&mut client, &requests), expected);
     frontends.close().await;
 }
-
-/// Without pins, each read of a large value after a write holds a copy until the whole entry is
-/// answered.
-#[tokio::test(flavor = "multi_thread")]
-async fn below_level_12_reads_of_large_values_are_spread_over_entries() {
-    const PAIRS: usize = 20;
-    let mut cluster = TestCluster::new(1);
-    cluster.tune = |config| config.feature_level_max = 11;
-    cluster.start(n(1)).await;
-    let frontends = Frontends::open_on(cluster, kv::resp_server::Options::default()).await;
-    let client = client::Client::new(&Options::new([frontends.grpc.to_string()])).unwrap();
-    let last = async || client.list(&Listing::default()).await.unwrap().revision;
-    for (key, write) in
-        [("a", "SETRANGE a 1999999 x"), ("b", "KONTIKI.ONCE token SETRANGE b 1999999 x")]
-    {
-        let before = last().await;
-        let (get, count) = (format!("GET {key}"), format!("INCR count-{key}"));
-        let mut requests = vec![write];
-        requests.extend([&*get, &*count].repeat(PAIRS));
-        let replies = pipeline(&mut frontends.connect(), &requests);
-        assert_eq!(replies[0], ":2000000");
-        for (number, pair) in replies[1..].chunks(2).enumerate() {
-            assert!(pair[0].len() > 2_000_000, "{}", pair[0].len());
-            assert_eq!(pair[1], format!(":{}", number + 1));
-        }
-        // 16 MiB of values per entry.
-        let entries = last().await - before;
-        assert!(entries >= 3, "{write}: {entries} entries");
-    }
-    frontends.close().await;
-}

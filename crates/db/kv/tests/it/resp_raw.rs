@@ -4,7 +4,7 @@
 use std::io::Write as _;
 
 use bytes::BytesMut;
-use kv::resp_server::Options;
+use kv_resp::Options;
 use kv_core::limits::VALUE_BYTES_MAX;
 use resp::{Value, encode_request};
 

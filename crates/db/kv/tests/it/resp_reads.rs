@@ -2,8 +2,7 @@
 
 use std::num::NonZeroUsize;
 
-use kv::node::Feature;
-use kv::resp_server::{Options, RespServer};
+use kv_resp::{Options, RespServer};
 use kv_core::limits::KEY_BYTES_MAX;
 use resp::Value;
 use tokio::task::spawn_blocking;
@@ -124,32 +123,6 @@ async fn one_node_reads_in_place_and_lists_in_transactions() {
 async fn three_groups_read_in_place_and_list_in_transactions() {
     // Node 1 has no replica of group 3.
     check_all(&three_groups(&[2, 3]).await).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn below_its_feature_level_a_read_fetches_the_value() {
-    let mut cluster = TestCluster::new(1);
-    cluster.tune = |config| config.feature_level_max = Feature::LEVEL_MIN;
-    cluster.start(n(1)).await;
-    cluster.leader().await;
-    change(&cluster.handle(n(1)), |it| it.join(group(2), vec![n(1)])).await;
-    with_client(&cluster, |client| {
-        assert_eq!(client.line("MSET a 12 b text"), "+OK");
-        let commands = ["INCR a", "STRLEN a", "GETRANGE b 1 2", "OBJECT ENCODING a"];
-        let replies = transaction(client, &commands);
-        assert_eq!(shown(&replies), [":13", ":2", "$2 ex", "$3 int"]);
-        assert_eq!(client.line("STRLEN b"), ":4");
-        assert_eq!(client.line("DBSIZE"), ":2");
-        assert_eq!(sorted(&client.call(&["KEYS", "*"])), "$1 a $1 b");
-        assert_eq!([client.line("MULTI"), client.line("KEYS *")], ["+OK", "+QUEUED"]);
-        assert!(client.line("EXEC").starts_with("-CROSSSLOT"));
-
-        assert_eq!(client.line("SETRANGE a 1999999 x"), ":2000000");
-        let replies = shown(&transaction(client, &["STRLEN a"; 17]));
-        assert_eq!(replies[15], ":2000000");
-        assert!(replies[16].contains("exceed 32 MiB"), "{}", replies[16]);
-    })
-    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use kv::client::{Credentials, Options as ClientOptions};
 use kv::lock::LockOptions;
-use kv::node::Handle;
-use kv::resp_server::{Options, RespServer};
+use kv_node::node::Handle;
+use kv_resp::{Options, RespServer};
 use kv_core::{Claimant, hash_slot};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;

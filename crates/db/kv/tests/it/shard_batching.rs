@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use engine::Bookmark;
-use kv::node::{ExecuteError, Handle};
+use kv_node::node::{ExecuteError, Handle};
 use kv_core::layout::take_record;
 use kv_core::once::name_in;
 use kv_core::shards::{Decision, Part, PartStep};

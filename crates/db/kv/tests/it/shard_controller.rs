@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use kv::node::{AdminError, Handle};
-use kv::shards::CONTROLLER;
+use kv_node::node::{AdminError, Handle};
+use kv_node::shards::CONTROLLER;
 use kv_core::{Command, Reply};
 use stdx::NodeId;
 

@@ -1,7 +1,7 @@
 //! Cross-shard transactions that are retried, or whose coordinator fails.
 
-use kv::node::Handle;
-use kv::shards::Configuration;
+use kv_node::node::Handle;
+use kv_node::shards::Configuration;
 use kv_core::shards::{Decision, Part, PartStep, StagedStep, staged_id};
 use kv_core::{Command, Once, Reply, RequestName, Transaction, hash_slot};
 use stdx::ByteSize;
@@ -71,7 +71,7 @@ async fn keys_that_a_dead_node_prepared_become_readable_without_writes() {
 async fn a_read_waits_for_a_prepared_key_even_if_one_group_has_all_slots_again() {
     let cluster = TestCluster::started(1).await;
     let handle = cluster.handle(n(1));
-    let resp = listen(handle.clone(), kv::resp_server::Options::default());
+    let resp = listen(handle.clone(), kv_resp::Options::default());
     divide(&handle).await;
     set(&handle, "b", "7").await;
     change(&handle, |it| it.leave(group(2))).await;
@@ -128,7 +128,7 @@ async fn an_archiver_gets_cuts_of_busy_groups_while_a_transaction_is_staged() {
     let (id, slots) = (staged_id([7; 16]), [0].into_iter().collect());
     let step = StagedStep::Open { decider: 0, slots, locks_slots: false, request: b"" };
     let open = Command::Part(Box::new(Part { id: &id, step: PartStep::Staged(step) }));
-    cluster.until("feature level 11", |_| source.cluster_id().is_some()).await;
+    cluster.until("the cluster's id", |_| source.cluster_id().is_some()).await;
     assert_eq!(run(&handle, &open).await, Reply::Ok);
     let cutting = tokio::task::spawn_blocking(move || {
         testkit::eventually("a cut that needed a pause", || {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use kv::node::Handle;
-use kv::resp_server::{Options, RespServer};
+use kv_node::node::Handle;
+use kv_resp::{Options, RespServer};
 use kv_core::hash_slot;
 use redis::aio::MultiplexedConnection;
 use stdx::GroupId;
@@ -24,7 +24,7 @@ async fn ask(connection: &mut MultiplexedConnection, words: &str) -> String {
 }
 
 /// Waits until a node's report on the migration out of group 1 satisfies `is_it`.
-async fn wait_for_progress(handle: &Handle, is_it: impl Fn(&kv::shards::Departure) -> bool) {
+async fn wait_for_progress(handle: &Handle, is_it: impl Fn(&kv_node::shards::Departure) -> bool) {
     within("what is told of the move", async {
         loop {
             if let Ok(configuration) = handle.admin().shards(None).await

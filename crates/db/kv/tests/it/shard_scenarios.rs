@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use kv::node::Handle;
+use kv_node::node::Handle;
 use kv_core::{Batch, Command, Reply, hash_slot};
 use stdx::NodeId;
 use testkit::DEADLINE;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use kv::node::Handle;
-use kv::shards::Configuration;
+use kv_node::node::Handle;
+use kv_node::shards::Configuration;
 use kv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_core::{
     Batch, Claimant, Command, Compare, Deadline, Expiry, Fence, Fenced, LockCommand, Put, Reply,
@@ -44,7 +44,7 @@ pub(crate) async fn set(handle: &Handle, key: &str, value: &str) {
 /// Changes the configuration, and waits until all slot migrations have finished.
 pub(crate) async fn change(
     handle: &Handle,
-    change: impl Fn(&Configuration) -> Result<Configuration, kv::shards::ChangeError>,
+    change: impl Fn(&Configuration) -> Result<Configuration, kv_node::shards::ChangeError>,
 ) -> Configuration {
     within("a change of groups", handle.admin().change_shards(change)).await.unwrap();
     settled(handle).await
@@ -390,12 +390,12 @@ async fn a_client_that_lost_a_lock_writes_no_key_of_any_group() {
 async fn redis_clients_hear_who_leads_and_move_slots_by_their_own_words() {
     let cluster = TestCluster::started(1).await;
     let handle = cluster.handle(n(1));
-    let options = kv::resp_server::Options {
+    let options = kv_resp::Options {
         listen: "127.0.0.1:0".to_owned(),
         shows_leaders: true,
-        ..kv::resp_server::Options::default()
+        ..kv_resp::Options::default()
     };
-    let frontend = kv::resp_server::RespServer::start(handle.clone(), &options).unwrap();
+    let frontend = kv_resp::RespServer::start(handle.clone(), &options).unwrap();
     let client = redis::Client::open(format!("redis://{}/", frontend.local_addr())).unwrap();
     let mut connection = client.get_multiplexed_async_connection().await.unwrap();
     change(&handle, |it| it.join(group(2), vec![n(1)])).await;

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use kv::config::{Cluster, Config, LogFormat};
-use kv::node::{ExecuteError, Node, Role, StartError};
+use kv_node::config::{Cluster, Config, LogFormat};
+use kv_node::node::{ExecuteError, Node, Role, StartError};
 use kv_core::limits::{BATCH_BYTES_MAX, COMMAND_KEYS_MAX, KEY_BYTES_MAX};
 use kv_core::{Batch, Command, Deadline, Expiry, Put, Reply};
 use stdx::ByteSize;

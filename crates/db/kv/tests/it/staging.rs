@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use engine::SnapshotReader;
-use kv::api::Staging;
-use kv::resp_server::Options;
+use kv_node::api::Staging;
+use kv_resp::Options;
 use kv_core::layout::take_record;
 use kv_core::shards::{Decision, PartStep, StagedStep, staged_id};
 use kv_core::{Batch, Command, Part, Put, SlotSet, Transaction};
@@ -15,15 +15,8 @@ use crate::frontends::{Client, Frontends, show};
 use crate::shards::group;
 use crate::topology::{listen, three_groups};
 
-/// Waits until the cluster has enabled staging.
-pub(crate) async fn enabled(cluster: &TestCluster) {
-    let supports = |id: &_| cluster.handle(*id).database().supports(kv::api::Feature::Level12);
-    cluster.until("feature level 12", |_| cluster.nodes.keys().all(supports)).await;
-}
-
 /// Makes all nodes stage small changes too.
-pub(crate) async fn scale_down(cluster: &TestCluster) {
-    enabled(cluster).await;
+pub(crate) fn scale_down(cluster: &TestCluster) {
     cluster.nodes.values().for_each(|node| Staging(node.handle().database()).scale_down());
 }
 
@@ -44,7 +37,7 @@ async fn a_command_that_cannot_be_divided_exceeds_an_entry_and_runs_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_in_stages_keeps_the_deadlines_of_its_key_and_fields() {
     let cluster = three_groups(&[2, 3]).await;
-    scale_down(&cluster).await;
+    scale_down(&cluster);
     let server = listen(cluster.handle(n(1)), Options::default());
     let mut client = Client::connect(server.local_addr());
     let fields: Vec<_> = (0..300).map(|nth| format!("f{nth} {nth:020}")).collect();
@@ -71,7 +64,6 @@ async fn a_copy_in_stages_keeps_the_deadlines_of_its_key_and_fields() {
 async fn reads_and_backups_never_see_half_of_a_commit_whose_coordinator_is_lost() {
     let mut cluster = TestCluster::started(3).await;
     let (leader, mut steps) = (cluster.leader().await, Batch::new());
-    enabled(&cluster).await;
     let add = |number, key: &'static [u8]| {
         let then = vec![Command::Put(Put::new(key, b"1"))];
         let chunk = Box::new(Transaction { then, ..Transaction::default() });
@@ -122,7 +114,6 @@ async fn a_drain_that_outlasts_any_reservation_finishes_beside_producers() {
         while os.clock() < began + 2.2 do redis.call('exists', 'a') end \
         redis.call('del', KEYS[1]) return #jobs";
     let cluster = three_groups(&[2, 3]).await;
-    enabled(&cluster).await;
     let servers = [1, 2].map(|id| listen(cluster.handle(n(id)), Options::default()));
     let mut client = Client::connect(servers[0].local_addr());
     assert_eq!(client.line(&format!("RPUSH q{}", " a-job-of-some-length".repeat(500))), ":500");
@@ -148,7 +139,7 @@ async fn a_drain_that_outlasts_any_reservation_finishes_beside_producers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_whose_writes_are_all_in_its_tail_runs_once() {
     let cluster = three_groups(&[2, 3]).await;
-    scale_down(&cluster).await;
+    scale_down(&cluster);
     let server = listen(cluster.handle(n(1)), Options::default());
     let mut client = Client::connect(server.local_addr());
     let read = format!("STRLEN {}", "k".repeat(64));

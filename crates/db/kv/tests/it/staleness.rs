@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use kv::node::{Handle, ReadError};
-use kv::resp_server::{Options, RespServer};
+use kv_node::node::{Handle, ReadError};
+use kv_resp::{Options, RespServer};
 use stdx::NodeId;
 
 use crate::cluster::{TestCluster, n, within, write};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv::grpc::{self, GrpcMetrics};
+use kv_grpc::{GrpcMetrics};
 use kv::store::{Answer, Conflict, Expected, Found, Location, Store, StoreError, Txn};
 use kv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use tempfile::TempDir;
@@ -265,7 +265,7 @@ pub(crate) fn start_grpc(cluster: &mut TestCluster) -> JoinSet<()> {
         let (handle, incoming) = (node.handle(), node.grpc_incoming().unwrap());
         frontends.spawn(async move {
             let never = std::future::pending();
-            let _ = grpc::serve(handle, incoming, GrpcMetrics::default(), never).await;
+            let _ = kv_grpc::serve(handle, incoming, GrpcMetrics::default(), never).await;
         });
     }
     frontends

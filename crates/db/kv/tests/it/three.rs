@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use kv::config::Cluster;
-use kv::node::{ExecuteError, Handle, Role};
+use kv_node::config::Cluster;
+use kv_node::node::{ExecuteError, Handle, Role};
 use kv_core::Reply;
 use stdx::{ByteSize, NodeId};
 use tokio::task::JoinSet;
@@ -196,7 +196,7 @@ async fn a_leader_that_shuts_down_hands_over_first() {
     assert_eq!(read(&cluster.handle(next), "key").await.as_deref(), Some("value"));
 }
 
-fn keep_little(config: &mut kv::config::Config) {
+fn keep_little(config: &mut kv_node::config::Config) {
     config.checkpoint_dirty = ByteSize::kib(64);
     config.checkpoint_log = ByteSize::kib(256);
     config.log_keep = ByteSize::kib(256);
@@ -230,7 +230,7 @@ async fn a_follower_far_behind_gets_a_snapshot() {
     cluster.assert_agreement().await;
     // A status shows the start of the log slightly later than the applied index.
     let has_snapshot =
-        |it: &kv::node::NodeStatus| it.node_id == behind && it.first_index > stands.next();
+        |it: &kv_node::node::NodeStatus| it.node_id == behind && it.first_index > stands.next();
     cluster.until("a snapshot", |statuses| statuses.iter().any(has_snapshot)).await;
     // The installed snapshot survives a restart.
     cluster.kill(behind);

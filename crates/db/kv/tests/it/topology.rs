@@ -29,10 +29,10 @@ mod table;
 use std::env;
 use std::ops::Range;
 
-use kv::api::ReplyStream;
-use kv::node::Handle;
-use kv::resp_server::{Options, RespServer};
-use kv::shards::Order;
+use kv_node::api::ReplyStream;
+use kv_node::node::Handle;
+use kv_resp::{Options, RespServer};
+use kv_node::shards::Order;
 use kv_core::{Batch, Command, Compare, SlotSet, Transaction, hash_slot};
 use kv_proto::kv::v1::operation::Operation;
 use stdx::Prng;
@@ -257,7 +257,7 @@ async fn commands_match_the_model_with_read_leases() {
 async fn commands_match_the_model_when_transactions_are_staged() {
     for (shape, seed) in [(Shape::OneNode, 7), (SHARDED, 8)] {
         let deployment = Deployment::start(shape, Transport::Plain).await;
-        crate::staging::scale_down(&deployment.cluster).await;
+        crate::staging::scale_down(&deployment.cluster);
         assert_commands_on(&deployment, seed, SAMPLE_STEPS).await;
     }
 }
@@ -266,7 +266,6 @@ async fn commands_match_the_model_when_transactions_are_staged() {
 async fn commands_match_the_model_when_replies_are_streamed() {
     for (shape, seed) in [(Shape::OneNode, 9), (SHARDED, 10)] {
         let deployment = Deployment::start(shape, Transport::Plain).await;
-        crate::staging::enabled(&deployment.cluster).await;
         for node in deployment.cluster.nodes.values() {
             // Only the shortest replies, such as `:1`, still fit.
             ReplyStream::scale_down(node.handle().database(), 4);

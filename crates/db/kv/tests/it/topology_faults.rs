@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use kv::node::Handle;
-use kv::resp_server::Options;
-use kv::shards::{Configuration, Order};
+use kv_node::node::Handle;
+use kv_resp::Options;
+use kv_node::shards::{Configuration, Order};
 use kv_core::{Batch, Command, ListQuery, Reply, Transaction, hash_slot};
 use resp::Value;
 
@@ -128,7 +128,6 @@ async fn a_token_belongs_to_its_user_and_outlives_the_watch() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_may_have_more_commands_than_a_log_entry() {
     let cluster = TestCluster::started(1).await;
-    crate::staging::enabled(&cluster).await;
     let server = listen(cluster.handle(n(1)), Options::default());
     let mut client = Client::connect(server.local_addr());
     for (count, reply) in [(65_535, "*2 +OK :65535"), (65_536, "*2 +OK :65536")] {

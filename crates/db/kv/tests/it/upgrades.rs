@@ -1,12 +1,11 @@
 //! Rolling upgrades. A node held at an older feature level stands in for an old release: it sends
-//! and stores the same bytes. Each scenario starts from the previous release's level, and from the
-//! oldest one, whose nodes do not negotiate.
+//! and stores the same bytes. `kontiki-db` tests the upgrade from lower levels.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use kv::config::{Cluster, Config};
-use kv::node::{Feature, Node, StartError};
+use kv_node::config::{Cluster, Config};
+use kv_node::node::{Feature, Node, StartError};
 use kv_core::{Command, Reply};
 use stdx::NodeId;
 
@@ -14,41 +13,16 @@ use crate::cluster::{TestCluster, n, within};
 use crate::members::{joining, started};
 use crate::shards::{change, get, group, run, set};
 
-const PREVIOUS: u32 = Feature::LEVEL_MAX - 1;
+const OLD: u32 = Feature::LEVEL_MIN;
 const NEW: u32 = Feature::LEVEL_MAX;
 
-/// Makes two tests of each scenario.
-macro_rules! from_old_levels {
-    ($($scenario:ident),* $(,)?) => {$(
-        mod $scenario {
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn from_the_previous_level() {
-                super::$scenario::<{ super::PREVIOUS }>().await;
-            }
-
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn from_the_oldest_level() {
-                super::$scenario::<{ super::Feature::LEVEL_MIN }>().await;
-            }
-        }
-    )*};
-}
-
-from_old_levels!(
-    a_sharded_cluster_is_upgraded_under_load_and_stays_upgraded,
-    an_upgrade_is_reversible_while_an_old_member_is_down,
-    a_new_cluster_has_the_newest_level_at_once_and_refuses_old_nodes,
-    new_nodes_take_the_level_of_an_old_cluster,
-    a_node_alone_is_upgraded_when_it_starts,
-);
-
-fn old<const OLD: u32>(config: &mut Config) {
+fn old(config: &mut Config) {
     config.feature_level_max = OLD;
 }
 
-async fn old_cluster<const OLD: u32>(size: u64) -> TestCluster {
+async fn old_cluster(size: u64) -> TestCluster {
     let mut cluster = TestCluster::new(size);
-    cluster.tune = old::<OLD>;
+    cluster.tune = old;
     for id in 1..=size {
         cluster.start(n(id)).await;
     }
@@ -76,8 +50,9 @@ async fn until_enabled(cluster: &TestCluster) {
     cluster.until("the new level", everywhere).await;
 }
 
-async fn a_sharded_cluster_is_upgraded_under_load_and_stays_upgraded<const OLD: u32>() {
-    let mut cluster = old_cluster::<OLD>(3).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sharded_cluster_is_upgraded_under_load_and_stays_upgraded() {
+    let mut cluster = old_cluster(3).await;
     let nodes = vec![n(1), n(2), n(3)];
     change(&cluster.handle(n(1)), |it| it.join(group(2), nodes.clone())).await;
     let mut count = 0;
@@ -105,7 +80,7 @@ async fn a_sharded_cluster_is_upgraded_under_load_and_stays_upgraded<const OLD: 
         cluster.kill(n(id));
     }
     let mut downgraded = cluster.config(n(3));
-    old::<OLD>(&mut downgraded);
+    old(&mut downgraded);
     let error = cluster.try_start_with(downgraded).await.unwrap_err();
     assert!(matches!(error, StartError::FeatureLevel { .. }), "{error}");
     cluster.start(n(1)).await;
@@ -115,13 +90,14 @@ async fn a_sharded_cluster_is_upgraded_under_load_and_stays_upgraded<const OLD: 
     assert_eq!(found, Some(count.to_string()));
 }
 
-async fn an_upgrade_is_reversible_while_an_old_member_is_down<const OLD: u32>() {
-    let mut cluster = old_cluster::<OLD>(3).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upgrade_is_reversible_while_an_old_member_is_down() {
+    let mut cluster = old_cluster(3).await;
     restart(&mut cluster, n(1)).await;
     restart(&mut cluster, n(2)).await;
     cluster.shut_down(n(3)).await;
     cluster.leader().await;
-    cluster.tune = old::<OLD>;
+    cluster.tune = old;
     restart(&mut cluster, n(2)).await;
     cluster.tune = |_| {};
     restart(&mut cluster, n(2)).await;
@@ -131,7 +107,8 @@ async fn an_upgrade_is_reversible_while_an_old_member_is_down<const OLD: u32>() 
     until_enabled(&cluster).await;
 }
 
-async fn a_new_cluster_has_the_newest_level_at_once_and_refuses_old_nodes<const OLD: u32>() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cluster_has_the_newest_level_at_once_and_refuses_old_nodes() {
     let mut cluster = TestCluster::new(3);
     cluster.start(n(1)).await;
     assert_eq!(levels(&cluster), [NEW]);
@@ -139,7 +116,7 @@ async fn a_new_cluster_has_the_newest_level_at_once_and_refuses_old_nodes<const 
     set(&cluster.handle(n(2)), "key", "value").await;
     assert_eq!(levels(&cluster), [NEW; 2], "node 3 has never started");
     let mut config = joining(&cluster, n(4), n(1));
-    old::<OLD>(&mut config);
+    old(&mut config);
     let refused = within("the refusal", Node::start(config.validate().unwrap())).await;
     let error = refused.unwrap_err().to_string();
     assert!(error.contains("n4 is too old for this cluster"), "{error}");
@@ -148,9 +125,10 @@ async fn a_new_cluster_has_the_newest_level_at_once_and_refuses_old_nodes<const 
     assert_eq!(level(&joined), NEW);
 }
 
-async fn new_nodes_take_the_level_of_an_old_cluster<const OLD: u32>() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_nodes_take_the_level_of_an_old_cluster() {
     let mut cluster = TestCluster::new(3);
-    cluster.tune = old::<OLD>;
+    cluster.tune = old;
     cluster.start(n(1)).await;
     cluster.start(n(2)).await;
     set(&cluster.handle(n(1)), "key", "value").await;
@@ -162,9 +140,10 @@ async fn new_nodes_take_the_level_of_an_old_cluster<const OLD: u32>() {
     assert_eq!(levels(&cluster), [OLD; 4]);
 }
 
-async fn a_node_alone_is_upgraded_when_it_starts<const OLD: u32>() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_alone_is_upgraded_when_it_starts() {
     for kind in [Cluster::Single, Cluster::Embedded] {
-        let mut cluster = old_cluster::<OLD>(1).await;
+        let mut cluster = old_cluster(1).await;
         assert_eq!(levels(&cluster), [OLD]);
         cluster.shut_down(n(1)).await;
         let config = Config { cluster: kind, ..cluster.config(n(1)) };

@@ -5,7 +5,7 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use kv::client::{Consistency, Expiry, Outcome};
-use kv::resp_server::{Options, RespServer};
+use kv_resp::{Options, RespServer};
 use kv_proto::kv::v1 as pb;
 use pb::operation::Operation;
 use tonic::Code;

@@ -1,6 +1,6 @@
 //! `WATCH` of a missing key that is created and removed, for every way in which `EXEC` runs.
 
-use kv::resp_server::Options;
+use kv_resp::Options;
 use kv_core::{SlotSet, hash_slot};
 
 use crate::cluster::{TestCluster, n};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use kv::config::{Config, Zone};
-use kv::node::{NodeStatus, Role};
+use kv_node::config::{Config, Zone};
+use kv_node::node::{NodeStatus, Role};
 use kv_core::hash_slot;
 use stdx::ByteSize;
 

@@ -59,7 +59,7 @@ impl World {
         let mut world = Self {
             prng: Prng::from_seed(seed),
             now_ms: 0,
-            log: vec![(View::new(ids(1..=16 + seed % 4), voters.clone(), true), voters)],
+            log: vec![(View::new(ids(1..=16 + seed % 4), voters.clone()), voters)],
             nodes: BTreeMap::new(),
             delayed: Vec::new(),
             found: 0,
@@ -122,7 +122,7 @@ impl World {
             }
         }
         let voters = [voters, next_outgoing];
-        self.log.push((View::new(members, voters.clone(), true), voters));
+        self.log.push((View::new(members, voters.clone()), voters));
     }
 
     fn toggle_subscription(&mut self, id: NodeId) {
@@ -215,7 +215,7 @@ impl World {
     /// Ends the faults, except that two directories stay down. Returns the others.
     fn heal(&mut self) -> Vec<NodeId> {
         let voters = [ids(1..=5), BTreeSet::new()];
-        let view = View::new(ids(1..=NODES), voters.clone(), true);
+        let view = View::new(ids(1..=NODES), voters.clone());
         self.log.push((view.clone(), voters));
         let live = Vec::from_iter(view.directories().into_iter().skip(2));
         ids(1..=NODES).into_iter().for_each(|id| self.learn(id, usize::from(u16::MAX)));
@@ -257,7 +257,7 @@ fn a_lookup_never_misses_a_confirmed_subscription_and_is_exact_once_the_faults_e
 
 /// A view whose only directory is node 1.
 fn single_directory() -> (View, Directory) {
-    let view = View::new(ids(1..=17), [ids([1]), BTreeSet::new()], true);
+    let view = View::new(ids(1..=17), [ids([1]), BTreeSet::new()]);
     let mut directory = Directory::default();
     directory.set_view(&view);
     (view, directory)
@@ -306,8 +306,8 @@ fn a_node_whose_clock_has_stepped_back_across_a_restart_registers_at_its_second_
 
 #[test]
 fn a_small_or_mixed_cluster_confirms_at_once_and_registers_nothing() {
-    for (size, voters, is_routable) in [(15, 3, true), (16, 16, true), (16, 5, false)] {
-        let view = View::new(ids(1..=size), [ids(1..=voters), BTreeSet::new()], is_routable);
+    for (size, voters) in [(15, 3), (16, 16)] {
+        let view = View::new(ids(1..=size), [ids(1..=voters), BTreeSet::new()]);
         let mut registrar = Registrar::new(0);
         registrar.set_view(&view);
         assert!(!registrar.changed(Kind::Channel, b"a") && !view.has_lookups());

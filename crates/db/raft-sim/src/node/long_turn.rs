@@ -37,7 +37,7 @@ impl LongTurn {
 }
 
 impl RaftNode {
-    /// Runs a turn that takes `length`. Internal.
+    /// Runs a turn that takes `length`.
     pub fn begin_long_turn(
         &mut self,
         context: &mut NodeContext<'_>,

@@ -15,12 +15,12 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kv_core::limits::{ANSWER_KEPT_BYTES_MAX, BATCH_BYTES_MAX};
 use kv_core::overlay::CONFLICT;
 use kv_core::pinned::Handle;
-use kv_core::shards::{Decision, PARALLEL_PARTS_MAX, Part, PartStep, parallel_id};
+use kv_core::shards::{Decision, Part, PartStep, parallel_id};
 use kv_core::{Batch, Command, Reply, ReplyError, hash_slot};
 use stdx::GroupId;
 
 use super::locks::{Abort, Locks, Policy, Prepare};
-use super::shares::{Layout, Placement, Share, Shares, limit_replies, merge_replies, split};
+use super::shares::{Layout, Placement, Share, Shares, merge_replies, split};
 use super::{
     Coordinator, KEPT_MS, RETRY, Request, Shape, ask_slot, ask_until, batch_of, check_fence,
     is_moving, resolve,
@@ -71,7 +71,7 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         let decider = request.transaction.first_key().map_or(0, hash_slot);
         let slots: Vec<_> = shares.values().map(Share::slot).collect();
         let is_parallel = may_be_parallel
-            && slots.len() <= PARALLEL_PARTS_MAX
+            && slots.len() <= coordinator.parallel_parts_max()
             && slots.contains(&decider)
             && shares.values().all(Share::locks_its_slot);
         Some(Self {
@@ -335,14 +335,8 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         }
         self.free_replies(&replies);
         let transaction = &self.request.transaction;
-        let reply = merge_replies(transaction, &self.shares, replies).map(|mut done| {
-            // From feature level 11, a group returns large replies too.
-            if self.coordinator.staging_limits().is_none() {
-                limit_replies(transaction.branch(done.succeeded), &mut done.replies);
-            }
-            self.request.shape.reply(done)
-        });
-        self.clean_up(reply.as_ref()).await;
+        let reply = merge_replies(transaction, &self.shares, replies).map(|done| self.request.shape.reply(done));
+self.clean_up(reply.as_ref()).await;
         reply
     }
 

@@ -38,8 +38,6 @@ pub(super) enum Route {
     Barrier(GroupId),
     /// In several groups, atomically.
     Across,
-    /// See [`Router::scatter`].
-    Scatter,
 }
 
 /// The commands at the front of a queue that run next.
@@ -60,16 +58,8 @@ pub(super) fn place(
     configuration: &Configuration,
     router: &impl Router,
 ) -> Route {
-    if command.is_keyspace_wide() {
-        let is_plain = matches!(command, Command::List(_) | Command::Count | Command::Clear);
-        return if is_plain && !router.supports_slot_locks() {
-            Route::Scatter
-        } else {
-            Route::Across
-        };
-    }
-    if command.foreseen().is_some() {
-        return Route::Across;
+    if command.is_keyspace_wide() || command.foreseen().is_some() {
+return Route::Across;
     }
     if let Command::Scan { cursor, .. } = command {
         return Route::Barrier(configuration.holder(router.slot_of_cursor(*cursor)));
@@ -104,7 +94,7 @@ pub(super) fn group_of_single_key(
     }
     match place(command, configuration, router) {
         Route::Group(group) => Some(group),
-        Route::Barrier(_) | Route::Across | Route::Scatter => None,
+        Route::Barrier(_) | Route::Across  => None,
     }
 }
 

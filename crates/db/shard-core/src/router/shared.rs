@@ -15,7 +15,7 @@ use crate::configuration::Configuration;
 use crate::cross_shard::{is_moving, run_shared};
 
 /// Whether a command may share a transaction: it is unconditional, can be split by group, and cannot
-/// use up the limits on replies and created data, which apply to the whole transaction. Internal.
+/// use up the limits on replies and created data, which apply to the whole transaction.
 #[must_use]
 pub fn is_shareable(command: &Command<'_>) -> bool {
     match command {
@@ -57,7 +57,6 @@ pub fn shareable_groups(batch: &Batch, configuration: &Configuration) -> Option<
 }
 
 /// The same for a batch that needs a transaction to keep [strict order](super::Order::Strict).
-/// Internal.
 #[must_use]
 pub fn ordered_groups(batch: &Batch, configuration: &Configuration) -> Option<Vec<GroupId>> {
     let mut groups = Vec::new();

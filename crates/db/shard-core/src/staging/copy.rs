@@ -19,13 +19,13 @@ const FIRST_PAGES: usize = 64;
 const MEASURED_MAX: usize = 64;
 
 /// Runs a batch in stages if it is one command that copies many pages. `None` if nothing ran, and
-/// the batch must be routed. Internal.
+/// the batch must be routed.
 pub async fn copy_if_large<C: Coordinator>(
     coordinator: &C,
     batch: &Batch,
 ) -> Option<Result<Reply, C::Error>> {
-    let limits = coordinator.staging_limits().filter(|_| batch.len() == 1)?;
-    let (command, _) = batch.each().next()?;
+    let limits = coordinator.staging_limits();
+let (command, _) = batch.each().next().filter(|_| batch.len() == 1)?;
     let (terms, command) = Terms::of(&command, false);
     let transfer = Transfer::of(coordinator, limits, command)?;
     transfer.is_large().await?.then_some(())?;
@@ -57,9 +57,9 @@ pub async fn copy_if_large<C: Coordinator>(
     }
 }
 
-/// Whether some commands include one that [`copy_if_large`] would stage. Internal.
+/// Whether some commands include one that [`copy_if_large`] would stage.
 pub async fn has_large_copy<C: Coordinator>(coordinator: &C, commands: &Batch) -> bool {
-    let Some(limits) = coordinator.staging_limits() else { return false };
+    let limits = coordinator.staging_limits();
     let transfers = commands.each().filter_map(|(it, _)| Transfer::of(coordinator, limits, &it));
     for transfer in Vec::from_iter(transfers.take(MEASURED_MAX)) {
         if transfer.is_large().await == Some(true) {

@@ -16,14 +16,14 @@ use super::session::{Session, Terms};
 use crate::cross_shard::{Coordinator, RETRY, is_moving, merge};
 use crate::join::join_all;
 
-/// An open staged transaction that has locked some keys. Internal.
+/// An open staged transaction that has locked some keys.
 pub struct KeyLocks<'a, C> {
     session: Session<'a, C>,
     footprint: Footprint,
     holder: LockHolder,
 }
 
-/// Lets reads pass the [`KeyLocks`] of their own transaction. Internal.
+/// Lets reads pass the [`KeyLocks`] of their own transaction.
 #[derive(Clone, Debug)]
 pub struct LockHolder {
     id: Arc<[u8]>,
@@ -49,7 +49,7 @@ impl<'a, C: Coordinator> KeyLocks<'a, C> {
         keys: &[&[u8]],
         needed: Footprint,
     ) -> Option<Self> {
-        let (limits, terms) = (coordinator.staging_limits()?, Terms::plain(decider));
+        let (limits, terms) = (coordinator.staging_limits(), Terms::plain(decider));
         let anchors: Vec<_> = keys.iter().copied().map(Compare::anchor).collect();
         let (mut backoff, mut attempts) = (coordinator.patience(), 0);
         loop {

@@ -361,14 +361,8 @@ impl<'a, C: Coordinator> Session<'a, C> {
                 // The group has timed out and runs the rest itself, or a large reply was lost.
                 break;
             };
-            for reply in done.replies {
-                let more = reply.payload_bytes();
-                let fits = more == 0
-                    || self.coordinator.pins_replies()
-                    || bytes.fetch_add(more, Ordering::Relaxed) < LOGGED_REPLY_BYTES_MAX;
-                replies.push(if fits { reply } else { Reply::Error(ReplyError::AnswerTooLarge) });
-            }
-        }
+            replies.extend(done.replies);
+}
         self.finish(group, Decision::Then).await.then_some((group, replies))
     }
 

@@ -100,7 +100,11 @@ impl Coordinator for Two {
         *attempts > 0
     }
 
-    fn unique(&self) -> [u8; 16] {
+    fn parallel_parts_max(&self) -> usize {
+if self.state().is_parallel { 2 } else { 0 }
+}
+
+fn unique(&self) -> [u8; 16] {
         (self.state().asked as u128).to_le_bytes()
     }
 
@@ -108,9 +112,6 @@ impl Coordinator for Two {
         1_000 + self.state().groups[0].2
     }
 
-    fn supports_parallel_commit(&self) -> bool {
-        self.state().is_parallel
-    }
 }
 
 pub(crate) fn now<T>(future: impl Future<Output = T>) -> T {

@@ -82,9 +82,6 @@ impl Router for Cluster {
 
     fn observe(&self, _: &Command<'_>) {}
 
-    async fn scatter(&self, _: &Command<'_>) -> Result<Reply, Failure> {
-        unreachable!("all commands have keys")
-    }
 }
 
 /// Commands with these names and keys. Their other arguments are their position, so that all differ.

@@ -92,9 +92,6 @@ impl Router for Cluster {
 
     fn observe(&self, _: &Command<'_>) {}
 
-    async fn scatter(&self, _: &Command<'_>) -> Result<Reply, Failure> {
-        unreachable!("all commands have keys")
-    }
 }
 
 #[test]

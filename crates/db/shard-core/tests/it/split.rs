@@ -107,9 +107,6 @@ impl Router for Cluster {
         self.observed.fetch_add(1, Ordering::Relaxed);
     }
 
-    async fn scatter(&self, _: &Command<'_>) -> Result<Reply, Failure> {
-        unreachable!("all commands have keys")
-    }
 }
 
 fn in_order() -> Vec<Reply> {

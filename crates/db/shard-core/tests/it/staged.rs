@@ -68,8 +68,8 @@ impl Coordinator for One {
         Some(Arc::new(Known::new(0, Configuration::first(vec![NodeId::new(1)]))))
     }
 
-    fn staging_limits(&self) -> Option<StagingLimits> {
-        Some(StagingLimits::SCALED_DOWN)
+    fn staging_limits(&self) -> StagingLimits {
+StagingLimits::SCALED_DOWN
     }
 }
 

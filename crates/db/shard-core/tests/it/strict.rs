@@ -80,9 +80,6 @@ impl Coordinator for Cluster {
         Some(Arc::clone(&self.known))
     }
 
-    fn supports_slot_locks(&self) -> bool {
-        true
-    }
 }
 
 impl Router for Cluster {
@@ -97,9 +94,6 @@ impl Router for Cluster {
         Some(if self.fault == Some(Fault::Unknown) { Err(Failure::Unknown) } else { outcome })
     }
 
-    async fn scatter(&self, _: &Command<'_>) -> Result<Reply, Failure> {
-        unreachable!("all commands have keys")
-    }
 }
 
 fn run(commands: &[Command<'_>], fault: Option<Fault>) -> (Vec<Reply>, Vec<(u64, usize)>) {

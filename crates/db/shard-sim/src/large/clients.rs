@@ -240,13 +240,6 @@ impl Coordinator for Router {
         Some(Arc::clone(&self.network.lock().known))
     }
 
-    fn supports_slot_locks(&self) -> bool {
-        true
-    }
-
-    fn supports_parallel_commit(&self) -> bool {
-        true
-    }
 }
 
 impl shard_core::Router for Router {
@@ -256,7 +249,4 @@ impl shard_core::Router for Router {
 
     fn observe(&self, _: &Command<'_>) {}
 
-    async fn scatter(&self, _: &Command<'_>) -> Result<Reply, ExecuteError> {
-        unreachable!("the clients send no keyspace-wide command")
-    }
 }

@@ -64,7 +64,7 @@ impl<'a> Cluster for RoutedCluster<'a> {
         Some(self.router.holder(hash_slot(key), 0))
     }
 
-    fn staging_limits(&self) -> Option<StagingLimits> {
+    fn staging_limits(&self) -> StagingLimits {
         self.router.staging_limits()
     }
 

@@ -198,7 +198,7 @@ impl Queues {
             let cluster = RoutedCluster { queues: &self, router: &router };
             let locks = round.prepare(&cluster, &jobs).await;
             self.ledger().summary.reserving_rounds += u64::from(round.has_reservations());
-            self.reset(&mut overlay, node);
+            self.reset(&mut overlay);
             let holder = locks.as_ref().map(KeyLocks::holder);
             let reader = (&router, holder.as_ref());
             let mut ran = self.run_jobs(&mut round, &mut jobs, &mut overlay, reader).await;
@@ -223,17 +223,11 @@ impl Queues {
         }
     }
 
-    /// Empties an overlay, and gives it the features that its node has learnt of.
-    fn reset(&self, overlay: &mut Overlay, node: usize) {
+    fn reset(&self, overlay: &mut Overlay) {
         let mut world = lock(&self.world);
-        let rules = world.rollout.rules(node as u64, world.now.since(Instant::EPOCH));
         overlay.reset(world.date_ms(), world.prng.next_u64());
-        overlay.send_clocks(self.bug != Some(QueueBug::ClockOmitted));
-        if rules >= Rules::RecentRemovals {
-            overlay.allow_staging();
-        }
-        if rules >= Rules::Level12 {
-            overlay.allow_level_12();
+        if self.bug == Some(QueueBug::ClockOmitted) {
+            overlay.omit_clocks();
         }
     }
 

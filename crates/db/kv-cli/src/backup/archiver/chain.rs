@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result, anyhow, ensure};
 use backup::archive::{Coverage, Point, PointId, Position, Positions};
-use kv::api::{ArchivedBackup, Cut};
+use kv_node::api::{ArchivedBackup, Cut};
 use stdx::{GroupId, LogIndex};
 
 use super::LOG_TARGET;

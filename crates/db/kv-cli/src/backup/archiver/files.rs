@@ -10,7 +10,7 @@ use backup::About;
 use backup::archive::{
     Catalog, FileReader, FileWriter, Point, PointId, Position, Positions, Segment,
 };
-use kv::api::{ArchiveSource, GroupSnapshot, UploadTask, Uploaded};
+use kv_node::api::{ArchiveSource, GroupSnapshot, UploadTask, Uploaded};
 use kv_core::batch::take_payload_header;
 use stdx::{GroupId, LogIndex, NodeId};
 
@@ -71,7 +71,7 @@ impl Archive {
 
     /// The files of this node's cluster.
     pub(super) fn files(&self) -> Result<Files> {
-        let id = self.source.cluster_id().context("it needs feature level 11 on every node")?;
+        let id = self.source.cluster_id().context("the cluster has not drawn its id yet")?;
         let (cluster, release) = (format!("{id:016x}"), crate::VERSION.to_owned());
         let mut known = self.files.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(files) = known.as_ref().filter(|it| it.about.cluster == cluster) {

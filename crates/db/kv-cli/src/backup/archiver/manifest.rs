@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Error, Result, ensure};
 use backup::archive::{FileReader, FileWriter, Point, PointId, Positions, Segment, Segments};
 use bytes::Bytes;
-use kv::api::{GroupSnapshot, Upload, UploadTask, Uploaded};
+use kv_node::api::{GroupSnapshot, Upload, UploadTask, Uploaded};
 use stdx::{GroupId, LogIndex, NodeId};
 
 use super::LOG_TARGET;

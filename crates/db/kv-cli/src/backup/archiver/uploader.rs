@@ -7,7 +7,7 @@ use std::mem::take;
 
 use anyhow::{Context as _, Result, ensure};
 use backup::archive::{FileWriter, Point, PointId, Positions, Segment};
-use kv::api::{Upload, Uploaded, Uploader};
+use kv_node::api::{Upload, Uploaded, Uploader};
 
 use super::files::{Archive, Files};
 use crate::backup::folder::Sink;

@@ -68,12 +68,7 @@ impl Frame {
             summary += &format!(", {} ops/s", HumanCount(operations));
         }
         // Leaders count the keys, so a group without one would be missing from the sum.
-        let older = samples.iter().filter(|it| it.is_older());
-        let older: Vec<_> = older.map(|it| it.now.node_id.to_string()).collect();
-        if !older.is_empty() {
-            let nodes = older.join(", ");
-            summary += &format!("; an older release reports no traffic or groups on: {nodes}");
-        } else if let Some(group) = cluster.health.groups().find(|it| !groups.contains_key(it)) {
+        if let Some(group) = cluster.health.groups().find(|it| !groups.contains_key(it)) {
             problems.push(format!("no leader answers for group {group}"));
         } else if !groups.is_empty() && found.iter().all(|it| it.unavailable_slots() == 0) {
             let keys = groups.values().map(|(_, group)| group.keys).sum();
@@ -108,11 +103,6 @@ impl fmt::Display for Frame {
 }
 
 impl Sample<'_> {
-    /// Whether the node's release reports neither its traffic nor its groups.
-    fn is_older(self) -> bool {
-        self.now.traffic.is_none() && self.now.led_groups.is_empty()
-    }
-
     /// The growth of a counter per second, by the node's own clock.
     fn rate(self, counter: impl Fn(&StatusResponse) -> Option<u64>) -> Option<u64> {
         let before = self.before?;
@@ -154,7 +144,7 @@ impl Sample<'_> {
             latency(|it| &it.read_latency),
             latency(|it| &it.write_latency),
             number(Some(clients.map(|it| it.active).sum())),
-            number((!self.is_older()).then(|| led.count() as u64)),
+            number(Some(led.count() as u64)),
             number(Some(lag.sum())),
             size(status.data.unwrap_or_default().memory_bytes),
             address.to_owned(),
@@ -251,14 +241,6 @@ group  leader  lease  term  keys  entries/s  lag
 ";
         assert_eq!(frame.to_string(), expected);
         assert!(!frame.is_healthy);
-    }
-
-    #[test]
-    fn keys_are_not_summed_while_a_node_cannot_report_its_groups() {
-        let mut now = answers(7_000, 5_000);
-        now.statuses.get_mut(&2).unwrap().1.led_groups.clear();
-        let summary = Frame::new(&now, &answers(5_000, 1_000)).summary;
-        assert!(summary.ends_with("ops/s; an older release reports no traffic or groups on: 2"));
     }
 
     #[test]

@@ -3,7 +3,6 @@
 use smallvec::SmallVec;
 
 use super::{Event, Key, Keyspace, StringPatch, Value};
-use crate::batch::Rules;
 use crate::changes::Change;
 use crate::collections::buffer::{Buffer, Frame};
 use crate::collections::failure::{Done, Failure};
@@ -76,7 +75,7 @@ impl<'k> Keyspace<'k> {
         let is_unchanged = |it: &KeyWrite| it.stored.is_none() && it.record.is_none();
         if !keys.is_empty()
             && keys.iter().all(is_unchanged)
-            && self.rules() >= Rules::BoundedCleanup
+            && self.rules().drops_pages_of_lost_collections()
         {
             self.pages.buffer = Buffer::default();
         }

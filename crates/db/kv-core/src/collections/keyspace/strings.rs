@@ -11,7 +11,6 @@ use core::cmp::Ordering;
 use core::ops::Range;
 
 use super::{Collection, Direction, Done, Failure, Head, Keyspace, Value};
-use crate::batch::Rules;
 use crate::database::qualify;
 use crate::limits::{STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::reply::ReplyError;
@@ -179,7 +178,7 @@ pub(crate) fn set_large(
     key: &[u8],
     value: &[u8],
 ) -> Result<Collection, Failure> {
-    if keyspace.rules() < Rules::RecentRemovals || value.len() > STRING_BYTES_MAX {
+    if !keyspace.rules().has_large_strings() || value.len() > STRING_BYTES_MAX {
         return Err(TOO_LARGE);
     }
     let expires_ms = keyspace.deadline(key)?;

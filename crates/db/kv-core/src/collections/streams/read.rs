@@ -5,7 +5,6 @@ use std::ops::Range;
 use super::id::Id;
 use super::no_key_or_group;
 use super::stored::{Consumer, ENTRIES, Group, Pending, Stream, write_entry};
-use crate::batch::Rules;
 use crate::collections::{self, Args, Direction, Done, Failure, Keyspace, Output, integer, is};
 use crate::limits::{STREAM_DELIVERY_BYTES_AIM, STREAM_DELIVERY_ENTRIES_MAX};
 use crate::number::parse_i64;
@@ -120,9 +119,8 @@ impl Sections {
 pub(super) fn xread(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     let request = Request::parse(args)?;
     let mut sections = Sections::default();
-    // Saved replies must be equal on the replicas of an older release.
     let knows_last =
-        keyspace.rules() == Rules::OUTSIDE_LOG || keyspace.rules() >= Rules::RecentRemovals;
+        keyspace.rules().knows_last_stream_id();
     for (key, id) in request.streams(args) {
         let stream = Stream::open(keyspace, key)?;
         let id = match id {

@@ -11,7 +11,6 @@
 use smallvec::SmallVec;
 
 use super::{Element, Tree};
-use crate::batch::Rules;
 use crate::collections::buffer::{Buffer, Id};
 use crate::collections::failure::{Done, Failure};
 use crate::collections::long::is_long;
@@ -19,7 +18,7 @@ use crate::collections::lookahead::Route;
 use crate::collections::node::{Child, Cut, EntryPosition, Node, NodeRef, Size, Varints};
 use crate::collections::pages::Page;
 
-/// From [`Rules::LazyIndex`], a leaf with this many elements owns the gap after its last one.
+/// A leaf with this many elements owns the gap after its last one.
 pub(in crate::collections) const APPENDED_TO_MIN: usize = 4;
 
 /// The path from the root to an element, or to the gap before one.
@@ -197,7 +196,7 @@ impl Tree<'_, '_> {
             .all(|step| step.spot.position + 1 == core::mem::replace(&mut count, step.size.count));
         // In the next leaf, an insertion would change separators. A leaf of few, large elements
         // still passes it on, or descending insertions would each be split off into a page.
-        let stays = count >= APPENDED_TO_MIN && self.pages.records.rules() >= Rules::LazyIndex;
+        let stays = count >= APPENDED_TO_MIN && self.pages.records.rules().fills_earlier_leaf();
         match path.is_at_end || stays {
             true => Ok(true),
             false => self.enter_next_leaf(path),

@@ -8,7 +8,6 @@ use super::slot_lock::{Scoped, SlotLock};
 use super::stage::{STAGED, Stage};
 use super::staged::StagedPart;
 use super::{PREFETCHED_MAX, PreparedPart, Shards, for_each_key, for_each_unlocked_key};
-use crate::batch::Rules;
 use crate::codec::shards::{put_intent, take_intent};
 use crate::codec::transaction::put_transaction;
 use crate::command::Command;
@@ -145,7 +144,7 @@ impl<T: Table> Participant<'_, T> {
             let key = finished_key(slot, id);
             // The records of a frozen slot must not change.
             let is_here = self.machine.slots().is_none_or(|here| here.contains(slot));
-            if keep_ms == 0 && is_here && self.machine.allowance.rules >= Rules::RecentRemovals {
+            if keep_ms == 0 && is_here && self.machine.allowance.rules.frees_saved_replies() {
                 self.answers().free_answer(&key)?;
                 return Ok(Reply::Nil);
             }

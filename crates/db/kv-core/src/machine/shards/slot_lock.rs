@@ -112,7 +112,7 @@ impl StateMachine {
     /// Whether a `Clear` beside migrating slots runs as under a lock of the served ones, where it
     /// keeps the saved replies and can be lazy.
     pub(super) fn clears_under_lock(&self, shards: &Shards) -> bool {
-        self.allowance.rules >= Rules::Level12
+        self.allowance.rules.keeps_replies_at_flush()
             && !shards.has_locks()
             && !shards.in_flight.is_empty()
     }

@@ -10,7 +10,6 @@ use super::parts::finished_key;
 use super::slot_lock::SlotLock;
 use super::stage::{Outcome, STAGED, Stage};
 use super::{PreparedPart, for_each_key};
-use crate::batch::Rules;
 use crate::codec::transaction::{put_transaction, take_transaction};
 use crate::limits::STAGED_KEYS_MAX;
 use crate::machine::StateMachine;
@@ -103,7 +102,7 @@ impl<T: Table> StagedPart<'_, T> {
             return Reply::Nil;
         };
         let (exists, since_ms) = (self.exists(), self.machine.now_ms());
-        if !exists && self.machine.allowance.rules < Rules::RecentRemovals {
+        if !exists && !self.machine.allowance.rules.has_staging() {
             return Reply::Error(ReplyError::Elsewhere);
         }
         let (shards, locks_slots) = (self.machine.shards_mut(), lock.is_some());
@@ -236,14 +235,14 @@ impl<T: Table> StagedPart<'_, T> {
     }
 }
 
-/// The memory of the locks of a group's staged transaction. Internal.
+/// The memory of the locks of a group's staged transaction.
 #[must_use]
 pub fn staged_lock_bytes(machine: &StateMachine) -> u64 {
     let stage = machine.shards.as_ref().and_then(|it| it.stage.as_ref());
     stage.map_or(0, |it| it.locks.memory_bytes() as u64)
 }
 
-/// The size of a group's staged transaction so far, if its chunks are full. Internal.
+/// The size of a group's staged transaction so far, if its chunks are full.
 #[must_use]
 pub fn staged_bytes(machine: &StateMachine) -> u64 {
     let stage = machine.shards.as_ref().and_then(|it| it.stage.as_ref());

@@ -16,7 +16,7 @@ pub enum OptimisticCommand<'a> {
     /// Reads what [`crate::Compare::unchanged`] compares. Reply: `Version` if the key exists; `Nil`
     /// if it may have been removed with a version above `since`; otherwise `Integer`, the version
     /// floor of its slot. [`crate::Compare::watch`] gets `Seen` for a sorted set whose background
-    /// cleanup will change its version. Needs feature level 11. Internal.
+    /// cleanup will change its version.
     Watch {
         /// The key.
         key: &'a [u8],
@@ -33,13 +33,13 @@ pub enum OptimisticCommand<'a> {
         record: Option<Box<Stored<'a>>>,
     },
     /// Removes a key and frees its pages, without a keyspace event. Reply: `Ok`. Needs feature
-    /// level 11. Internal.
+    /// level 11.
     Discard {
         /// The key.
         key: &'a [u8],
     },
     /// As `Store`, for an existing string that is padded to `length` and written at some offsets.
-    /// `record` has no value. Needs feature level 11. Internal.
+    /// `record` has no value.
     Patch {
         key: &'a [u8],
         record: Option<Box<Stored<'a>>>,
@@ -48,7 +48,7 @@ pub enum OptimisticCommand<'a> {
     },
     /// As `Store`, for a key's existing record and pages, each given as a [delta](crate::delta).
     /// Reply: `Ok`, or `Nil` if a delta cannot be applied here and all values stay as they are. The
-    /// key gets its new version in either case. Needs feature level 12. Internal.
+    /// key gets its new version in either case.
     Edit {
         key: &'a [u8],
         /// Its value is a delta. `None` leaves the key's own record as it is.
@@ -78,7 +78,7 @@ pub enum OptimisticCommand<'a> {
         key: &'a [u8],
     },
     /// Keeps some keys from changing by expiry: those that would expire within a time, or whose
-    /// alarm would run, do so after it. A key's expiry is postponed only once. Needs feature level 7. Reply: `Ok`.
+    /// alarm would run, do so after it. A key's expiry is postponed only once. Reply: `Ok`.
     Postpone {
         /// The keys, which are in one group.
         keys: Vec<&'a [u8]>,
@@ -107,7 +107,7 @@ pub struct Stored<'a> {
     /// The deadline is postponed by the time until the commit, so that it is never early.
     pub counted_from_ms: u64,
     /// The clock by which these two were computed, if known. They are converted if the slot has
-    /// migrated to a group with another clock since. Needs feature level 5.
+    /// migrated to a group with another clock since.
     pub clock: Option<ClusterTime>,
     /// Its value.
     pub value: &'a [u8],

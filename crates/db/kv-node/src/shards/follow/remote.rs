@@ -29,7 +29,6 @@ use crate::transport::stream::{open, put_revisions, take_revisions};
 
 const FOLLOW: u8 = 1;
 const LEAVES: u8 = 2;
-/// Older releases treat it as `FOLLOW`.
 const FOLLOW_KEYS: u8 = 3;
 
 const GONE: u8 = 1;

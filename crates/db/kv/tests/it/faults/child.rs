@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use kv::config::{Cluster, Config, OnFatal};
-use kv::node::Node;
+use kv_node::config::{Cluster, Config, OnFatal};
+use kv_node::node::Node;
 use testkit::DEADLINE;
 use wal::disk::{Disk, DiskFile, MemoryDisk};
 

@@ -5,8 +5,8 @@ use std::num::NonZeroUsize;
 use std::thread;
 
 use bytes::BytesMut;
-use kv::node::NodeStatus;
-use kv::resp_server::{Options, RespServer};
+use kv_node::node::NodeStatus;
+use kv_resp::{Options, RespServer};
 use resp::encode_request;
 use stdx::ByteSize;
 

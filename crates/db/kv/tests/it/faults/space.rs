@@ -3,9 +3,9 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use kv::config::Config;
-use kv::node::{ExecuteError, ReadError};
-use kv::resp_server::{Options, RespServer};
+use kv_node::config::Config;
+use kv_node::node::{ExecuteError, ReadError};
+use kv_resp::{Options, RespServer};
 use kv_core::{Batch, Command, Put, Reply};
 use stdx::ByteSize;
 
@@ -63,7 +63,7 @@ async fn a_leader_whose_followers_are_full_accepts_only_deletions() {
     for id in 1..=3 {
         cluster.start(n(id)).await;
     }
-    let leads = |all: &[kv::node::NodeStatus]| all.iter().all(|it| it.leader == Some(n(1)));
+    let leads = |all: &[kv_node::node::NodeStatus]| all.iter().all(|it| it.leader == Some(n(1)));
     cluster.until("the node with space to lead", leads).await;
     let (leader, mut ledger) = (cluster.handle(n(1)), Ledger::default());
     within("a refusal", async {
@@ -275,7 +275,7 @@ async fn several_groups_on_a_full_disk_serve_pipelined_reads_and_blocked_clients
     cluster.shut_down(n(1)).await;
     cluster.tune = first_is_full;
     cluster.start(n(1)).await;
-    let is_full = |nodes: &[kv::node::NodeStatus]| nodes[0].trouble.is_some();
+    let is_full = |nodes: &[kv_node::node::NodeStatus]| nodes[0].trouble.is_some();
     cluster.until("a look at the disk", is_full).await;
     let handle = cluster.handle(n(1));
     settled(&handle).await;
@@ -297,7 +297,6 @@ async fn several_groups_on_a_full_disk_serve_pipelined_reads_and_blocked_clients
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scripts_that_list_keys_on_a_full_disk_are_serializable() {
     let mut cluster = TestCluster::started(1).await;
-    crate::staging::enabled(&cluster).await;
     let frontend = crate::topology::listen(cluster.handle(n(1)), Options::default());
     assert_eq!(Client::connect(frontend.local_addr()).line("RPUSH jobs 1 2 3 4 5 6 7 8 9"), ":9");
     within("the frontend's end", frontend.shutdown()).await;
@@ -305,7 +304,6 @@ async fn scripts_that_list_keys_on_a_full_disk_are_serializable() {
     cluster.tune = first_is_full;
     cluster.start(n(1)).await;
     cluster.until("a look at the disk", |nodes| nodes[0].trouble.is_some()).await;
-    crate::staging::enabled(&cluster).await;
     let frontend = crate::topology::listen(cluster.handle(n(1)), Options::default());
     let count_and_add = "local n = redis.call('dbsize') redis.call('set', KEYS[1], n) return n";
     let take_job = format!("redis.call('lpop', 'jobs') {count_and_add}");

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use kv::line_server::LineServer;
+use kv_line::LineServer;
 use rustix::time::{ClockId, clock_gettime};
 use stdx::{ByteSize, Prng};
 

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use kv::api::PinnedReplies;
+use kv_node::api::PinnedReplies;
 
 use super::Site;
 use crate::cluster::n;
@@ -140,7 +140,6 @@ async fn a_cross_shard_read_uses_more_keys_than_an_entry_has_room_for() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pinned_read_that_runs_again_releases_its_pin() {
     let site = Site::sharded().await;
-    crate::staging::enabled(&site.cluster).await;
     let [a, _, c] = site.key_per_group().await;
     site.connect(n(1)).await.write(&format!("SETRANGE {c} 39999999 x")).await;
     // This node has no replica of the third group, so it cannot foresee the large replies.
@@ -157,7 +156,6 @@ async fn a_pinned_read_that_runs_again_releases_its_pin() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_with_a_token_is_discarded_if_a_watched_key_came_and_went() {
     let site = Site::sharded().await;
-    crate::staging::enabled(&site.cluster).await;
     let [a, b, c] = site.key_per_group().await;
     let mut client = site.connect(n(2)).await;
     client.write(&format!("RPUSH {a} job")).await;

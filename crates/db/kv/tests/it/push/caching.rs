@@ -135,7 +135,7 @@ async fn noloop_withholds_only_a_clients_own_writes() {
 async fn noloop_withholds_a_scripts_writes_and_not_the_next_change() {
     let site = Site::sharded().await;
     check_noloop_scripts(&site).await;
-    crate::staging::scale_down(&site.cluster).await;
+    crate::staging::scale_down(&site.cluster);
     check_noloop_scripts(&site).await;
 }
 

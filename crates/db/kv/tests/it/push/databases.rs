@@ -33,7 +33,6 @@ async fn info_counts_each_database_without_hidden_records() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_swap_wakes_a_blocked_client_before_its_record_has_moved() {
     let site = Site::of(1).await;
-    crate::staging::enabled(&site.cluster).await;
     let mut client = site.connect(n(1)).await;
     // Records move in the order of their slots.
     let mut names = (0..).map(|it| format!("queue{it}"));
@@ -73,44 +72,6 @@ async fn a_script_deletes_by_pattern_page_by_page() {
     client.send_words(&["EVAL", script, "0"]).await;
     assert_eq!(client.next().await, "9018");
     assert_eq!(client.call("DBSIZE").await, "2");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn below_level_11_a_large_flushdb_takes_steps_and_atomic_forms_are_refused() {
-    let mut cluster = TestCluster::new(1);
-    cluster.tune = |config| config.feature_level_max = 10;
-    cluster.start(n(1)).await;
-    let level = kv::node::Feature::LazyIndex;
-    cluster.until("level 10", |_| cluster.handle(n(1)).database().supports(level)).await;
-    let site = Site::around(cluster);
-    let mut client = site.connect(n(1)).await;
-    for part in 0..10 {
-        let pairs: Vec<_> = (0..5_000).map(|key| format!("{part}:{key} v")).collect();
-        assert_eq!(client.retry(&format!("MSET {}", pairs.join(" "))).await, "OK");
-    }
-    client.send("SELECT 1 \n SET a 1 \n RPUSH list 1").await;
-    client.expect(&["OK", "OK", "1"]).await;
-    client.send("MULTI \n FLUSHDB").await;
-    client.expect(&["OK", "QUEUED"]).await;
-    for line in ["EXEC", "SWAPDB 1 2", "KONTIKI.ONCE token FLUSHDB"] {
-        let reply = client.call(line).await;
-        assert!(reply.contains("limited to 50,000 keys"), "{line}: {reply}");
-    }
-    let lines = "SWAPDB 2 3 \n DBSIZE \n FLUSHDB \n SET b 1 \n DBSIZE \n SELECT 0 \n DBSIZE";
-    client.send(lines).await;
-    let replies = ["OK", "2", "OK", "OK", "1", "OK", "50000"];
-    client.expect(&replies).await;
-    client.send("SELECT 1 \n DEL b \n SELECT 0").await;
-    client.expect(&["OK", "1", "OK"]).await;
-    // Each would be allowed without its first command.
-    for (commands, key) in
-        [("SWAPDB 0 1 \n SWAPDB 0 1", "0:0"), ("MOVE 0:0 1 \n FLUSHDB", "another")]
-    {
-        client.send(&format!("SET {key} v \n MULTI \n {commands}")).await;
-        client.expect(&["OK", "OK", "QUEUED", "QUEUED"]).await;
-        let reply = client.call("EXEC").await;
-        assert!(reply.contains("limited to 50,000 keys"), "{reply}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

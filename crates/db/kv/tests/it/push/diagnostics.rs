@@ -247,7 +247,7 @@ async fn every_node_learns_of_the_flushes_that_ran_and_of_no_others() {
     let expected = expected.map(|it| format!("{it} by default from {peer}"));
     let handle = site.cluster.handle(n(1));
     let are_listed = async || {
-        let events = handle.monitor().diagnose(kv::api::diagnosis::Viewer::Trusted).await.events;
+        let events = handle.monitor().diagnose(kv_node::api::diagnosis::Viewer::Trusted).await.events;
         let mut texts =
             Vec::from_iter(events.into_iter().map(|it| it.text).filter(|it| it.contains(" by ")));
         texts.sort();

@@ -1,6 +1,6 @@
 //! How cluster and Sentinel clients find another node.
 
-use kv::resp_server::{Options, RespServer};
+use kv_resp::{Options, RespServer};
 
 use super::{Client, Site};
 use crate::cluster::{TestCluster, n};

@@ -111,7 +111,6 @@ async fn writes_that_follow_a_flush_of_several_groups_fire_their_events() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_that_are_committed_with_a_flush_of_several_groups_fire_their_events() {
     let site = Site::sharded().await;
-    crate::staging::enabled(&site.cluster).await;
     let [a, b, c] = site.key_per_group().await;
     let mut writer = site.connect(n(2)).await;
     writer.retry("CONFIG SET notify-keyspace-events E$").await;
@@ -154,7 +153,7 @@ async fn events_fire_once_across_a_failover_a_restart_and_a_new_group() {
     returned.until("CONFIG GET notify-keyspace-events", "$E").await;
     let mut returned = subscribe(&site, leader).await;
     write_and_hear(&mut [&mut subscriber, &mut returned], 2).await;
-    let join = |it: &kv::shards::Configuration| it.join(group(2), vec![leader, other]);
+    let join = |it: &kv_node::shards::Configuration| it.join(group(2), vec![leader, other]);
     change(&site.cluster.handle(other), join).await;
     write_and_hear(&mut [&mut subscriber, &mut returned], 3).await;
 }

@@ -54,9 +54,8 @@ async fn a_node_whose_group_1_applies_nothing_serves_other_keys_with_the_latest_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn users_and_code_are_copied_after_an_upgrade_and_survive_a_copy_that_is_too_large() {
+async fn users_and_code_are_copied_and_survive_a_copy_that_is_too_large() {
     let mut cluster = TestCluster::new(1);
-    cluster.tune = |config| config.feature_level_max = 11;
     cluster.start(n(1)).await;
     change(&cluster.handle(cluster.leader().await), |it| it.join(group(2), vec![n(1)])).await;
     let mut site = Site::around(cluster);
@@ -64,13 +63,12 @@ async fn users_and_code_are_copied_after_an_upgrade_and_survive_a_copy_that_is_t
     assert_eq!(client.retry("ACL SETUSER ann on >secret ~* +@all").await, "OK");
     load(&mut client, 1).await;
     site.kill(n(1));
-    site.cluster.tune = |_| {};
     site.cluster.start(n(1)).await;
     site.listen(n(1));
 
     // The copy has no records but users and code.
     let handle = site.cluster.handle(n(1));
-    let metadata = || handle.database().reads(kv::api::Freshness::Any).metadata();
+    let metadata = || handle.database().reads(kv_node::api::Freshness::Any).metadata();
     let is_copied = || metadata().get(b"shards/controller").is_none() && metadata().revision() > 0;
     site.cluster.until("the copy", |_| is_copied()).await;
     let mut client = site.connect(n(1)).await;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use kv::config::Config;
-use kv::node::NodeStatus;
+use kv_node::config::Config;
+use kv_node::node::NodeStatus;
 use stdx::NodeId;
 
 use super::{Client, Site};

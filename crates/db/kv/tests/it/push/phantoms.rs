@@ -6,7 +6,6 @@ use tokio::task::JoinSet;
 
 use super::Site;
 use crate::cluster::n;
-use crate::staging::enabled;
 
 /// The bodies of Lua functions that count the keys.
 const COUNTS: [&str; 4] = [
@@ -21,7 +20,6 @@ const COUNTS: [&str; 4] = [
 /// Each script counts the keys and adds its own, so no two may get the same count.
 async fn count_and_add(site: &Site) {
     const ROUNDS: usize = 3;
-    enabled(&site.cluster).await;
     site.connect(n(1)).await.write("FLUSHALL").await;
     let mut clients = JoinSet::new();
     for (nth, count) in (0..).zip(COUNTS.repeat(2)) {
@@ -58,7 +56,6 @@ async fn scripts_that_list_and_write_are_serializable_across_groups() {
 async fn a_script_that_only_reads_lists_the_keys_of_one_instant() {
     const ITEMS: usize = 60;
     let site = Site::sharded().await;
-    enabled(&site.cluster).await;
     let (mut writer, mut reader) = (site.connect(n(1)).await, site.connect(n(2)).await);
     let writing = tokio::spawn(async move {
         for count in 1..=ITEMS {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
-use kv::node::HOME_GROUP;
+use kv_node::node::HOME_GROUP;
 use stdx::ByteSize;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;

@@ -142,18 +142,6 @@ async fn channel_rules_are_enforced_and_losing_a_channel_closes_the_connection()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_that_is_not_upgraded_refuses_pub_sub() {
-    let mut cluster = TestCluster::new(1);
-    cluster.tune = |config| config.feature_level_max = 3;
-    cluster.start(n(1)).await;
-    let site = Site::around(cluster);
-    let mut client = site.connect(n(1)).await;
-    for line in ["PUBLISH c x", "SUBSCRIBE c", "CONFIG SET notify-keyspace-events KA"] {
-        assert!(client.call(line).await.contains("upgraded"), "{line}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_script_counts_the_subscribers_of_all_nodes_and_a_muted_client_gets_its_confirmations() {
     let site = Site::sharded().await;
     let (mut client, mut subscriber) = (site.connect(n(1)).await, site.connect(n(2)).await);

@@ -1,7 +1,7 @@
 //! Scripts and function libraries in backups.
 
 use kv::client::{RestoreOutcome, RestoreStep};
-use kv::resp_server::Options;
+use kv_resp::Options;
 
 use super::Client;
 use crate::shard_backups::{Served, back_up, step};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv::config::Config;
-use kv::shards::Configuration;
+use kv_node::config::Config;
+use kv_node::shards::Configuration;
 use kv_core::hash_slot;
 use kv_node::push::{BusTraffic, Cluster};
 use stdx::NodeId;
@@ -46,7 +46,7 @@ async fn large(tune: fn(&mut Config)) -> (Site, [NodeId; 12]) {
     let is_steady = async || {
         let configuration = settled(&handle).await;
         configuration.held_by(group(1)).is_empty()
-            && cluster.nodes.values().map(kv::node::Node::handle).all(|it| {
+            && cluster.nodes.values().map(kv_node::node::Node::handle).all(|it| {
                 let (known, status) = (it.monitor().known_shards(), it.monitor().status());
                 known.is_some_and(|it| it.configuration == configuration)
                     && it.monitor().standbys().len() == 12

@@ -72,7 +72,6 @@ async fn a_flush_during_a_long_read_leaves_its_result_right() {
 async fn writes_do_not_wait_for_a_sort_by_other_keys() {
     const WRITES: usize = 20;
     let site = Site::of(1).await;
-    crate::staging::enabled(&site.cluster).await;
     let (mut reader, mut writer) = (site.connect(n(1)).await, site.connect(n(1)).await);
     writer.write("MSET w1 2 w2 1").await;
     let (push, sort) =
@@ -129,7 +128,6 @@ async fn a_large_collection_is_copied_outside_its_group() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_collection_is_copied_outside_its_group_in_unusual_transactions_too() {
     let site = Site::of(1).await;
-    crate::staging::enabled(&site.cluster).await;
     let mut client = site.connect(n(1)).await;
     let element = format!(" {}", "x".repeat(900));
     client.write(&format!("RPUSH small{}", element.repeat(12))).await;

@@ -331,7 +331,6 @@ async fn assert_model(shape: Shape, seed: u64) {
             (config.engine_memory, config.checkpoint_dirty) = (ByteSize::kib(1), ByteSize::kib(64));
         })
         .await;
-        crate::staging::enabled(&deployment.cluster).await;
         let (steps, paced) = watch::channel(0);
         let migrations = (shape != Shape::OneNode)
             .then(|| tokio::spawn(migrate(deployment.cluster.handle(n(1)), paced)));
@@ -360,5 +359,5 @@ async fn eviction_expiry_swaps_and_large_values_match_the_model_on_one_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn eviction_expiry_swaps_and_large_values_match_the_model_on_three_groups() {
-    assert_model(Shape::ThreeGroups(kv::shards::Order::Strict), 2).await;
+    assert_model(Shape::ThreeGroups(kv_node::shards::Order::Strict), 2).await;
 }

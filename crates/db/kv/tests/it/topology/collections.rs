@@ -295,7 +295,6 @@ async fn assert_collections(shape: Shape, seed: u64, rounds: usize) {
 
 async fn assert_templates(shape: Shape, seed: u64, templates: &[Template]) {
     let deployment = Deployment::start(shape, Transport::Plain).await;
-    crate::staging::enabled(&deployment.cluster).await;
     for seed in long_run().unwrap_or(seed..seed + 1) {
         let (steps, mut background) = (watch::Sender::new(0), JoinSet::new());
         if shape == SHARDED {

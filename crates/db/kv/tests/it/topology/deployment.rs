@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 
 use bytes::{Bytes, BytesMut};
-use kv::config::{Config, Demand, Tls};
-use kv::grpc::GrpcMetrics;
-use kv::line_server::{self, LineServer};
-use kv::resp_server::{Options, RespServer};
-use kv::shards::Order;
+use kv_node::config::{Config, Demand, Tls};
+use kv_grpc::GrpcMetrics;
+use kv_line::{LineServer};
+use kv_resp::{Options, RespServer};
+use kv_node::shards::Order;
 use listen::grpc::Connector;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use resp::{Value, ValueDecoder, encode_request};
@@ -95,11 +95,11 @@ impl Deployment {
         let (tls, mut frontends, mut servers) = (open("client"), Vec::new(), JoinSet::new());
         for node in cluster.nodes.values_mut() {
             let (handle, incoming) = (node.handle(), node.grpc_incoming().unwrap());
-            let serving = kv::grpc::serve(handle, incoming, GrpcMetrics::default(), pending());
+            let serving = kv_grpc::serve(handle, incoming, GrpcMetrics::default(), pending());
             servers.spawn(async { serving.await.unwrap() });
-            let line = line_server::Options {
+            let line = kv_line::Options {
                 listen: "127.0.0.1:0".to_owned(),
-                ..line_server::Options::default()
+                ..kv_line::Options::default()
             };
             frontends.push(Frontends {
                 resp: super::listen(node.handle(), options.clone()),
