@@ -26,6 +26,7 @@ pub mod push;
 pub mod shards;
 mod snapshot;
 mod streamed;
+mod supervision;
 pub mod survivor;
 mod trace;
 mod transport;

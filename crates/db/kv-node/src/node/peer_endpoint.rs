@@ -201,7 +201,11 @@ impl Owner for PeerEndpoint {
         }
     }
 
-    fn is_ending(&self) -> bool {
+    fn fail(&self, reason: &str) {
+super::runner::fail(&self.replica.node, reason);
+}
+
+fn is_ending(&self) -> bool {
         self.replica.node.stop.borrow().is_some()
     }
 

@@ -26,6 +26,7 @@ use crate::node::{fetcher, repair};
 use crate::shards::cleanup;
 use crate::shards::router::Router;
 use crate::snapshot;
+use crate::supervision::supervised;
 use crate::transport::Transport;
 
 /// Spawns a thread of the node. An error or a panic in any of them is fatal to the node.
@@ -44,6 +45,19 @@ pub(crate) fn spawn(
             Err(_) => fail(&shared, &format!("the thread {name} panicked")),
         }
     })
+}
+
+impl ReplicaHandle {
+    /// Wraps a task that the node needs for as long as it runs. A panic in it is fatal to the node.
+    pub(crate) fn supervise<F: Future>(
+        &self,
+        name: &'static str,
+        task: F,
+    ) -> impl Future<Output = Option<F::Output>> + use<F> {
+        let shared = Arc::clone(&self.replica.node);
+        // An `async fn` would otherwise keep room for the task twice.
+        supervised(name, Box::pin(task), move |reason| fail(&shared, reason))
+    }
 }
 
 /// Stops the node, because continuing could violate its guarantees.
@@ -230,4 +244,26 @@ async fn transfer_leadership(handle: ReplicaHandle, limit: Duration) {
 /// Waits for a thread. Panics inside were caught and reported there.
 fn join(thread: JoinHandle<()>) {
     drop(thread.join());
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{Cluster, Config, OnFatal};
+    use crate::node::Node;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_panic_in_a_lasting_task_stops_the_node() {
+        let dir = tempfile::tempdir().unwrap();
+        let (data_dir, cluster) = (dir.path().join("data"), Cluster::Embedded);
+        let config = Config { data_dir, cluster, on_fatal: OnFatal::Stop, ..Config::default() };
+        let node = Node::start(config.validate().unwrap()).await.unwrap();
+        let planted = async {
+            tokio::task::yield_now().await;
+            panic!("planted");
+        };
+        let task = tokio::spawn(node.handle().home().supervise("eviction", planted));
+        let reason = node.failed().wait_for(Option::is_some).await.unwrap().clone();
+        assert_eq!(reason.as_deref(), Some("the task for eviction panicked"));
+        assert_eq!(task.await.unwrap(), None::<()>);
+    }
 }

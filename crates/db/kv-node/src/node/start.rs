@@ -549,26 +549,29 @@ fn spawn_tasks(
     found: disk::Identity,
 ) {
     let mut tasks = Vec::new();
-    if let Some(listener) = listener {
+let mut start = |name, task: Boxed<'static, ()>| {
+tasks.push(tokio::spawn(handle.supervise(name, task)).abort_handle());
+};
+if let Some(listener) = listener {
         let policy = Admission { home: handle.clone() }.entrance(Alpn::Http2, HTTP_REFUSAL);
         let queues = GrpcQueues { plain: grpc, others: handle.node().other_grpc.sender.clone() };
         let serving = transport::serve(handle.transport.clone(), listener, policy, peers, queues);
-        tasks.push(tokio::spawn(serving).abort_handle());
+        start("the listener", Box::pin(serving));
     }
-    tasks.push(tokio::spawn(keep_fresh(handle.clone())).abort_handle());
-    tasks.push(tokio::spawn(tell_time(handle.clone())).abort_handle());
-    tasks.push(tokio::spawn(finish_upgrade(handle.clone())).abort_handle());
-    tasks.push(tokio::spawn(tell_watches(handle.clone())).abort_handle());
-    tasks.push(tokio::spawn(tend_groups(handle.clone())).abort_handle());
-    tasks.push(tokio::spawn(upkeep::run(handle.clone())).abort_handle());
-    tasks.push(tokio::spawn(feed::run(handle.clone())).abort_handle());
-    tasks.push(tokio::spawn(evictor::run(handle.clone())).abort_handle());
-    tasks.push(tokio::spawn(outage::run(handle.clone())).abort_handle());
-    tasks.push(tokio::spawn(observer::run(handle.clone())).abort_handle());
+    start("bounded staleness", Box::pin(keep_fresh(handle.clone())));
+    start("clock reports", Box::pin(tell_time(handle.clone())));
+    start("feature levels", Box::pin(finish_upgrade(handle.clone())));
+    start("watches", Box::pin(tell_watches(handle.clone())));
+    start("shard maintenance", Box::pin(tend_groups(handle.clone())));
+    start("the message bus", Box::pin(upkeep::run(handle.clone())));
+    start("keyspace events", Box::pin(feed::run(handle.clone())));
+    start("eviction", Box::pin(evictor::run(handle.clone())));
+    start("outages", Box::pin(outage::run(handle.clone())));
+    start("diagnosis", Box::pin(observer::run(handle.clone())));
     if !matches!(handle.node().config.cluster, Cluster::Embedded) {
-        tasks.push(tokio::spawn(tend_voters(handle.clone())).abort_handle());
+        start("the choice of voters", Box::pin(tend_voters(handle.clone())));
         let task = watch_identity(handle.clone(), found.voters.clone());
-        tasks.push(tokio::spawn(task).abort_handle());
+        start("the cluster's identity", Box::pin(task));
     }
     let (home, weak) = (handle.clone(), Arc::downgrade(runner));
     let become_member = async move {
@@ -577,9 +580,9 @@ fn spawn_tasks(
             promote_when_ready(home, weak, found).await;
         }
     };
-    tasks.push(tokio::spawn(become_member).abort_handle());
+    start("enrolment", Box::pin(become_member));
     if let Some(zone) = handle.node().config.zone.clone() {
-        tasks.push(tokio::spawn(declare_home(handle.clone(), zone)).abort_handle());
+        start("the node's zone", Box::pin(declare_home(handle.clone(), zone)));
     }
     if let Some(running) = &mut *runner.running.lock() {
         running.tasks.append(&mut tasks);

@@ -24,7 +24,7 @@ const WOKEN_PROBE_TIME: Duration = Duration::from_secs(5);
 /// The tasks of the bus, which end with it.
 struct Upkeep {
     home: ReplicaHandle,
-    tasks: JoinSet<()>,
+    tasks: JoinSet<Option<()>>,
     /// Of each peer.
     dialers: BTreeMap<NodeId, AbortHandle>,
     /// Of each directory.
@@ -38,7 +38,7 @@ pub(crate) fn run(home: ReplicaHandle) -> impl Future<Output = ()> {
     let (mut members, mut shards) =
         (home.replica.published.watch_members(), home.node().shards.watch());
     let mut tasks = JoinSet::new();
-    tasks.spawn(publisher::run(home.clone()));
+    tasks.spawn(home.supervise("publishing", publisher::run(home.clone())));
     let mut upkeep =
         Upkeep { home, tasks, dialers: BTreeMap::new(), registrations: BTreeMap::new() };
     upkeep.update();
@@ -88,9 +88,9 @@ impl Upkeep {
                 let main = Dialer::new(&self.home, peer, Kind::Push, &links.main);
                 let control = Dialer::new(&self.home, peer, Kind::Control, &links.control);
                 hub.links.write().insert(peer, links);
-                self.tasks.spawn(async move {
-                    tokio::join!(main.run(), control.run());
-                })
+                self.tasks.spawn(self.home.supervise("a link of the message bus", async move {
+tokio::join!(main.run(), control.run());
+}))
             });
         }
     }
@@ -101,7 +101,10 @@ impl Upkeep {
         let former = self.registrations.extract_if(.., |it, _| !directories.contains(it));
         former.for_each(|(_, task)| task.abort());
         for directory in directories {
-            let start = || self.tasks.spawn(registration::run(self.home.clone(), directory));
+            let start = || {
+let task = registration::run(self.home.clone(), directory);
+self.tasks.spawn(self.home.supervise("subscriptions", task))
+};
             self.registrations.entry(directory).or_insert_with(start);
         }
     }
@@ -121,11 +124,11 @@ impl Upkeep {
         }
         for (peer, tickets) in joined {
             let (hub, acknowledged) = (Arc::clone(hub), hub.send(peer, &Request::Ping));
-            self.tasks.spawn(async move {
+            self.tasks.spawn(self.home.supervise("blocked clients", async move {
                 // If the peer fails, the next connection to it wakes them again.
                 drop(acknowledged.await);
                 hub.wake_each(tickets);
-            });
+            }));
         }
     }
 

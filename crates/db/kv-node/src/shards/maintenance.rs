@@ -34,19 +34,19 @@ const HOSTING_RETRY: Duration = Duration::from_secs(5);
 /// Maintains a node's groups for as long as it runs.
 pub(crate) async fn tend_groups(handle: ReplicaHandle) {
     // The tasks end when the node stops, or when their group moves to other nodes.
-    let mut tended: BTreeMap<GroupId, JoinSet<()>> = BTreeMap::new();
+    let mut tended: BTreeMap<GroupId, JoinSet<Option<()>>> = BTreeMap::new();
     // Groups that the node is leaving. One that is assigned again starts after the leave completes.
     let (mut leaving, mut left) = (BTreeSet::new(), JoinSet::new());
     let mut news = handle.node().shards.watch();
     let (controller, mut syncing) = (Controller::new(&handle), JoinSet::new());
     // The home group can have a staged transaction without any configuration.
     let mut recovery = JoinSet::new();
-    recovery.spawn(end_abandoned(handle.clone()));
-    recovery.spawn(keep_resp_address(handle.clone()));
+    recovery.spawn(handle.supervise("abandoned transactions", end_abandoned(handle.clone())));
+    recovery.spawn(handle.supervise("the RESP address", keep_resp_address(handle.clone())));
     loop {
         let mut has_failed = false;
         if handle.was_sharded() && syncing.is_empty() {
-            syncing.spawn(sync_controller(handle.clone()));
+            syncing.spawn(handle.supervise("the controller", sync_controller(handle.clone())));
         }
         if let Some(known) = handle.node().shards.known() {
             let own = handle.node().identity.node;
@@ -58,10 +58,10 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
                 if *id != HOME_GROUP && !tended.contains_key(id) && controller.has_lost(*id) {
                     let (controller, id) = (controller.clone(), *id);
                     leaving.insert(id);
-                    left.spawn(async move {
-                        controller.renew(id).await;
-                        id
-                    });
+                    left.spawn(handle.supervise("a resync", async move {
+controller.renew(id).await;
+id
+}));
                     continue;
                 }
                 if *id != HOME_GROUP && !group.hosts().any(|node| node == own) {
@@ -69,10 +69,10 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
                     if handle.of_group(*id).is_some() {
                         let (controller, id) = (controller.clone(), *id);
                         leaving.insert(id);
-                        left.spawn(async move {
-                            controller.leave(id).await;
-                            id
-                        });
+                        left.spawn(handle.supervise("leaving a group", async move {
+controller.leave(id).await;
+id
+}));
                     }
                     continue;
                 }
@@ -95,7 +95,7 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
                     return;
                 }
             }
-            Some(Ok(group)) = left.join_next() => {
+            Some(Ok(Some(group))) = left.join_next() => {
                 leaving.remove(&group);
             }
         }
@@ -103,16 +103,16 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
 }
 
 /// Starts the background tasks of a local group.
-fn tasks_of(home: &ReplicaHandle, group: GroupId) -> Option<JoinSet<()>> {
+fn tasks_of(home: &ReplicaHandle, group: GroupId) -> Option<JoinSet<Option<()>>> {
     let handle = home.of_group(group)?;
     let mut tasks = JoinSet::new();
     if group == HOME_GROUP {
-        tasks.spawn(spread_by_load(handle.clone()));
+        tasks.spawn(handle.supervise("balancing", spread_by_load(handle.clone())));
     } else {
-        tasks.spawn(tell_watches(handle.clone()));
-        tasks.spawn(end_abandoned(handle.clone()));
+        tasks.spawn(handle.supervise("watches", tell_watches(handle.clone())));
+        tasks.spawn(handle.supervise("abandoned transactions", end_abandoned(handle.clone())));
     }
-    tasks.spawn(tend(handle, home.clone()));
+    tasks.spawn(home.supervise("a group's maintenance", tend(handle, home.clone())));
     Some(tasks)
 }
 

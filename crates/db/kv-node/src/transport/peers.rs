@@ -23,6 +23,7 @@ use tokio::sync::watch;
 use crate::clock;
 use crate::error::{AdminError, ExecuteError};
 use crate::features::Features;
+use crate::supervision::supervised;
 use crate::transport::authorize::authorize_book;
 use crate::transport::enrolment::Enrolment;
 use crate::transport::frame::{
@@ -77,13 +78,15 @@ pub(crate) trait Owner: Send + Sync {
     fn features(&self) -> &Features;
     /// This node's clock report.
     fn clocks(&self) -> Option<ClockReport>;
-    /// Records a peer's clock report, if it sent one.
+    /// Records a peer's clock report.
     fn on_clocks(&self, from: NodeId, report: ClockReport);
     /// A peer's heartbeat has a report section.
     fn on_report(&self, from: NodeId, section: Bytes) -> Result<(), FrameError>;
     /// A peer is unreachable.
     fn unreachable(&self, peer: NodeId);
-    /// Whether the node is shutting down, perhaps together with all others.
+    /// Stops the node, which cannot continue for this reason.
+fn fail(&self, reason: &str);
+/// Whether the node is shutting down, perhaps together with all others.
     fn is_ending(&self) -> bool;
     /// Serves a dedicated connection, on which a peer asks for a group's snapshot or changes.
     fn serve_stream(
@@ -234,7 +237,17 @@ impl Transport {
 
     /// Runs a task on the links thread, which ends when the transport is closed.
     pub(super) fn spawn_link(&self, task: impl Future<Output = ()> + Send + 'static) {
-        drop(self.inner.links_runtime.spawn(task));
+        drop(self.inner.links_runtime.spawn(self.supervise("a link", task)));
+    }
+
+    /// Wraps a task that the node needs for as long as it runs. A panic in it is fatal to the node.
+    pub(crate) fn supervise<F: Future>(
+        &self,
+        name: &'static str,
+        task: F,
+    ) -> impl Future<Output = Option<F::Output>> + use<F> {
+        let owner = Arc::clone(&self.inner.owner);
+        supervised(name, Box::pin(task), move |reason| owner.fail(reason))
     }
 
     /// Returns once the transport is closed.

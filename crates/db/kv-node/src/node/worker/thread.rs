@@ -23,7 +23,7 @@ pub(crate) fn run(
     let runtime = runtime.map_err(failed)?;
     let keepalives = worker.start_keepalives().map_err(failed)?;
     let transport = worker.transport.clone();
-    runtime.spawn(serve_inbound(transport.clone(), links));
+    runtime.spawn(transport.supervise("inbound links", serve_inbound(transport.clone(), links)));
     // As a task it runs after the links that were woken before it; `block_on` would put it first.
     let worked = runtime.block_on(runtime.spawn(worker.run()));
     worked.unwrap_or_else(|error| resume_unwind(error.into_panic()))?;
