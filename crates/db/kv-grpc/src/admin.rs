@@ -3,7 +3,7 @@
 use accounts::commands::ADMINISTRATION;
 use kv_node::api::shards::DegradedGroup;
 use kv_node::api::visitors::{ConnectionCounts, CountsByFrontend, Frontend};
-use kv_node::api::{AdminError, Handle, LineStatus, MemberStatus, Role};
+use kv_node::api::{AdminError, Condition, ConditionKind, Handle, LineStatus, MemberStatus, Role};
 use kv_proto::admin::v1 as pb;
 use raft::Zone;
 use stdx::NodeId;
@@ -31,13 +31,8 @@ impl pb::admin_server::Admin for AdminService {
         let monitor = self.handle.monitor();
         let caught_up =
             if monitor.leader().is_some() { monitor.check_caught_up().await } else { Ok(()) };
-        let mut status = describe(&self.handle);
-        if let (Err(activity), true) = (caught_up, status.trouble.is_empty()) {
-            status.trouble =
-                format!("node {} is {activity}: stop no other node yet", status.node_id);
-        }
-        Ok(Response::new(status))
-    }
+        Ok(Response::new(describe(&self.handle, caught_up.err())))
+}
 
     async fn add_member(
         &self,
@@ -189,8 +184,27 @@ fn role(role: Role) -> pb::Role {
     }
 }
 
-fn describe(handle: &Handle) -> pb::StatusResponse {
-    let (status, levels) = (handle.monitor().status(), handle.monitor().feature_levels());
+fn condition(condition: &Condition) -> pb::Condition {
+    let kind = match condition.kind {
+ConditionKind::DiskFull => pb::ConditionKind::DiskFull,
+ConditionKind::PeerDisksFull => pb::ConditionKind::PeerDisksFull,
+ConditionKind::LostData => pb::ConditionKind::LostData,
+ConditionKind::OutsideCluster => pb::ConditionKind::OutsideCluster,
+ConditionKind::OutdatedMember => pb::ConditionKind::OutdatedMember,
+ConditionKind::ZonesMissing => pb::ConditionKind::ZonesMissing,
+ConditionKind::LinkDown => pb::ConditionKind::LinkDown,
+ConditionKind::Diverged => pb::ConditionKind::Diverged,
+ConditionKind::ArchiveFailing => pb::ConditionKind::ArchiveFailing,
+ConditionKind::VotersInOneZone => pb::ConditionKind::VotersInOneZone,
+ConditionKind::CatchingUp => pb::ConditionKind::CatchingUp,
+};
+    pb::Condition { kind: kind.into(), text: condition.text.to_string() }
+}
+
+fn describe(handle: &Handle, catching_up: Option<Condition>) -> pb::StatusResponse {
+    let (mut status, levels) = (handle.monitor().status(), handle.monitor().feature_levels());
+    status.conditions.extend(catching_up);
+    let trouble = status.trouble().unwrap_or_default().to_owned();
     let lease_zones = handle.monitor().read_lease_zones();
     pb::StatusResponse {
         node_id: status.node_id.get(),
@@ -220,7 +234,8 @@ fn describe(handle: &Handle) -> pb::StatusResponse {
         lease_zones: lease_zones.iter().flatten().map(Zone::to_string).collect(),
         preferred_zones: status.preferred_zones.iter().map(Zone::to_string).collect(),
         commit_zones: status.commit_zones.into(),
-        trouble: status.trouble.unwrap_or_default().into(),
+        trouble,
+conditions: status.conditions.iter().map(condition).collect(),
         line: line(status.line),
         doors: frontends(&status.doors),
         feature_level: levels.enabled,

@@ -59,7 +59,7 @@ impl Service for Page {
         let monitor = self.sources.handle.monitor();
         Box::pin(async move {
             monitor.check_partly_ready().map_err(Refusal::unavailable)?;
-            monitor.check_caught_up().await.map_err(Refusal::unavailable)
+            monitor.check_caught_up().await.map_err(|behind| Refusal::unavailable(behind.text))
         })
     }
 

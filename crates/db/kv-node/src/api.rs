@@ -6,6 +6,7 @@
 pub(crate) mod admin;
 pub(crate) mod admission;
 mod backup;
+mod conditions;
 pub(crate) mod database;
 mod leased_reads;
 mod local_reads;
@@ -109,6 +110,7 @@ impl Handle {
 
 // What else the frontends use. Each item is documented where it is defined.
 
+pub use crate::condition::{Condition, ConditionKind};
 pub use crate::node::watches::{Watch, WatchError, is_watched};
 pub use crate::node::{
     ASTRAY_MS, AdminError, ExecuteError, Feature, HOME_GROUP, LineStatus, LockError, MemberStatus,

@@ -9,6 +9,7 @@ pub mod api;
 mod archive;
 mod bootstrap;
 mod clock;
+mod condition;
 pub mod config;
 mod diagnosis;
 mod disk;

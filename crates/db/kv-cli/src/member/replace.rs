@@ -11,6 +11,7 @@ use cli_base::{note, say};
 use kv::client::shard_change::Change;
 use kv::client::{Client, Outcome, StatusResponse};
 use kv_node::config::is_address;
+use kv_proto::admin::v1::{Condition, ConditionKind};
 use kv_proto::admin::v1::Member;
 use kv_proto::shard::v1 as pb;
 use tokio::time::sleep;
@@ -196,10 +197,15 @@ async fn promote(client: &Client, id: u64) -> Result<()> {
 /// A learner is promoted once it has stored the log, which it may still be applying. Only the node
 /// itself knows that, so this does not wait for a node that this host cannot reach.
 async fn wait_until_applied(node: &Client) {
-    let is_behind = |it: StatusResponse| it.trouble.contains("is catching up");
-    while node.status_of_all().await.into_iter().any(|(_, it)| it.is_ok_and(is_behind)) {
+    while node.status_of_all().await.into_iter().any(|(_, it)| it.is_ok_and(|it| is_behind(&it))) {
         sleep(POLL_PERIOD).await;
     }
+}
+
+/// A node that knows no leader cannot tell whether it has caught up.
+fn is_behind(status: &StatusResponse) -> bool {
+    let mut kinds = status.conditions.iter().map(Condition::kind);
+    status.leader == 0 || kinds.any(|kind| kind == ConditionKind::CatchingUp)
 }
 
 async fn wait_for_groups(client: &Client, is_done: impl Fn(&pb::Group) -> bool) -> Result<()> {
@@ -212,5 +218,22 @@ async fn wait_for_groups(client: &Client, is_done: impl Fn(&pb::Group) -> bool) 
         }
         display.show(&configuration);
         sleep(POLL_PERIOD).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_condition_does_not_hide_that_a_node_is_catching_up() {
+        let status = |kinds: &[ConditionKind]| {
+            let condition = |kind: &_| Condition { kind: i32::from(*kind), text: String::new() };
+            let conditions = kinds.iter().map(condition).collect();
+            StatusResponse { leader: 1, conditions, ..StatusResponse::default() }
+        };
+        assert!(is_behind(&status(&[ConditionKind::LinkDown, ConditionKind::CatchingUp])));
+        assert!(!is_behind(&status(&[ConditionKind::LinkDown])));
+        assert!(is_behind(&StatusResponse { leader: 0, ..status(&[]) }));
     }
 }

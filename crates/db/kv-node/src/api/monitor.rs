@@ -15,14 +15,12 @@ use stdx::{GroupId, LogIndex, NodeId, Term};
 use tokio::sync::watch;
 
 use crate::clock;
+use crate::condition::{Condition, ConditionKind};
 use crate::error::ReadError;
 use crate::features::level::FeatureLevels;
 use crate::health::{Problem, problems};
-use crate::node::full_disk::Finder;
 use crate::node::handle::ReplicaHandle;
-use crate::node::publish::Snapshot;
 use crate::node::status::{DataStatus, DiskStatus, MemberStatus, NodeStatus, Role};
-use crate::transport::enrolment::describe_lost_data;
 
 /// How long a readiness probe waits for the node to catch up.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
@@ -215,15 +213,8 @@ impl Monitor {
             lease_policy: snapshot.membership.lease,
             preferred_zones: snapshot.membership.zones.preferred.clone(),
             commit_zones: snapshot.membership.zones.commit,
-            trouble: disk_trouble(&self.home, snapshot.role)
-                .or_else(|| self.lost_data_trouble())
-                .or_else(|| shared.node.enrolment.trouble())
-                .or_else(|| self.missing_zones(&snapshot))
-                .or_else(|| self.link_trouble())
-                .or_else(|| divergence(&self.home))
-                .or_else(|| shared.node.archive.trouble().filter(|_| self.is_leading()))
-                .or_else(|| self.voter_trouble()),
-            line: *shared.node.line.lock(),
+            conditions: self.conditions(&snapshot),
+line: *shared.node.line.lock(),
             doors: shared.node.connections.doors(),
         }
     }
@@ -257,37 +248,6 @@ impl Monitor {
             pairs.for_each(|(sum, count)| *sum += count);
         }
         Ok(sums)
-    }
-
-    fn lost_data_trouble(&self) -> Option<Box<str>> {
-        let witness = self.home.transport.witness_of_lost_data()?;
-        Some(describe_lost_data(self.node_id(), witness).into())
-    }
-
-    /// Whether a group that this node leads cannot commit, because too few zones are available.
-    #[must_use]
-    pub fn lacks_zones(&self) -> bool {
-        let home = self.home.replica.published.snapshot();
-        self.missing_zones(&home).is_some()
-    }
-
-    /// Explains why a group that this node leads cannot commit, if too few zones are available.
-    fn missing_zones(&self, home: &Snapshot) -> Option<Box<str>> {
-        if home.membership.zones.commit <= 1 {
-            return None;
-        }
-        let live = self.live_nodes();
-        let replicas = self.home.node().replicas.all();
-        let mut led = replicas.iter().filter(|it| it.published.is_leading());
-        led.find_map(|replica| {
-            let members = replica.published.snapshot().membership;
-            let found = members.zones.span(members.voters.intersection(&live).copied());
-            let (commit, group) = (members.zones.commit, replica.group.get());
-            let text = format!(
-                "writes wait: a commit must span {commit} zones; reachable: {found} (group {group})"
-            );
-            (commit > 1 && found < usize::from(commit)).then(|| text.into())
-        })
     }
 
     /// The slots of the groups that this node leads, as far as it knows.
@@ -388,7 +348,7 @@ impl Monitor {
     /// # Errors
     ///
     /// The group that is still behind.
-    pub async fn check_caught_up(&self) -> Result<(), String> {
+    pub async fn check_caught_up(&self) -> Result<(), Condition> {
         let node = self.home.node();
         if node.has_caught_up.load(Ordering::Acquire) {
             return Ok(());
@@ -406,7 +366,9 @@ impl Monitor {
             // A node that cannot write its log never catches up, but forwards requests.
             let barrier = tokio::time::timeout_at(deadline, handle.read_barrier()).await;
             if !matches!(barrier, Ok(Ok(()) | Err(ReadError::Behind))) {
-                return Err(format!("catching up with group {}", replica.group.get()));
+                let (own, group) = (node.identity.node.get(), replica.group.get());
+                let text = format!("node {own} is catching up with group {group}: stop no other node yet");
+                return Err(Condition { kind: ConditionKind::CatchingUp, text: text.into() });
             }
         }
         node.has_caught_up.fetch_or(is_whole, Ordering::AcqRel);
@@ -483,43 +445,4 @@ fn all_stats(home: &ReplicaHandle) -> EngineStats {
         stats.disk_bytes += other.disk_bytes;
     }
     stats
-}
-
-/// Describes the consequences of a full disk, for `kontiki status`.
-fn disk_trouble(home: &ReplicaHandle, role: Role) -> Option<Box<str>> {
-    let full_disk = &home.node().full_disk;
-    if !full_disk.is_full() {
-        return peer_disk_trouble(home);
-    }
-    let own = home.node().identity.node.get();
-    let dir = home.node().config.data_dir.display();
-    let meaning = match role {
-        Role::Leader if full_disk.is_alone() => {
-            "it refuses writes, and no other node can take them"
-        }
-        Role::Leader => "it is transferring leadership",
-        _ if full_disk.is_found_by(Finder::Log) => {
-            "it can't write its log and falls behind; the leader answers its reads"
-        }
-        _ => "it avoids becoming the leader",
-    };
-    let text = format!("the disk of node {own} is full: {meaning}; free some space in {dir}");
-    Some(text.into())
-}
-
-fn peer_disk_trouble(home: &ReplicaHandle) -> Option<Box<str>> {
-    let replicas = home.node().replicas.all();
-    let mut led = replicas.iter().filter(|it| it.published.is_leading());
-    let group = led.find(|it| it.needs_full_peer())?.group.get();
-    let text = format!(
-        "group {group} accepts only deletions: no majority of its nodes has free disk space"
-    );
-    Some(text.into())
-}
-
-/// Names a local replica that failed its last verification.
-fn divergence(home: &ReplicaHandle) -> Option<Box<str>> {
-    let (own, replicas) = (home.node().identity.node.get(), home.node().replicas.all());
-    let group = replicas.iter().find(|it| it.verification.has_diverged())?.group.get();
-    Some(format!("node {own} differs from the rest of group {group}: see `kontiki verify`").into())
 }

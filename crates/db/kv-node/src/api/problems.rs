@@ -21,7 +21,7 @@ impl Monitor {
             }
         });
         let mut nodes = Vec::from_iter(nodes);
-        let (own, trouble) = (status.node_id.get(), status.trouble.map(String::from));
+        let (own, trouble) = (status.node_id.get(), status.trouble().map(String::from));
         match nodes.iter_mut().find(|it| it.id == own) {
             Some(node) => node.trouble = trouble,
             None => nodes.push(NodeFacts {

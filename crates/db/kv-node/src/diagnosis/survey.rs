@@ -135,7 +135,7 @@ let responses = node.push.broadcast(&Request::Diagnose);
                 id,
                 cpu_percent,
                 disk_free_bytes: disk.map(|it| it.f_bavail.saturating_mul(it.f_frsize)),
-                trouble: status.trouble.map(String::from),
+                trouble: status.trouble().map(String::from),
                 uptime_ms: millis(clock::now().since(node.started)),
             }],
             hot_keys,

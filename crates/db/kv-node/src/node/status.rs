@@ -8,6 +8,7 @@ use engine::EngineStats;
 use raft::{LeasePolicy, Zone};
 use stdx::{LogIndex, NodeId, Term};
 
+use crate::condition::Condition;
 use crate::visitors::CountsByFrontend;
 
 /// A node's Raft role.
@@ -82,12 +83,20 @@ pub struct NodeStatus {
     pub preferred_zones: Vec<Zone>,
     /// The number of zones that a commit must span; 0 and 1 impose no constraint.
     pub commit_zones: u8,
-    /// Why writes wait, as far as this node knows.
-    pub trouble: Option<Box<str>>,
+    /// Its problems, the most urgent first.
+pub conditions: Vec<Condition>,
     /// The line frontend's counters.
     pub line: LineStatus,
     /// The connection counts of each frontend.
     pub doors: CountsByFrontend,
+}
+
+impl NodeStatus {
+    /// The text of the most urgent condition.
+    #[must_use]
+    pub fn trouble(&self) -> Option<&str> {
+        self.conditions.first().map(|condition| &*condition.text)
+    }
 }
 
 /// The name of a policy in commands and metrics.

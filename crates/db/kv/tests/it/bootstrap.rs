@@ -43,7 +43,7 @@ async fn lose_quorum(cluster: &mut TestCluster) {
 }
 
 async fn until_trouble(cluster: &TestCluster, id: NodeId, text: &str) {
-    let says = |it: &NodeStatus| it.trouble.as_ref().is_some_and(|it| it.contains(text));
+    let says = |it: &NodeStatus| it.trouble().is_some_and(|it| it.contains(text));
     cluster.until(text, |all| all.iter().any(|it| it.node_id == id && says(it))).await;
 }
 
@@ -52,7 +52,7 @@ async fn until_whole(cluster: &TestCluster) -> Box<str> {
     let is_whole = |all: &[NodeStatus]| {
         all.iter().all(|it| {
             let voters = it.members.iter().filter(|member| member.voter).count();
-            let is_well = it.last_index.get() > 0 && it.trouble.is_none();
+            let is_well = it.last_index.get() > 0 && it.trouble().is_none();
             is_well && voters == 3 && it.cluster_id == all[0].cluster_id
         })
     };

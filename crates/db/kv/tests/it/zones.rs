@@ -51,7 +51,7 @@ async fn leadership_moves_to_the_preferred_zone_and_writes_wait_for_a_lost_one()
     let mut leader = None;
     cluster
         .until("a leader that says what writes wait for", |statuses| {
-            let stuck = statuses.iter().find(|it| it.trouble.is_some());
+            let stuck = statuses.iter().find(|it| it.trouble().is_some());
             leader = stuck.map(|it| it.node_id);
             leader.is_some()
         })
@@ -61,7 +61,7 @@ async fn leadership_moves_to_the_preferred_zone_and_writes_wait_for_a_lost_one()
     // The leader cannot commit anything, but the zone requirement can still be lowered.
     within("a lower demand", leader.admin().change_zones(None, Some(1))).await.unwrap();
     write(&leader, "key", "again").await;
-    assert_eq!(leader.monitor().status().trouble, None);
+    assert_eq!(leader.monitor().status().trouble(), None);
     assert!(!leader.monitor().lacks_zones());
 }
 

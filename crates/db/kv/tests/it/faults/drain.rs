@@ -44,7 +44,7 @@ async fn with_a_full_queue(is_sharded: bool, test: fn(SocketAddr)) {
     cluster.tune = |config| config.disk_reserve = ByteSize::bytes(u64::MAX);
     cluster.start(n(1)).await;
     let refuses = |nodes: &[NodeStatus]| {
-        nodes[0].trouble.as_ref().is_some_and(|it| it.contains("it refuses writes"))
+        nodes[0].trouble().is_some_and(|it| it.contains("it refuses writes"))
     };
     cluster.until("a full disk", refuses).await;
     if is_sharded {

@@ -45,7 +45,7 @@ async fn no_write_is_refused_while_another_node_has_space() {
             })
             .await;
     }
-    let trouble = cluster.handle(n(1)).monitor().status().trouble.unwrap();
+    let trouble = cluster.handle(n(1)).monitor().status().conditions.remove(0).text;
     assert!(trouble.contains("the disk of node 1 is full"), "{trouble}");
     assert!(trouble.contains("free some space in"), "{trouble}");
     let is_known = |_: &_| asked[1].monitor().full_disks() == [n(1)].into();
@@ -72,7 +72,7 @@ async fn a_leader_whose_followers_are_full_accepts_only_deletions() {
         }
     })
     .await;
-    let trouble = leader.monitor().status().trouble.unwrap();
+    let trouble = leader.monitor().status().conditions.remove(0).text;
     assert!(trouble.contains("accepts only deletions"), "{trouble}");
     let mut delete = Batch::new();
     delete.push(&Command::Delete { keys: vec![b"key"] });
@@ -91,7 +91,7 @@ async fn what_only_removes_is_taken_on_a_full_disk() {
     let mut cluster = TestCluster::new(1);
     cluster.tune = first_is_full;
     cluster.start(n(1)).await;
-    cluster.until("a look at the disk", |nodes| nodes[0].trouble.is_some()).await;
+    cluster.until("a look at the disk", |nodes| nodes[0].trouble().is_some()).await;
     let handle = cluster.handle(n(1));
     let execute = async |commands: &[Command<'_>]| {
         let mut batch = Batch::new();
@@ -275,7 +275,7 @@ async fn several_groups_on_a_full_disk_serve_pipelined_reads_and_blocked_clients
     cluster.shut_down(n(1)).await;
     cluster.tune = first_is_full;
     cluster.start(n(1)).await;
-    let is_full = |nodes: &[kv_node::node::NodeStatus]| nodes[0].trouble.is_some();
+    let is_full = |nodes: &[kv_node::node::NodeStatus]| nodes[0].trouble().is_some();
     cluster.until("a look at the disk", is_full).await;
     let handle = cluster.handle(n(1));
     settled(&handle).await;
@@ -303,7 +303,7 @@ async fn scripts_that_list_keys_on_a_full_disk_are_serializable() {
     cluster.shut_down(n(1)).await;
     cluster.tune = first_is_full;
     cluster.start(n(1)).await;
-    cluster.until("a look at the disk", |nodes| nodes[0].trouble.is_some()).await;
+    cluster.until("a look at the disk", |nodes| nodes[0].trouble().is_some()).await;
     let frontend = crate::topology::listen(cluster.handle(n(1)), Options::default());
     let count_and_add = "local n = redis.call('dbsize') redis.call('set', KEYS[1], n) return n";
     let take_job = format!("redis.call('lpop', 'jobs') {count_and_add}");

@@ -104,7 +104,7 @@ async fn every_node_serves_every_key_while_a_link_is_down() {
             let link = links.iter().find(|[from, _]| *from == own).map(|[from, to]| {
                 format!("link from node {} to node {} is down, and node 3", from.get(), to.get())
             });
-            match (link, &status.trouble) {
+            match (link, status.trouble()) {
                 (Some(link), Some(trouble)) => trouble.contains(&link),
                 (link, trouble) => link.is_none() && trouble.is_none(),
             }
