@@ -158,7 +158,7 @@ pub mod process {
 pub mod push {
     pub use crate::eviction::state::{Eviction, OverLimit};
     pub use crate::node::push::{PushLimits, PushQueue};
-    pub use crate::push::{Awaited, Cluster, Kind, Mailbox, Message, Notice, Outages, Waiting};
+    pub use crate::push::{Awaited, Cluster, Invitation, Kind, Mailbox, Message, Notice, Outages, Round, Waiting};
 }
 
 pub mod shards {

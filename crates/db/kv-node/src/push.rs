@@ -12,6 +12,7 @@
 //! | [`directory`] | lookups in them |
 //! | [`outbox`], [`publisher`] | sends messages to the nodes that have subscribers, in order |
 //! | [`blocked`], [`waiting`] | the wait queues, and one blocked client |
+//! | [`round`] | serves many blocked clients with one log entry |
 //! | [`feed`] | follows all groups, for keyspace events and invalidations |
 //! | [`outage`] | disconnects waiting clients while the node cannot serve them |
 //!
@@ -32,6 +33,7 @@ mod outbox;
 mod publisher;
 mod registration;
 mod registry;
+mod round;
 pub(crate) mod upkeep;
 mod waiting;
 
@@ -43,4 +45,5 @@ pub use mailbox::Mailbox;
 pub use outage::Outages;
 pub use push_core::Awaited;
 pub use push_core::{Kind, Message, Wanted};
+pub use round::{Invitation, Round};
 pub use waiting::Waiting;

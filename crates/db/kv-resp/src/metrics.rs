@@ -1,5 +1,7 @@
 //! The RESP frontend's Prometheus metrics.
 
+use core::sync::atomic::Ordering;
+
 use kv_node::api::exposition::{Collector, Exposition};
 
 use super::session::Frontend;
@@ -38,6 +40,12 @@ fn collect(frontend: &Frontend, text: &mut Exposition) {
         ("kontiki_resp_sent_bytes_total", "counter", "Bytes of replies.", totals.bytes_out),
         ("kontiki_resp_key_hits_total", "counter", "Keys found.", totals.key_hits),
         ("kontiki_resp_key_misses_total", "counter", "Keys not found.", totals.key_misses),
+        (
+            "kontiki_resp_lost_pops_total",
+            "counter",
+            "Blocking pops whose client had disconnected when its elements arrived.",
+            frontend.lost_pops.load(Ordering::Relaxed),
+        ),
     ] {
         text.one(name, kind, help, value);
     }

@@ -151,6 +151,7 @@ impl RespServer {
             clients,
             stats,
             denials: Denials::default(),
+lost_pops: 0.into(),
             entrance,
             started: Instant::now(),
             run_id: random::hex(40),

@@ -1,5 +1,6 @@
 //! The state that local commands can read and change.
 
+use core::sync::atomic::AtomicU64;
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,6 +60,8 @@ pub(crate) struct Frontend {
     /// The values that clients gave to parameters without effect.
     pub(super) hints: Mutex<BTreeMap<&'static str, String>>,
     pub(super) executor: Executor,
+/// The blocking pops whose clients had left when the elements arrived.
+pub(super) lost_pops: AtomicU64,
 }
 
 /// One request's access to its connection.

@@ -89,6 +89,18 @@ impl BlockingCommand {
         &self.wanted
     }
 
+    /// Whether its reply is the only copy of the elements that it takes.
+    #[must_use]
+    pub const fn removes_elements(&self) -> bool {
+        matches!(self.op.blocking, Some(Blocking::Pop(_) | Blocking::MultiPop(_)))
+    }
+
+    /// The key to which it moves an element, if any.
+    #[must_use]
+    pub fn destination(&self) -> Option<&[u8]> {
+        (self.op.blocking == Some(Blocking::Move)).then(|| &self.args[self.keys.end][..])
+    }
+
     /// The longest wait; `None` for no limit.
     #[must_use]
     pub fn timeout(&self) -> Option<Duration> {

@@ -1,7 +1,8 @@
 //! The idempotency keys of one connection's pops.
 
+use kv_core::collections::{Call, Op};
 use kv_core::pinned::no_op;
-use kv_core::{Batch, Command, Once, RequestName, hash_slot};
+use kv_core::{Batch, Command, Once, Reply, ReplyError, RequestName, hash_slot};
 
 /// The time for which the reply of a pop is saved. It must exceed the time for which the pop is
 /// repeated.
@@ -58,9 +59,66 @@ impl PopSession {
     }
 }
 
+/// The request that settles a [wrapped](PopSession::wrap) pop of one key whose outcome is unknown,
+/// without taking an element. It has the pop's idempotency key. So it returns the pop's reply if
+/// that has run, and otherwise keeps a delayed copy of it from running.
+///
+/// # Panics
+///
+/// When `pop` is not such a request.
+#[must_use]
+pub fn cancellation(pop: &Batch) -> Batch {
+    let Some((Command::Once(once), _)) = pop.each().next() else { panic!("a pop has a name") };
+    let key = once.command.first_key().expect("a pop has a key");
+    // Only a collection command gets a reply that is too long to be saved. This range is empty.
+    let op = const { Op::named("zremrangebyrank") };
+    let command = Command::Call(Call::new(op, [key, b"1", b"0"].into_iter(), 0));
+    let mut batch = Batch::new();
+    batch.push(&Command::Once(Box::new(Once { name: once.name, command })));
+    batch
+}
+
+/// Whether the reply to a [`cancellation`] says that the pop has taken nothing.
+#[must_use]
+pub const fn is_cancelled(reply: &Reply) -> bool {
+    matches!(reply, Reply::Integer(_) | Reply::Error(ReplyError::WrongType))
+}
+
 #[cfg(test)]
 mod tests {
+    use kv_core::{MapTable, StateMachine, begin_payload};
+
     use super::*;
+
+    fn call<'a>(name: &str, args: &[&'a [u8]]) -> Command<'a> {
+        Command::Call(Call::new(Op::named(name), args.iter().copied(), 0))
+    }
+
+    #[test]
+    fn a_cancellation_returns_the_reply_of_its_pop_or_stops_it() {
+        for (fill, pop, length) in [
+            (call("rpush", &[b"q", b"a", b"b"]), call("blpop", &[b"q", b"0"]), "llen"),
+            (call("zadd", &[b"q", b"1", b"a", b"2", b"b"]), call("bzpopmin", &[b"q", b"0"]), "zcard"),
+        ] {
+            let (mut machine, mut table) = (StateMachine::default(), MapTable::default());
+            let mut run = |batch: &Batch| {
+                let (mut entry, mut replies) = (bytes::BytesMut::new(), Vec::new());
+                begin_payload(&mut entry, 1);
+                entry.extend_from_slice(batch.bytes());
+                machine.apply_entry(&mut table, &entry, Some(&mut replies)).unwrap();
+                replies.remove(0)
+            };
+            let mut session = PopSession::default();
+            let mut wrap = |command| session.wrap(command, || "name".to_owned());
+            run(&wrap(fill));
+            let early = wrap(pop.clone());
+            let popped = run(&early);
+            assert!(!is_cancelled(&popped) && run(&cancellation(&early)) == popped);
+            let late = wrap(pop);
+            assert!(is_cancelled(&run(&cancellation(&late))) && is_cancelled(&run(&late)));
+            assert_eq!(run(&wrap(call(length, &[b"q"]))), Reply::Integer(1));
+        }
+    }
 
     #[test]
     fn only_a_long_reply_of_the_current_session_is_released() {

@@ -4,7 +4,8 @@
 //! only its own clients, and asks a replica for their [`Rivals`].
 //!
 //! A waiter is never handed an element: it is woken when it heads the queue of a changed key, and
-//! then runs an ordinary, atomic pop. So these queues decide only fairness. If the mirrors
+//! then runs an ordinary, atomic pop. If the key has more elements, it takes the pops of its
+//! [successors](WaitQueues::successors) along. So these queues decide only fairness. If the mirrors
 //! disagree, no element is lost or duplicated.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,17 +47,6 @@ impl Wanted {
     pub const fn is_counted(&self) -> bool {
         !matches!(self, Self::Entries)
     }
-}
-
-/// What a waiter can expect once those ahead of it are served, which takes one commit each.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Prospect {
-    /// The keys are empty, or their elements are not counted.
-    Nothing,
-    /// The waiters ahead need all elements. Some of them may have popped but are still queued.
-    Outnumbered,
-    /// An element remains.
-    Element,
 }
 
 /// A blocked client.
@@ -261,29 +251,12 @@ impl WaitQueues {
             && keys.iter().any(|key| self.ahead(ticket, wanted, key).next().is_some())
     }
 
-    /// Predicts whether an element will remain for a waiter, given each key's element count.
-    #[must_use]
-    pub fn prospect(&self, ticket: Ticket, available: &[u64]) -> Prospect {
-        self.prospect_among(ticket, available, &Rivals::default())
-    }
-
-    /// As [`Self::prospect`], with waiters that this mirror lacks.
-    #[must_use]
-    pub fn prospect_among(&self, ticket: Ticket, available: &[u64], rivals: &Rivals) -> Prospect {
-        let total = available.iter().copied().fold(0, u64::saturating_add);
-        let waiter = self.waiters.get(&ticket);
-        let Some(waiter) = waiter.filter(|it| it.wanted.is_counted() && total > 0) else {
-            return Prospect::Nothing;
-        };
-        let filled = waiter.keys.iter().zip(available).filter(|(_, count)| **count > 0);
-        let mut ahead = BTreeSet::new();
-        for rival in filled.flat_map(|(key, _)| self.all_ahead(waiter, key, rivals)) {
-            ahead.insert(rival);
-            if ahead.len() as u64 >= total {
-                return Prospect::Outnumbered;
-            }
-        }
-        Prospect::Element
+    /// The waiters behind one, in their order, if it heads the queue of its key with this index.
+    pub fn successors(&self, ticket: Ticket, nth: usize) -> impl Iterator<Item = Ticket> {
+        let waiter = self.waiters.get(&ticket).filter(|it| it.wanted.is_counted());
+        let queue = waiter.and_then(|it| self.queues.get(it.keys.get(nth)?)?.get(&it.wanted));
+        let queue = queue.filter(|queue| queue.first() == Some(&ticket));
+        queue.into_iter().flatten().copied().skip(1)
     }
 
     /// The mirrored waiters and the rivals that are ahead of one at a key, each once.

@@ -23,6 +23,8 @@
 //! rivals    20 | limit u64 | the fields of a join
 //! measure   21
 //! report    22
+//! invite    23 | round u64 | key | stamp u64 ..
+//! popped    24 | round u64 | (stamp u64 | encoded reply) ..
 //! response   number of counts u32 | count u64 .. | name ..
 //! ticket     stamp u64 | node u64
 //! ```
@@ -33,6 +35,7 @@
 //! update     1 if it was accepted | the version that the directory has
 //! lookup     none, or: 1 while it loads | unknown nodes | subscribed nodes of each channel ..
 //! rivals     the latest stamp | for each key: number of tickets | ticket ..
+//! invite     the stamp of each client that accepts, whose encoded pop is the name at that position
 //! nodes      their number | node ..
 //! ```
 //!
@@ -93,6 +96,18 @@ pub enum Request {
     Measure,
     /// Response: one name, which is the receiver's report for the console.
     Report,
+    /// Invites the receiver's waiters with these stamps to a round of pops, because a key has
+    /// elements for them. Response: the pops of those that accept. Needs feature level 13.
+    Invite {
+        /// Identifies the round.
+        round: u64,
+        /// The key.
+        key: Bytes,
+        /// The stamps of the waiters' tickets.
+        stamps: Vec<u64>,
+    },
+    /// The encoded replies to pops of a round, each with its waiter's stamp. Needs feature level 13.
+    Popped(u64, Vec<(u64, Bytes)>),
 }
 
 /// Changes of one node's subscriptions.
@@ -128,12 +143,12 @@ impl Update {
 }
 
 impl Request {
-    /// Whether the response may wait for a group to apply its log, or the request must stay in
+    /// Whether the response may wait for a group or a client, or the request must stay in
     /// order with such ones. They have a connection of their own.
     #[must_use]
     pub const fn is_control(&self) -> bool {
-        use Request::{Expiring, Pressure, Sizes, Sync, Usage};
-        matches!(self, Sync | Sizes(_) | Usage(_) | Pressure(_) | Expiring(..))
+        use Request::{Expiring, Invite, Pressure, Sizes, Sync, Usage};
+        matches!(self, Sync | Sizes(_) | Usage(_) | Pressure(_) | Expiring(..) | Invite { .. })
     }
 
     /// Appends the encoded request.
@@ -191,6 +206,8 @@ impl Request {
             }
             Self::Measure => out.put_u8(21),
             Self::Report => out.put_u8(22),
+            Self::Invite { round, key, stamps } => put_invitation(out, *round, key, stamps),
+            Self::Popped(round, replies) => put_replies(out, *round, replies),
         }
     }
 
@@ -230,6 +247,15 @@ impl Request {
             20 => Self::Rivals(take_number(input)?, take_waiter(input)?),
             21 => Self::Measure,
             22 => Self::Report,
+            23 => Self::Invite {
+                round: take_number(input)?,
+                key: take_string(input)?,
+                stamps: take_all(input, take_number)?,
+            },
+            24 => Self::Popped(
+                take_number(input)?,
+                take_all(input, |it| Some((take_number(it)?, take_string(it)?)))?,
+            ),
             _ => return None,
         };
         input.is_empty().then_some(request)
@@ -277,6 +303,20 @@ fn put_update(out: &mut BytesMut, update: &Update) {
     for (name, is_subscribed) in &update.changes {
         put_name(out, name);
         out.put_u8((*is_subscribed).into());
+    }
+}
+
+fn put_invitation(out: &mut BytesMut, round: u64, key: &Bytes, stamps: &[u64]) {
+    put_numbers(out, 23, &[round]);
+    put_strings(out, [key]);
+    stamps.iter().for_each(|stamp| out.put_u64_le(*stamp));
+}
+
+fn put_replies(out: &mut BytesMut, round: u64, replies: &[(u64, Bytes)]) {
+    put_numbers(out, 24, &[round]);
+    for (stamp, reply) in replies {
+        out.put_u64_le(*stamp);
+        put_strings(out, [reply]);
     }
 }
 

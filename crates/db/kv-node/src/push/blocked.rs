@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_core::{Effect, Effects};
+use kv_core::{Effect, Effects, Reply};
 use push_core::wire::{Request, Response};
 use push_core::{Announcements, Placement, Rivals, Ticket, WaitQueues, Waiter, Wanted};
 use stdx::NodeId;
@@ -14,17 +14,28 @@ use tokio::sync::{Notify, oneshot, watch};
 use crate::clock;
 use crate::push::hub::Hub;
 use crate::push::link::{Link, encode};
+use crate::push::round::Invitation;
 
 type Responses = Vec<oneshot::Receiver<Response>>;
 
 #[derive(Debug)]
 pub(super) struct Blocked {
     pub(super) queues: WaitQueues,
-    /// Wakes each waiter of this node.
-    local: BTreeMap<Ticket, Arc<Notify>>,
+    local: BTreeMap<Ticket, Local>,
     pub(super) announced: Announcements,
     /// Dropping a sender closes the connection on which that peer announces its waiters.
     inbound: BTreeMap<NodeId, watch::Sender<()>>,
+}
+
+/// A waiter of this node.
+#[derive(Debug)]
+struct Local {
+    wake: Arc<Notify>,
+    /// It has blocked, and has no pop in flight.
+    takes_invitations: bool,
+    invitation: Option<Invitation>,
+    /// The round of another node that has its pop, and the way to its task.
+    awaited: Option<(u64, oneshot::Sender<Reply>)>,
 }
 
 impl Blocked {
@@ -79,7 +90,8 @@ impl Hub {
         let now_us = clock::wall_nanos() / 1_000;
         let mut blocked = self.blocked.lock();
         let ticket = blocked.queues.arrive(now_us, wanted, keys);
-        blocked.local.insert(ticket, wake);
+        let local = Local { wake, takes_invitations: false, invitation: None, awaited: None };
+blocked.local.insert(ticket, local);
         self.has_waiters.store(true, Ordering::SeqCst);
         ticket
     }
@@ -88,8 +100,8 @@ impl Hub {
     pub(super) fn requeue(&self, ticket: Ticket, rivals: &Rivals) -> Ticket {
         let mut blocked = self.blocked.lock();
         let (new, woken) = blocked.queues.requeue(ticket, rivals);
-        let wake = blocked.local.remove(&ticket);
-        blocked.local.extend(wake.map(|it| (new, it)));
+        let local = blocked.local.remove(&ticket);
+blocked.local.extend(local.map(|it| (new, it)));
         self.wake(&blocked, woken);
         new
     }
@@ -156,6 +168,42 @@ impl Hub {
         }
     }
 
+    /// Passes an invitation to a client of this node, or declines it for that client.
+    pub(super) fn invite(&self, ticket: Ticket, invitation: Invitation) {
+        let mut blocked = self.blocked.lock();
+        if let Some(local) = blocked.local.get_mut(&ticket).filter(|it| it.takes_invitations) {
+            local.invitation = Some(invitation);
+            local.wake.notify_one();
+        }
+    }
+
+    /// Says whether a client of this node takes invitations. If not, it declines the one that it has.
+    pub(super) fn take_invitations(&self, ticket: Ticket, takes: bool) {
+        if let Some(local) = self.blocked.lock().local.get_mut(&ticket) {
+            local.takes_invitations = takes;
+            local.invitation.take_if(|_| !takes);
+        }
+    }
+
+    /// Takes the invitation that a client of this node has received.
+    pub(super) fn invitation(&self, ticket: Ticket) -> Option<Invitation> {
+        self.blocked.lock().local.get_mut(&ticket)?.invitation.take()
+    }
+
+    /// Records that a round of another node has a client's pop.
+    pub(super) fn await_reply(&self, ticket: Ticket, round: u64, reply: oneshot::Sender<Reply>) {
+        if let Some(local) = self.blocked.lock().local.get_mut(&ticket) {
+            local.awaited = Some((round, reply));
+        }
+    }
+
+    /// The way to a client that still waits for its reply from this round.
+    pub(super) fn awaiting(&self, ticket: Ticket, round: u64) -> Option<oneshot::Sender<Reply>> {
+        let mut blocked = self.blocked.lock();
+        let awaited = blocked.local.get_mut(&ticket)?.awaited.take_if(|it| it.0 == round);
+        awaited.map(|(_, reply)| reply)
+    }
+
     pub(super) fn wake_each(&self, tickets: impl IntoIterator<Item = Ticket>) {
         self.wake(&self.blocked.lock(), tickets);
     }
@@ -177,7 +225,7 @@ impl Hub {
     fn wake(&self, blocked: &Blocked, tickets: impl IntoIterator<Item = Ticket>) {
         for ticket in tickets {
             if ticket.node == self.node {
-                blocked.local.get(&ticket).inspect(|it| it.notify_one());
+                blocked.local.get(&ticket).inspect(|it| it.wake.notify_one());
             } else if let Some(links) = self.links.read().get(&ticket.node) {
                 links.main.wake(ticket);
             }

@@ -31,6 +31,7 @@ use crate::diagnosis::{node_reports, survey};
 use crate::eviction::{expiring, sizes};
 use crate::node::handle::ReplicaHandle;
 use crate::push::hub::Hub;
+use crate::push::round::Timeouts;
 use crate::push::link::{Link, encode};
 use crate::push::{directory, feed};
 use crate::transport::Transport;
@@ -295,6 +296,11 @@ async fn respond(
         Request::Measure => hub.eviction.request_measurement(),
         Request::Report => response.names.push(node_reports::answer(home)),
         Request::Ping => {}
+        Request::Invite { round, key, stamps } => {
+            let timeouts = Timeouts::of(home.node().config.leader_wait);
+            response = hub.answer_invitation((round, key, stamps), timeouts).await;
+        }
+        Request::Popped(round, replies) => hub.deliver_replies(round, replies),
         Request::Clients(request) => {
             for reporter in home.node().activity.reporters() {
                 let (count, lines) = reporter.select_clients(&request);

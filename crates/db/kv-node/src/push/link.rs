@@ -90,7 +90,7 @@ enum Phase {
     Stalled,
 }
 
-/// A longer request is sent in fragments. 
+/// A longer request is sent in fragments.
 const WHOLE_BYTES_MAX: usize = 18 << 20;
 
 /// The items of a request. The peer answers each, so a long one does not look like a stall.

@@ -5,12 +5,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use push_core::wire::Request;
-use push_core::{Prospect, Rivals, Ticket, Waiter, Wanted};
+use push_core::{Rivals, Ticket, Waiter, Wanted};
 use stdx::NodeId;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::api::Database;
+use crate::features::level::Feature;
 use crate::push::hub::Hub;
+use crate::push::round::{INVITED_MAX, Invitation, Round};
 
 /// A client that has yielded to waiters of other nodes checks again after this time. The mirror
 /// that named them wakes it when they have left, but that mirror may fail.
@@ -25,7 +28,6 @@ pub struct Waiting {
     hub: Arc<Hub>,
     ticket: Ticket,
     wake: Arc<Notify>,
-    takes_surplus: bool,
     /// According to the last survey.
     rivals: Rivals,
     /// Its ticket is behind those of all clients that had blocked before it.
@@ -43,11 +45,11 @@ impl Waiting {
     ) -> Self {
         let wake = Arc::new(Notify::new());
         let (ticket, rivals) = (hub.arrive(wanted, keys, Arc::clone(&wake)), Rivals::default());
-        Self { hub, ticket, wake, takes_surplus: true, rivals, is_placed: false, survey_timeout }
+        Self { hub, ticket, wake,  rivals, is_placed: false, survey_timeout }
     }
 
     /// Asks for the clients that are ahead of this one at the keys that its node does not mirror.
-    /// Call it with each probe's result, before [`Self::choose`] and [`Self::prospect`].
+    /// Call it with each probe's result, before [`Self::choose`] .
     pub async fn survey(&mut self, available: &[u64]) {
         let total = available.iter().copied().fold(0, u64::saturating_add);
         self.rivals = Rivals::default();
@@ -96,10 +98,11 @@ impl Waiting {
     }
 
     /// The index of the key that the client may take from, given the elements that each key has.
-    #[must_use]
-    pub fn choose(&self, available: &[u64]) -> Option<usize> {
+/// With `takes_surplus`, it need not head the queue if those ahead of it leave an element.
+#[must_use]
+    pub fn choose(&self, available: &[u64], takes_surplus: bool) -> Option<usize> {
         let queues = &self.hub.blocked.lock().queues;
-        queues.choose_among(self.ticket, available, self.takes_surplus, &self.rivals)
+        queues.choose_among(self.ticket, available, takes_surplus, &self.rivals)
     }
 
     /// Whether another client may be queued ahead of this one. If so, a key may have changed
@@ -109,11 +112,39 @@ impl Waiting {
         self.remote_keys().is_some() || self.hub.blocked.lock().queues.is_behind(self.ticket)
     }
 
-    /// Predicts whether an element will remain for this client once those ahead of it are served.
-    /// `available` is the number of elements in each key.
+    /// The round that this client leads as it takes from its key with this index, which has this
+    /// many elements. `None` if it pops alone.
     #[must_use]
-    pub fn prospect(&self, available: &[u64]) -> Prospect {
-        self.hub.blocked.lock().queues.prospect_among(self.ticket, available, &self.rivals)
+    pub fn round(&self, database: &Database, nth: usize, available: u64) -> Option<Round> {
+        let count = usize::try_from(available.checked_sub(1)?).unwrap_or(usize::MAX);
+        let blocked = self.hub.blocked.lock();
+        let key = blocked.queues.get(self.ticket)?.keys.get(nth)?.clone();
+        let reaches_peers = database.supports(Feature::Level13);
+        let successors = blocked.queues.successors(self.ticket, nth).take(count.min(INVITED_MAX));
+        let successors = successors.take_while(|it| reaches_peers || it.node == self.hub.node);
+        let successors = Vec::from_iter(successors);
+        drop(blocked);
+        // Only a mirror of the key knows all of its queue.
+        let is_remote = |keys: &[RemoteKeys]| keys.iter().any(|(_, keys)| keys.contains(&key));
+        let leads = !successors.is_empty() && self.remote_keys().is_none_or(|it| !is_remote(&it.1));
+        leads.then_some(Round { key, available, head: self.ticket, successors })
+    }
+
+    /// The invitation that the client has received, if any. 
+    #[must_use]
+    pub fn invitation(&self) -> Option<Invitation> {
+        self.hub.invitation(self.ticket)
+    }
+
+    /// Lets rounds invite the client.
+    pub fn take_invitations(&self) {
+        self.hub.take_invitations(self.ticket, true);
+    }
+
+    /// Declines invitations until [`Self::take_invitations`], because a pop is in
+    /// flight. Two rounds could otherwise wait for each other.
+    pub fn decline_invitations(&self) {
+        self.hub.take_invitations(self.ticket, false);
     }
 
     /// Announces to the mirrors of its keys that the client has blocked. Later clients queue behind
@@ -123,7 +154,8 @@ impl Waiting {
         if !self.is_placed {
             self.survey(&[]).await;
         }
-        self.takes_surplus = false;
+        // A round may count on the client as soon as its mirrors know of it.
+self.take_invitations();
         let mut is_acknowledged = false;
         for response in self.hub.announce(self.ticket).into_iter().flat_map(|it| it.1) {
             is_acknowledged |= response.await.is_ok();
@@ -133,11 +165,6 @@ impl Waiting {
             self.wake();
         }
         is_acknowledged
-    }
-
-    /// Lets the client take an element that those ahead of it do not need, as before it blocked.
-    pub const fn allow_surplus(&mut self) {
-        self.takes_surplus = true;
     }
 
     /// Leaves the wait queue, as dropping does, and waits until each peer acknowledges or fails.

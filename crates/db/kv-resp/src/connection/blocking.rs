@@ -1,7 +1,11 @@
 //! Drives a [`BlockingCommand`]: attempts it, waits for its turn, and attempts it again.
 //!
-//! A pop is sent only for a client that is still connected. It carries an idempotency key, so after
-//! a leader change it is repeated without taking a second element.
+//! An element that is popped for a client that has hung up is lost. So a pop starts only while the
+//! kernel says that the client is connected and, after the first attempt, not long after the
+//! client's timeout. [`probe`] chooses the key, and [`pop`] takes from it.
+
+mod pop;
+mod probe;
 
 use core::future::pending;
 use core::pin::pin;
@@ -11,37 +15,30 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_commands::{Command, Shape, write_reply};
-use kv_core::{Batch, Reply, ReplyError};
+use kv_core::Reply;
 use kv_node::api::accounts::Caller;
-use kv_node::api::push::{Outages, Waiting};
-use kv_node::api::{Freshness, PinnedReplies};
-use push_core::{BlockingCommand, Outage, Overtime, PopSession};
+use kv_node::api::push::{Invitation, Outages, Waiting};
+use push_core::{BlockingCommand, OVERTIME_MAX, Outage, Overtime, PopSession};
 use resp::Decoder;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 
+use self::pop::{Pop, Take};
+use self::probe::Probed;
 use super::Connection;
 use super::auth::{allows, explain};
 use super::notices::revoke;
 use crate::clients::Client;
 use crate::denials::Origin;
 use crate::error::CommandError;
-use crate::executor::Work;
+use crate::limits;
 use crate::pushes::Unblock;
-use crate::query;
 use crate::session::Frontend;
-use crate::{limits, random};
 
 /// The backoff between failed attempts. The first retry is immediate: after a leader change it
 /// waits in the node until there is a new leader. Only refusals, such as overload, come at once.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
-
-/// A client that has closed its sending side is still served if the first probe is this quick.
-const HALF_CLOSE_GRACE: Duration = Duration::from_millis(100);
-
-/// How many of a command's first keys are probed on their own if its keys cannot all be read.
-const FALLBACK_KEYS_MAX: usize = 16;
 
 const UNBLOCKED: CommandError =
     CommandError::fixed("UNBLOCKED client unblocked via CLIENT UNBLOCK");
@@ -57,35 +54,34 @@ struct Wait {
     blocking: BlockingCommand,
     waiting: Waiting,
     session: PopSession,
-    /// A pop whose outcome is unknown. It must be repeated before anything else happens.
+    /// A pop that is in flight, or whose outcome is unknown. It is settled before anything else.
     in_doubt: Option<Pop>,
+    deadline: Option<Instant>,
     overtime: Overtime,
+    /// An attempt has begun since the deadline.
+    has_timed_out: bool,
+    /// `None` during the first attempt, before the client has blocked.
+    unblocked: Option<oneshot::Receiver<Unblock>>,
+    /// The latest of consecutive failed attempts.
+    failure: Option<Failure>,
 }
 
-/// A pop with its idempotency key.
-struct Pop {
-    batch: Batch,
-    /// The index of its key; `None` for any.
-    chosen: Option<usize>,
-    /// Its session, once the connection has begun another.
-    session: Option<PopSession>,
+/// A failure that may be transient.
+struct Failure {
+    error: CommandError,
+    /// When the first of the consecutive attempts failed.
+    since: Instant,
+    backoff: Duration,
 }
 
-/// The result of one attempt: the command's reply, `None` if it found nothing, or a failure that
-/// may be transient.
-type Attempt = Result<Option<Reply>, CommandError>;
+/// The result of a command, or of one attempt: its reply, `None` if it found nothing, or an error.
+type Outcome = Result<Option<Reply>, CommandError>;
 
-/// What follows a probe.
-enum Step {
-    /// Take from the key with this index; for `None`, from any.
-    Take(Option<usize>),
-    /// The keys have nothing for this client.
-    Wait,
-    /// The probe has found an error, such as a key of another type.
-    Reply(Reply),
+/// What a command does next.
+enum Turn {
+    Take(Take),
+    End(Outcome),
 }
-
-type Probed = Result<Step, CommandError>;
 
 impl Connection {
     /// Runs the blocking command that the input begins with. False if the client has disconnected.
@@ -108,7 +104,6 @@ impl Connection {
         }
         // A client that does not read its replies must not hold a place in a queue.
         self.flush().await?;
-        let deadline = blocking.timeout().and_then(|it| Instant::now().checked_add(it));
         let database = self.frontend.handle.database();
         let mut wait = Wait {
             frontend: Arc::clone(&self.frontend),
@@ -117,24 +112,31 @@ impl Connection {
             command,
             request: Bytes::copy_from_slice(&self.input[consumed]),
             waiting: database.wait_for(blocking.wanted().clone(), blocking.keys().to_vec()),
+            deadline: blocking.timeout().and_then(|it| Instant::now().checked_add(it)),
             blocking,
             session: core::mem::take(&mut self.pop_session),
             in_doubt: None,
             overtime: Overtime::default(),
+            has_timed_out: false,
+            unblocked: None,
+            failure: None,
         };
-        let first = match wait.probe_while_connected(self).await? {
-            Some(Ok(step)) => wait.take(step).await,
-            Some(Err(error)) => Err(error),
-            None => return Ok(false),
-        };
-        let outcome = match first {
-            Ok(Some(reply)) => Ok(Some(reply)),
-            first => match wait.while_connected(self, first.err(), deadline).await? {
-                Some(outcome) => outcome,
-                None => return Ok(false),
-            },
+        let outcome = self.serve_blocked(&mut wait).await;
+        let has_blocked = self.client.pushes.lock().unblock.take().is_some();
+        wait.abandon_pop();
+        let Some(outcome) = outcome?.filter(|it| *it != Ok(None) || !self.client.is_stopped())
+        else {
+            return Ok(false);
         };
         self.pop_session = wait.session;
+        // The write that woke the client has used up the tracking of its key.
+        if self.mode.is_tracking
+            && has_blocked
+            && let Ok(Some(_)) = outcome
+            && let Ok(Some(request)) = Decoder::new(limits::REQUEST).decode(&wait.request)
+        {
+            revoke(&self.frontend, &self.client, command.spec, &request);
+        }
         if outcome == Ok(None) {
             // Whatever the client does next, no node still reserves an element for this command.
             wait.waiting.leave().await;
@@ -149,124 +151,175 @@ impl Connection {
         super::observe::replied(parties, &wait.request, self.output.since(mark).len());
         Ok(true)
     }
+
+    /// Runs attempts until the command ends. `None` if the client has disconnected.
+    async fn serve_blocked(&mut self, wait: &mut Wait) -> io::Result<Option<Outcome>> {
+        let mut turn = self.block_on(pin!(wait.first_turn())).await?;
+        loop {
+            let take = match turn {
+                Some(Turn::End(outcome)) => return Ok(Some(outcome)),
+                Some(Turn::Take(take)) if !self.socket.has_hung_up() => take,
+                // The node is closing the connection. A pop in doubt still gets its reply.
+                None if self.client.is_stopped() && wait.in_doubt.is_some() => Take::InDoubt,
+                Some(Turn::Take(_)) | None => return Ok(None),
+            };
+            let taken = {
+                let mut taking = pin!(wait.take(take));
+                match self.block_on(taking.as_mut()).await? {
+                    Some(taken) => taken,
+                    None if self.client.is_stopped() => taking.await,
+                    None => return Ok(None),
+                }
+            };
+            if matches!(&taken, Ok(Some(reply)) if wait.has_removed(reply))
+                && self.socket.has_hung_up()
+            {
+                pop::count_lost(&self.frontend);
+            }
+            turn = match wait.conclude(taken) {
+                Some(outcome) => Some(Turn::End(outcome)),
+                None if self.client.is_stopped() => return Ok(None),
+                None => self.block_on(pin!(wait.next_turn())).await?,
+            };
+        }
+    }
 }
 
 impl Wait {
-    /// Runs the first probe, which may wait for a leader. `None` if the client has disconnected.
-    async fn probe_while_connected(
-        &mut self,
-        connection: &mut Connection,
-    ) -> io::Result<Option<Probed>> {
-        let mut probe = pin!(self.probe());
-        match timeout(HALF_CLOSE_GRACE, probe.as_mut()).await {
-            Ok(probed) => Ok(Some(probed)),
-            Err(_) => connection.block_on(probe).await,
+    /// A new client may take what the blocked ones leave, and its first attempt has no deadline.
+    async fn first_turn(&mut self) -> Turn {
+        let probed = self.probe(true).await;
+        match self.turn_after(probed, None) {
+            Some(turn) => turn,
+            None => self.next_turn().await,
         }
     }
 
-    /// `None` if the client has disconnected.
-    async fn while_connected(
-        &mut self,
-        connection: &mut Connection,
-        failure: Option<CommandError>,
-        deadline: Option<Instant>,
-    ) -> io::Result<Option<Attempt>> {
-        let (spec, request) = (self.command.spec, self.request.clone());
-        let mut waited = pin!(self.until_served(failure, deadline));
-        let mut outcome = connection.block_on(waited.as_mut()).await?;
-        let was_blocked = connection.client.pushes.lock().unblock.take().is_some();
-        // The write that woke the client has used up the tracking of its key.
-        if connection.mode.is_tracking
-            && let Some(Ok(Some(_))) = outcome
-            && let Ok(Some(request)) = Decoder::new(limits::REQUEST).decode(&request)
-        {
-            revoke(&connection.frontend, &connection.client, spec, &request);
+    /// Waits until the client has something to take, or the command ends.
+    async fn next_turn(&mut self) -> Turn {
+        if self.unblocked.is_none() {
+            self.block().await;
         }
-        // The node is closing the connection. A pop in flight still gets its reply.
-        if outcome.is_none() && was_blocked && connection.client.is_stopped() {
-            outcome = Some(waited.await);
+        loop {
+            if let Some(outcome) = self.until_woken().await {
+                return Turn::End(outcome);
+            }
+            if self.in_doubt.is_some() {
+                return Turn::Take(Take::InDoubt);
+            }
+            if let Err(error) = self.check_permission() {
+                return Turn::End(Err(error));
+            }
+            let invitation = self.waiting.invitation();
+            let probed = match invitation.as_ref().map(Invitation::key) {
+                // No other key has priority over it.
+                Some(key) if key == self.blocking.keys()[0] => Ok(Probed::Key(0, 1)),
+                key => {
+                    let (takes_surplus, end) = (key.is_some() || self.has_timed_out, self.end());
+                    tokio::select! {
+                        probed = self.probe(takes_surplus) => probed,
+                        () = until(end) => return Turn::End(Ok(None)),
+                    }
+                }
+            };
+            let overtime = self.deadline.and_then(|it| Instant::now().checked_duration_since(it));
+            if !overtime.is_none_or(Overtime::allows_pop) {
+                return Turn::End(Ok(None));
+            }
+            if let Some(turn) = self.turn_after(probed, invitation) {
+                return turn;
+            }
         }
-        Ok(outcome.filter(|it| *it != Ok(None) || !connection.client.is_stopped()))
     }
 
-    /// Waits until the command is served or fails; `None` if it times out or is unblocked.
-    async fn until_served(
-        &mut self,
-        mut failure: Option<CommandError>,
-        deadline: Option<Instant>,
-    ) -> Attempt {
+    /// Announces the client to the other nodes.
+    async fn block(&mut self) {
         // Local replicas wake the waiter on every change, but this node may lack a replica of some
         // group.
         if self.waiting.block().await && self.frontend.handle.database().is_sharded() {
             self.waiting.wake();
         }
-        let (sender, mut unblocked) = oneshot::channel();
+        let (sender, unblocked) = oneshot::channel();
         self.client.pushes.lock().unblock = Some(sender);
-        let mut failing_since = failure.is_some().then(Instant::now);
-        let mut outages = Outages(self.frontend.handle.database()).watch();
-        let (mut backoff, mut check_at) = (Duration::ZERO, deadline);
-        loop {
-            let (may_end, mut has_timed_out) = (self.in_doubt.is_none(), false);
-            if may_end && self.must_leave(&outages.borrow_and_update()) {
-                self.client.stop();
-                return failure.map_or(Ok(None), Err);
-            }
+        self.unblocked = Some(unblocked);
+    }
+
+    /// Returns when another attempt is due, or with the outcome of a command that ends without one.
+    async fn until_woken(&mut self) -> Option<Outcome> {
+        let frontend = Arc::clone(&self.frontend);
+        let mut outages = Outages(frontend.handle.database()).watch();
+        let (may_end, backoff) = (self.in_doubt.is_none(), self.failure.as_ref().map(|it| it.backoff));
+        let check_at = if self.has_timed_out { self.end() } else { self.deadline };
+        if may_end {
+            self.waiting.take_invitations();
+        }
+        if !(may_end && self.must_leave(&outages.borrow_and_update())) {
+            let unblocked = self.unblocked.as_mut().expect("the client has blocked");
             tokio::select! {
                 biased;
-                how = &mut unblocked, if may_end => return match how {
+                how = unblocked, if may_end => return Some(match how {
                     Ok(Unblock::Error) => Err(UNBLOCKED),
                     Ok(Unblock::Timeout) | Err(_) => Ok(None),
-                },
-                () = self.waiting.woken() => {}
+                }),
+                () = self.waiting.woken() => return None,
+                () = until(check_at), if may_end => {
+                    let is_needed = self.overtime.needs_attempt(self.waiting.is_behind());
+                    let is_over = core::mem::replace(&mut self.has_timed_out, true);
+                    return (is_over || !is_needed && backoff.is_none()).then_some(Ok(None));
+                }
                 // A later key may be affected, or a wake-up may have been lost.
-                Ok(()) = outages.changed() => {
-                    if may_end && self.must_leave(&outages.borrow()) {
-                        continue;
-                    }
-                }
-                // A client whose first attempt or wake-up has failed may have an element waiting.
-                () = until(check_at), if failing_since.is_none() => {
-                    if !self.overtime.needs_attempt(self.waiting.is_behind()) {
-                        return Ok(None);
-                    }
-                    has_timed_out = true;
-                }
-                () = sleep(backoff), if failing_since.is_some() => {
-                    backoff = (backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
-                }
-            }
-            // Lets the runtime poll the socket, so that a disconnection is seen before the pop.
-            tokio::task::yield_now().await;
-            if may_end {
-                self.check_permission()?;
-            }
-            let overtime = deadline.and_then(|it| Instant::now().checked_duration_since(it));
-            if overtime.is_some() {
-                self.waiting.allow_surplus();
-            }
-            match self.attempt().await {
-                Ok(None) => {
-                    (failure, failing_since, backoff) = (None, None, Duration::ZERO);
-                    let Some(overtime) = overtime else { continue };
-                    let Some(pause) = self.overtime.pause(overtime) else {
-                        return Ok(None);
-                    };
-                    check_at = Some(Instant::now() + pause);
-                }
-                Ok(served) => return Ok(served),
-                Err(error) => {
-                    if has_timed_out && self.in_doubt.is_none() && !self.overtime.expects_element()
-                    {
-                        return Ok(None);
-                    }
-                    let since = failing_since.get_or_insert_with(Instant::now);
-                    if self.is_final(&error, since.elapsed()) {
-                        return Err(error);
-                    }
-                    failure = Some(error);
-                }
+                Ok(()) = outages.changed() => {}
+                () = sleep(backoff.unwrap_or_default()), if backoff.is_some() => return None,
             }
         }
+        (may_end && self.must_leave(&outages.borrow())).then(|| {
+            self.client.stop();
+            self.failure.take().map_or(Ok(None), |failure| Err(failure.error))
+        })
+    }
+
+    /// The time after which no pop starts for the client.
+    fn end(&self) -> Option<Instant> {
+        self.deadline?.checked_add(OVERTIME_MAX)
+    }
+
+    /// What follows a probe; `None` if the client waits.
+    fn turn_after(
+        &mut self,
+        probed: Result<Probed, CommandError>,
+        invitation: Option<Invitation>,
+    ) -> Option<Turn> {
+        let attempt = match probed {
+            Ok(Probed::Key(nth, available)) => {
+                return Some(Turn::Take(self.take_from(nth, available, invitation)?));
+            }
+            Ok(Probed::AnyKey) => return Some(Turn::Take(Take::Alone(None))),
+            Ok(Probed::Nothing) => Ok(self.served(None)),
+            Ok(Probed::Reply(reply)) => Ok(self.served(Some(reply))),
+            Err(error) => Err(error),
+        };
+        self.conclude(attempt).map(Turn::End)
+    }
+
+    /// Records the result of an attempt. Returns the command's outcome if it ends.
+    fn conclude(&mut self, attempt: Outcome) -> Option<Outcome> {
+        let earlier = self.failure.take();
+        let error = match attempt {
+            Ok(None) => {
+                return (self.has_timed_out && !self.overtime.keeps_place()).then_some(Ok(None));
+            }
+            Ok(reply) => return Some(Ok(reply)),
+            Err(error) => error,
+        };
+        let (since, backoff) = earlier.map_or_else(
+            || (Instant::now(), Duration::ZERO),
+            |it| (it.since, (it.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX)),
+        );
+        if self.is_final(&error, since.elapsed()) {
+            return Some(Err(error));
+        }
+        self.failure = Some(Failure { error, since, backoff });
+        None
     }
 
     /// Whether a failure ends the command. A node that is shutting down executes nothing more, and a
@@ -283,90 +336,6 @@ impl Wait {
         first.is_some_and(|key| outage.ends(Outages(database).awaited_at(key)))
     }
 
-    async fn attempt(&mut self) -> Attempt {
-        if let Some(pop) = self.in_doubt.take() {
-            let reply = self.pop(pop, true).await?;
-            return Ok(self.served(Some(reply)));
-        }
-        let step = self.probe().await?;
-        self.take(step).await
-    }
-
-    /// Reads what the keys hold, and chooses one.
-    async fn probe(&mut self) -> Probed {
-        let keys = self.blocking.keys().len();
-        let probed = self.probe_first(keys).await;
-        if probed.is_err()
-            && self.frontend.handle.database().reads(Freshness::Linearizable).may_fail_by_key()
-            && self.blocking.wanted().is_counted()
-        {
-            // An unavailable group does not matter to the keys that take priority over its own.
-            for count in (1..keys).take(FALLBACK_KEYS_MAX) {
-                match self.probe_first(count).await {
-                    Ok(Step::Wait) => {}
-                    Ok(step) => return Ok(step),
-                    Err(_) => break,
-                }
-            }
-        }
-        probed
-    }
-
-    /// The same for only this many of the keys.
-    async fn probe_first(&mut self, count: usize) -> Probed {
-        let Some(mut reads) = self.blocking.probe() else {
-            return Ok(Step::Take(None));
-        };
-        reads.truncate(count);
-        let (replies, is_atomic) = self.read(reads).await?;
-        let available = match self.blocking.probed(replies) {
-            Ok(available) => available,
-            Err(reply) => return Ok(Step::Reply(reply)),
-        };
-        self.waiting.survey(&available).await;
-        if count == self.blocking.keys().len() {
-            self.overtime.probed(self.waiting.prospect(&available));
-        }
-        let Some(mut chosen) = self.waiting.choose(&available) else {
-            return Ok(Step::Wait);
-        };
-        while !is_atomic && let Some(reads) = self.blocking.recheck(chosen) {
-            let (replies, _) = self.read(reads).await?;
-            let available = match self.blocking.probed(replies) {
-                Ok(available) => available,
-                Err(reply) => return Ok(Step::Reply(reply)),
-            };
-            if available.iter().any(|count| *count > 0) {
-                self.waiting.survey(&available).await;
-            }
-            let Some(earlier) = self.waiting.choose(&available) else { break };
-            chosen = earlier;
-        }
-        Ok(Step::Take(Some(chosen)))
-    }
-
-    /// Returns the replies, and whether they are from one instant.
-    async fn read(
-        &self,
-        reads: Vec<kv_core::Command<'_>>,
-    ) -> Result<(Vec<Reply>, bool), CommandError> {
-        let database = self.frontend.handle.database();
-        let (replies, is_atomic) =
-            query::read_all(database, &reads, Freshness::Linearizable).await?;
-        let replies = replies.into_iter().map(settled).collect::<Result<_, _>>()?;
-        Ok((replies, is_atomic))
-    }
-
-    /// Completes an attempt after its probe.
-    async fn take(&mut self, step: Step) -> Attempt {
-        let reply = match step {
-            Step::Take(chosen) => Some(self.take_from(chosen).await?),
-            Step::Wait => None,
-            Step::Reply(reply) => Some(reply),
-        };
-        Ok(self.served(reply))
-    }
-
     /// Keeps a reply only if it ends the command.
     fn served(&mut self, reply: Option<Reply>) -> Option<Reply> {
         let reply = reply.filter(|reply| {
@@ -379,68 +348,6 @@ impl Wait {
         });
         self.blocking.found_nothing();
         reply
-    }
-
-    async fn take_from(&mut self, chosen: Option<usize>) -> Result<Reply, CommandError> {
-        let frontend = Arc::clone(&self.frontend);
-        let database = frontend.handle.database();
-        let take = self.blocking.take(chosen);
-        if !take.is_read() {
-            let pop =
-                Pop { batch: self.session.wrap(take, || random::hex(32)), chosen, session: None };
-            return self.pop(pop, false).await;
-        }
-        let reply = query::read(database, &take).await?;
-        let mut plain = Batch::new();
-        plain.push(&take);
-        let mut replies = match reply {
-            Reply::Error(ReplyError::AcrossGroups) => execute(&frontend, plain).await?,
-            // The executor builds the reply on this node, where it may be as long as a string.
-            Reply::Error(ReplyError::AnswerTooLarge) => {
-                frontend.run_optimistically(Work::Commands(plain)).await?.replies
-            }
-            reply => return settled(reply),
-        };
-        let reply = replies.pop().ok_or(CommandError::NO_REPLY)?;
-        settled(reply)
-    }
-
-    /// Frees the saved copy of a large reply in the background.
-    fn release(&mut self, mut pop: Pop, reply: &Reply) {
-        let session = pop.session.as_mut().unwrap_or(&mut self.session);
-        let key = self.blocking.take(pop.chosen).first_key();
-        let Some(batch) = key.and_then(|key| session.release(key, reply.payload_bytes())) else {
-            return;
-        };
-        let frontend = Arc::clone(&self.frontend);
-        tokio::spawn(async move {
-            if let Err(error) = frontend.handle.database().execute(batch).await {
-                tracing::debug!("the saved reply of a pop stays until it expires: {error}");
-            }
-        });
-    }
-
-    /// Sends an idempotent pop. If its outcome stays unknown, it is kept for the next attempt.
-    async fn pop(&mut self, mut pop: Pop, was_in_doubt: bool) -> Result<Reply, CommandError> {
-        let popping = self.client.popping.lock().await;
-        let replies = execute(&self.frontend, pop.batch.clone()).await;
-        drop(popping);
-        let refusal = match replies.map(|mut it| it.pop()) {
-            Ok(None | Some(Reply::Error(ReplyError::Undecided))) => None,
-            Ok(Some(reply)) => match settled(reply) {
-                Ok(reply) => {
-                    self.release(pop, &reply);
-                    return Ok(reply);
-                }
-                Err(error) => Some(error),
-            },
-            Err(error) => Some(error).filter(|it| *it != CommandError::UNKNOWN),
-        };
-        Err(refusal.filter(|_| !was_in_doubt).unwrap_or_else(|| {
-            pop.session = pop.session.take().or_else(|| self.session.restart());
-            self.in_doubt = Some(pop);
-            CommandError::UNKNOWN
-        }))
     }
 
     /// Fails if the user has lost the command or a key while the client was blocked.
@@ -460,24 +367,6 @@ impl Wait {
             self.frontend.note_denial(&self.client, reason, object, &known.name, Origin::TopLevel);
             CommandError::new(format!("NOPERM {why}"))
         })
-    }
-}
-
-/// Runs one command. A pinned reply is fetched whole before any of it is sent: if its node fails
-/// meanwhile, the pop can then be repeated, and another replica has the pin too.
-async fn execute(frontend: &Arc<Frontend>, batch: Batch) -> Result<Vec<Reply>, CommandError> {
-    let replies = frontend.execute_alone(batch).await?;
-    Ok(PinnedReplies::collect(frontend.handle.database(), replies).await)
-}
-
-/// Turns a retryable error reply into a failure.
-fn settled(reply: Reply) -> Result<Reply, CommandError> {
-    use ReplyError::{DiskFull, Elsewhere, Held, NotReached, TooManyAnswers};
-    match reply {
-        Reply::Error(error @ (DiskFull | Elsewhere | Held | NotReached | TooManyAnswers)) => {
-            Err(CommandError::of_reply(error, ""))
-        }
-        reply => Ok(reply),
     }
 }
 

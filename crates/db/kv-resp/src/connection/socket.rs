@@ -8,6 +8,7 @@ use std::io;
 use kv_node::api::accounts::UNAUTHENTICATED_REQUEST_BYTES_MAX;
 use listen::{Held, QuotaExceeded, Stream};
 use resp::Decoder;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::io::AsyncWrite as _;
 use tokio::time::{Sleep, sleep};
 
@@ -49,6 +50,13 @@ impl Socket {
             || rustix::io::ioctl_fionread(self.stream().socket()).is_ok_and(|bytes| bytes > 0)
             || self.stream().is_encrypted()
                 && self.stream().poll_read_ready(&mut context).is_ready()
+    }
+
+    /// Whether the client has closed its sending side, even if its last requests are unread. Tokio
+    /// would notice only at its next turn, which a pause of this process can put far behind.
+    pub(super) fn has_hung_up(&mut self) -> bool {
+        let mut sockets = [PollFd::new(self.stream().socket(), PollFlags::RDHUP)];
+        poll(&mut sockets, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
     }
 
     /// Charges the backlog and these buffered bytes to the client's quota.

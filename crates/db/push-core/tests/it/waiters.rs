@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use push_core::wire::Request;
-use push_core::{Prospect, Ticket, WaitQueues, Wanted};
+use push_core::{Ticket, WaitQueues, Wanted};
 use stdx::{NodeId, Prng};
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
@@ -33,13 +33,16 @@ fn a_new_client_takes_only_a_surplus_and_a_blocked_one_waits_for_its_turn() {
 }
 
 #[test]
-fn a_client_ahead_on_several_keys_needs_only_one_element() {
+fn only_the_head_of_a_queue_has_successors() {
     let mut queues = WaitQueues::new(NodeId::new(1));
-    let [_, _, last] = [(); 3].map(|()| queues.arrive(0, Wanted::List, keys(&["a", "b"])));
-    assert_eq!(queues.prospect(last, &[0, 0]), Prospect::Nothing);
-    assert_eq!(queues.prospect(last, &[1, 1]), Prospect::Outnumbered);
-    assert_eq!(queues.prospect(last, &[2, 1]), Prospect::Element);
-    assert_eq!(queues.choose(last, &[2, 1], true), None);
+    let first = queues.arrive(0, Wanted::List, keys(&["a"]));
+    queues.arrive(0, Wanted::SortedSet, keys(&["a"]));
+    let [second, third] = [(); 2].map(|()| queues.arrive(0, Wanted::List, keys(&["b", "a"])));
+    let successors = |ticket, nth| Vec::from_iter(queues.successors(ticket, nth));
+    assert_eq!(successors(first, 0), [second, third]);
+    assert_eq!(successors(second, 0), [third]);
+    assert_eq!(successors(second, 1), []);
+    assert_eq!(queues.choose(third, &[1, 2], true), None);
 }
 
 #[test]

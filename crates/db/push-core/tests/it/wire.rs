@@ -39,6 +39,8 @@ fn requests() -> Vec<Request> {
         Request::Rivals(3, Waiter { ticket, wanted: Wanted::List, keys: vec!["a".into()] }),
         Request::Measure,
         Request::Report,
+Request::Invite { round: 5, key: "a".into(), stamps: vec![7, 9] },
+Request::Popped(5, vec![(7, "reply".into()), (9, "".into())]),
     ];
     joins.into_iter().chain(others).collect()
 }

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use kv_core::{Command, Reply};
-use push_core::{BlockingCommand, Overtime, PopSession, Ticket, Wanted};
+use push_core::{BlockingCommand, OVERTIME_MAX, Overtime, PopSession, Ticket, Wanted, cancellation, is_cancelled};
 
 use super::containers::{STREAM, batch_of, elements, op, require_success, take};
 use super::{QueueBug, Queues};
@@ -78,18 +78,16 @@ impl Queues {
                 }
                 let is_behind = self.ledger().waiters.is_behind(ticket);
                 self.check(self.require_nothing_for(ticket, &blocking));
-                if !policy.needs_attempt(is_behind) {
+                if check_at > deadline || !policy.needs_attempt(is_behind) {
                     break;
                 }
+                check_at = deadline.after(OVERTIME_MAX);
             }
-            let waiter = (ticket, now >= deadline);
+            let waiter = (ticket, check_at > deadline);
             outcome = self.attempt(session, &mut blocking, &mut policy, waiter).await;
             self.ledger().summary.woken += u64::from(matches!(outcome, Outcome::Served(_)));
-            if now >= deadline {
-                let Some(pause) = policy.pause(now.since(deadline)) else {
-                    break;
-                };
-                check_at = lock(&self.world).now.after(pause);
+            if check_at > deadline && !policy.keeps_place() {
+                break;
             }
         }
         let mut ledger = self.ledger();
@@ -122,7 +120,7 @@ impl Queues {
             };
             let earliest = self.ledger().waiters.choose(ticket, &available, takes_surplus);
             if chosen.is_none() {
-                policy.probed(self.ledger().waiters.prospect(ticket, &available));
+                policy.probed(&available);
             }
             chosen = earliest.or(chosen);
             if chosen.is_none() {
@@ -131,10 +129,12 @@ impl Queues {
             next = earliest.and_then(|nth| blocking.recheck(nth).map(batches));
         }
         let mut pop = self.wrap(session, blocking.take(chosen));
-        let reply = loop {
-            if let Some(reply) = self.send(&pop).await {
-                break reply;
-            }
+        let mut cancels = false;
+let reply = loop {
+let request = if cancels { cancellation(&pop) } else { pop.clone() };
+if let Some(reply) = self.send(&request).await {
+break reply;
+}
             if self.draw(|it| it.chance(1, 10)) {
                 let mut ledger = self.ledger();
                 ledger.summary.deaths += 1;
@@ -144,11 +144,12 @@ impl Queues {
             if self.bug != Some(QueueBug::ReplyDropped) {
                 session.restart();
             }
-            if self.bug == Some(QueueBug::PopRepeated) {
+            cancels = blocking.removes_elements() && self.bug != Some(QueueBug::PopRepeated);
+if self.bug == Some(QueueBug::PopRepeated) {
                 pop = self.wrap(session, blocking.take(chosen));
             }
         };
-        if blocking.is_served(&reply) {
+        if !(cancels && is_cancelled(&reply)) && blocking.is_served(&reply) {
             return Outcome::Served(reply);
         }
         // Another client was faster, but a later key may have an element.
