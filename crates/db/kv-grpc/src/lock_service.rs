@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use kv_core::{Claimant, Fence};
 use kv_node::api::Handle;
+use kv_node::api::locks::LockPlace;
 use kv_node::api::push::{Awaited, PushLimits, PushQueue};
 use kv_proto::lock::v1 as pb;
 use kv_proto::reason::failed;
@@ -44,17 +45,20 @@ impl pb::lock_server::Lock for LockService {
             check()?;
             let claim = (&body.name[..], &body.owner[..]);
             let pushes = PushQueue::new(PushLimits::CALL);
+            let database = self.handle.database();
+            let place = LockPlace::new(database, claim.0, claim.1);
             let acquired = tokio::select! {
-                acquired = self.handle.database().acquire_lock_while(claim, ttl, wait, pushes, check) => acquired?,
-                status = until_leaderless(&self.handle, Awaited::Cluster), if !wait.is_zero() => return Err(status),
-                _ = closing.wait_for(|closing| *closing) => return Err(failed(
+                acquired = database.acquire_lock_while(claim, ttl, wait, pushes, check) => acquired,
+                status = until_leaderless(&self.handle, Awaited::Cluster), if !wait.is_zero() => Err(status),
+                _ = closing.wait_for(|closing| *closing) => Err(failed(
                     Code::Unavailable,
                     "the node is shutting down: retry on another node, which keeps your position \
                      in the queue",
                     "SHUTTING_DOWN",
                 )),
             };
-            let token = acquired.map_err(|error| status::of_lock(error, &self.handle))?;
+            place.keep();
+            let token = acquired?.map_err(|error| status::of_lock(error, &self.handle))?;
             let token = token.unwrap_or(0);
             Ok(pb::AcquireResponse { token })
         })

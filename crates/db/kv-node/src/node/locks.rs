@@ -1,17 +1,19 @@
 //! Acquiring, renewing and releasing locks.
 //!
 //! The queue of a lock is replicated state (`kv_core::lock`), so a client may wait at any node. A
-//! place in the queue expires unless the node renews it, which it does while the client waits. The
-//! entry that grants the lock wakes the client through its push queue.
+//! place in the queue expires unless the node renews it, which it does while the client waits. A
+//! client that hangs up loses its place at once. The entry that grants the lock wakes the client
+//! through its push queue.
 
 use core::time::Duration;
 use std::sync::Arc;
 
 use kv_core::types::locks;
 use kv_core::{
-    Batch, Claimant, Command, Fence, HeldLock, LockCommand, Passed, Reply, ReplyError, Turn,
+    Batch, Claimant, Command, Fence, Fenced, HeldLock, LockCommand, Passed, Reply, ReplyError, Turn,
 };
 use thiserror::Error;
+use tokio::runtime::Handle as Runtime;
 use tokio::time::{sleep, timeout};
 
 use crate::api::database::Database;
@@ -59,7 +61,10 @@ impl Database {
         wait: Duration,
     ) -> Result<Option<u64>, LockError> {
         let pushes = PushQueue::new(PushLimits::CALL);
-        LockCalls(self).acquire((name, owner), ttl, wait, pushes).await
+        let place = LockPlace::new(self, name, owner);
+        let acquired = LockCalls(self).acquire((name, owner), ttl, wait, pushes).await;
+        place.keep();
+        acquired
     }
 
     /// Restarts a lock's time to live.
@@ -104,6 +109,41 @@ impl Database {
             let left_ms = lock.ends_ms.saturating_sub(self.home.replica.time.now_ms());
             (lock, Duration::from_millis(left_ms))
         }))
+    }
+}
+
+/// A client's place in the queue of a lock. If this is dropped, because the client has hung up or
+/// its call was cancelled, the owner leaves the queue.
+#[derive(Debug)]
+#[must_use]
+pub struct LockPlace<'a> {
+    database: &'a Database,
+    claim: Option<(&'a [u8], &'a [u8])>,
+}
+
+impl<'a> LockPlace<'a> {
+    /// The place that an owner is about to take.
+    pub const fn new(database: &'a Database, name: &'a [u8], owner: &'a [u8]) -> Self {
+        Self { database, claim: Some((name, owner)) }
+    }
+
+    /// Leaves the queue as it is: the wait has ended, or the client is sent to another node.
+    pub fn keep(mut self) {
+        self.claim = None;
+    }
+}
+
+impl Drop for LockPlace<'_> {
+    fn drop(&mut self) {
+        let (Some((name, owner)), Ok(runtime)) = (self.claim, Runtime::try_current()) else {
+            return;
+        };
+        let (database, name, owner) = (self.database.clone(), name.to_vec(), owner.to_vec());
+        runtime.spawn(async move {
+            if let Err(error) = LockCalls(&database).leave_queue(&name, &owner).await {
+                tracing::warn!("a client that has left keeps its place in a lock's queue: {error}");
+            }
+        });
     }
 }
 
@@ -187,11 +227,31 @@ impl LockCalls<'_> {
         self.0.home.replica.read(move |view| view.turn(&name, &owner)).await
     }
 
-    /// Runs a lock command. All are idempotent, so an unknown outcome is retried.
+    /// Takes an owner out of the queue. A lock that it holds stays: it may have acquired that with
+    /// a retry at another node. So the release is fenced by the token of the other holder.
+    async fn leave_queue(self, name: &[u8], owner: &[u8]) -> Result<(), LockError> {
+        while let Ok(Some((held, _))) = self.0.look_at_lock(name).await
+            && *held.owner != *owner
+        {
+            let command = Command::Lock(LockCommand::Release { name, who: Claimant::Owner(owner) });
+            let fenced = Fenced { fence: Fence { name, token: held.token }, command };
+            match self.execute(&Command::Fenced(Box::new(fenced))).await {
+                Err(LockError::Refused(ReplyError::Fenced { .. })) => {}
+                ended => return ended.map(drop),
+            }
+        }
+        Ok(())
+    }
+
     async fn run(self, command: LockCommand<'_>) -> Result<Reply, LockError> {
+        self.execute(&Command::Lock(command)).await
+    }
+
+    /// Runs a lock command. All are idempotent, so an unknown outcome is retried.
+    async fn execute(self, command: &Command<'_>) -> Result<Reply, LockError> {
         let until = clock::now().after(self.0.home.node().config.execute_timeout);
         let mut batch = Batch::new();
-        batch.push(&Command::Lock(command));
+        batch.push(command);
         loop {
             match self.0.execute(batch.clone()).await {
                 Ok(replies) => {

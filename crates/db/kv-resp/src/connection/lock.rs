@@ -8,6 +8,7 @@ use std::sync::Arc;
 use accounts::commands::Access;
 use kv_commands::arguments::unsigned;
 use kv_node::api::accounts::{Bounds, Caller, Permissions};
+use kv_node::api::locks::LockPlace;
 use kv_node::api::push::{Awaited, Outages, PushQueue};
 use resp::Request;
 
@@ -43,7 +44,7 @@ impl Wanted {
 
 impl Connection {
     /// Runs the `KONTIKI.LOCK` that the input begins with. False if the client has disconnected
-    /// meanwhile: its place in the queue expires soon.
+    /// meanwhile.
     pub(super) async fn take_lock(&mut self) -> io::Result<bool> {
         let request = self.decoder.decode(&self.input[self.done..]).ok().flatten();
         self.done += request.map_or(0, |it| it.consumed());
@@ -61,11 +62,17 @@ impl Connection {
         let queue = Arc::clone(self.pushes.get_or_insert_with(|| PushQueue::new(PUSH_QUEUE)));
         let mut taken =
             pin!(handle.database().acquire_lock_while((name, owner), *ttl, *wait, queue, check));
+        let place = LockPlace::new(handle.database(), name, owner);
         let ended = tokio::select! {
             ended = self.block_on(taken.as_mut()) => ended?,
-            // The owner keeps its place in the queue if it retries at another node.
-            () = Outages(handle.database()).until(Awaited::Cluster), if !wait.is_zero() => None,
+            () = Outages(handle.database()).until(Awaited::Cluster), if !wait.is_zero() => {
+                place.keep();
+                return Ok(false);
+            }
         };
+        if ended.is_some() || self.frontend.clients.is_closed() {
+            place.keep();
+        }
         let taken = match ended {
             Some(taken) => taken,
             // Disconnected because permissions were revoked: the lock request is being withdrawn.

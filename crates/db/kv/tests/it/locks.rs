@@ -325,6 +325,30 @@ async fn services_hold_locks_of_their_store() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiter_that_hangs_up_is_not_granted_the_lock() {
+    let frontends = Frontends::open().await;
+    let (mut holder, mut waiter) = (frontends.connect(), frontends.connect());
+    let token = holder.line("KONTIKI.LOCK l holder 600000");
+    let until_waiting = async |count| {
+        let waiting = || frontends.handle().database().view().lock(b"l").unwrap().waiting;
+        testkit::clock::eventually(testkit::DEADLINE, "the queue", async || waiting() == count)
+            .await;
+    };
+    waiter.send(b"KONTIKI.LOCK l redis 600000 600000\r\n");
+    let channel = Channel::from_shared(format!("http://{}", frontends.grpc)).unwrap();
+    let mut grpc = LockClient::new(channel.connect().await.unwrap());
+    let call = tokio::spawn(async move { grpc.acquire(wanted("grpc", 600_000, 600_000)).await });
+    until_waiting(2).await;
+    // An expired place would still be counted, until the lock is next requested.
+    drop(waiter);
+    until_waiting(1).await;
+    call.abort();
+    until_waiting(0).await;
+    assert_eq!(holder.line(&format!("KONTIKI.UNLOCK l {}", &token[1..])), ":1");
+    assert_eq!(frontends.handle().database().view().lock(b"l"), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_that_times_out_leaves_the_queue_but_never_releases_the_lock() {
     let cluster = TestCluster::started(1).await;
     let handle = cluster.handle(cluster.leader().await);
