@@ -16,6 +16,7 @@ mod blocking;
 mod cold;
 mod copies;
 mod database;
+mod doubt;
 mod dump;
 mod exec;
 mod keepalive;
@@ -51,13 +52,14 @@ use kv_commands::{
     Command, Control, Flags, Handler, ListingHandler, Lookup, Read, Role, Shape, unknown,
 };
 use kv_core::Batch;
-use kv_node::api::{Fallback};
+use kv_node::api::Fallback;
 use listen::Stream;
 use push_core::{BlockingCommand, PopSession};
 use resp::{Decoder, Encoder, Protocol, Request};
 
 use self::auth::{Auth, Denial, admit};
 use self::batch::Budget;
+use self::doubt::Doubt;
 use self::large_put::LargePut;
 use self::output::Output;
 use super::clients::Client;
@@ -154,6 +156,7 @@ pub(super) struct Connection {
     batch: Batch,
     pending: Vec<Pending>,
     budget: Budget,
+    doubt: Doubt,
     /// This replica cannot follow the leader, so the reads of the next batch run there.
     reads_at_leader: bool,
     /// The commands queued since `MULTI`.
@@ -198,6 +201,7 @@ impl Connection {
             batch: Batch::new(),
             pending: Vec::new(),
             budget: Budget::default(),
+            doubt: Doubt::default(),
             reads_at_leader: false,
             transaction: None,
             terms: once::KeptTerms::default(),
@@ -263,7 +267,7 @@ impl Connection {
             Ok(Some(request)) => request,
             // Run the pending batch first. The decoder will return the same result afterwards.
             Ok(None) | Err(_) if waiting => return Some(Next::Execute),
-            Ok(None) => return Some(Next::Read),
+            Ok(None) => return Some(self.end_input()),
             Err(error) => {
                 self.refuse(CommandError::generic(error));
                 return Some(Next::Close);
@@ -301,6 +305,9 @@ impl Connection {
             self.queue(command);
             return None;
         }
+        if self.doubt.refuses(command) {
+            return self.refuse_behind_unknown();
+        }
         if let Some(next) = outside_batch(parties.0, &mut self.budget, command, &request, waiting) {
             return Some(next);
         }
@@ -321,9 +328,9 @@ impl Connection {
                     return Some(Next::Execute);
                 }
                 let result = write(&request, &mut self.batch);
-consume_write(self, command, bytes, result);
-None
-}
+                consume_write(self, command, bytes, result);
+                None
+            }
             _ => self.dispatch(command),
         }
     }
@@ -391,8 +398,7 @@ None
             }
             Ok(Flow::Reset) => {
                 self.output.resume(b"+RESET\r\n");
-                self.transaction = None;
-                self.watched = watched::Watched::default();
+                self.discard_transaction();
                 self.client.select(0);
                 self.auth.reset(&self.frontend, &self.client);
                 self.mode.end_pushes(&self.frontend, &self.client);
@@ -444,6 +450,7 @@ None
             queue.refused = true;
         }
         self.frontend.count_error(self.thread, error.text().as_bytes());
+        self.doubt.see_error(error.text().as_bytes());
         if self.pending.is_empty() {
             self.output.encoder(self.protocol).error(error.text());
         } else {
@@ -540,7 +547,7 @@ impl From<CommandError> for Rejected {
 fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Command, Rejected> {
     match frontend.commands.lookup(request) {
         Lookup::Known(command) if command.spec.accepts(request.len()) => {
-            check_lengths( command.spec, request)?;
+            check_lengths(command.spec, request)?;
             Ok(command)
         }
         Lookup::Known(command) => {
@@ -575,8 +582,7 @@ fn outside_batch(
     request: &Request<'_>,
     is_waiting: bool,
 ) -> Option<Next> {
-    if command.spec.flags.has(Flags::READS_ACCESSES)
-    {
+    if command.spec.flags.has(Flags::READS_ACCESSES) {
         // Only the executor can wait for other nodes in the middle of a read.
         return Some(if is_waiting { Next::Execute } else { Next::Scripts(command) });
     }

@@ -9,8 +9,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use engine::ReadView;
 use kv_commands::{
-    Command, Context, Flags, Read, ReplyWindow, Source, Spec, returns_value,
-    write_reply,
+    Command, Context, Flags, Read, ReplyWindow, Source, Spec, returns_value, write_reply,
 };
 use kv_core::collections::is_whole;
 use kv_core::limits::BATCH_COMMANDS_MAX;
@@ -89,8 +88,8 @@ impl Budget {
 
     /// Counts a write.
     pub(super) const fn add_write(&mut self) {
- self.reads = 0;
- }
+        self.reads = 0;
+    }
 }
 
 /// Whether a command may copy a large collection, as far as this node can tell.
@@ -162,11 +161,11 @@ impl Connection {
         let (at, bytes) = (self.done, request.consumed());
         let is_long = request.len() - 1 > BATCH_COMMANDS_MAX;
         let reads = read.commands(command.spec, &request);
-// A cross-shard read is pinned only when it runs again, which it cannot after a later write.
+        // A cross-shard read is pinned only when it runs again, which it cannot after a later write.
         let must_be_last = database.is_sharded()
             && reads.as_ref().is_ok_and(|it| returns_values_of_several_slots(it));
         drop(view);
-self.budget.is_sealed |=
+        self.budget.is_sealed |=
             self.budget.reads >= limits::READS_BEHIND_WRITES_MAX || may_take_long || must_be_last;
         match reads {
             Ok(reads) => {
@@ -284,9 +283,7 @@ self.budget.is_sealed |=
                     } else {
                         read.answer(spec, &request, Source::Replies(parts), &mut context, &mut out)
                     };
-                    if result == Err(CommandError::ANSWER_TOO_LARGE)
-                        && !precedes_write
-                    {
+                    if result == Err(CommandError::ANSWER_TOO_LARGE) && !precedes_write {
                         has_rerun = true;
                         self.output.stream_again(copy(), parts);
                     } else if let Err(error) = result {
@@ -295,6 +292,7 @@ self.budget.is_sealed |=
                 }
             }
             self.frontend.count_if_error(self.thread, self.output.since(mark));
+            self.doubt.see_reply(self.output.since(mark));
             large.add(&self.frontend, position, self.output.since(mark).len());
         }
         large.record(self);
@@ -303,6 +301,7 @@ self.budget.is_sealed |=
 
     /// Answers a batch that failed. Its reads may still succeed from this node's view.
     async fn answer_failure(&mut self, failure: &CommandError) {
+        self.doubt.see_error(failure.text().as_bytes());
         let database = self.frontend.handle.database();
         let has_reads = self.pending.iter().any(|it| matches!(it, Pending::Read(..)));
         let view = match has_reads {

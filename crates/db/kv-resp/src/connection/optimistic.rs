@@ -69,6 +69,7 @@ impl Connection {
             match reply {
                 Ok(reply) => {
                     self.frontend.count_if_error(self.thread, &reply);
+                    self.doubt.see_reply(&reply);
                     large.add(&self.frontend, position, reply.len());
                     self.output.append(reply);
                 }

@@ -90,12 +90,18 @@ pub(super) fn is_exec(table: &CommandTable, request: &Request<'_>) -> bool {
 }
 
 impl Connection {
+    /// Drops the queued commands, and ends all watches.
+    pub(super) fn discard_transaction(&mut self) {
+        self.transaction = None;
+        self.watched = Watched::default();
+    }
+
     /// Refuses an `EXEC`. As in Redis, that ends the transaction: clients send no `DISCARD`.
     pub(super) fn refuse_exec(&mut self, error: CommandError) {
-        if self.transaction.take().is_none() {
+        if self.transaction.is_none() {
             return self.refuse(error);
         }
-        self.watched = Watched::default();
+        self.discard_transaction();
         let text = error.text();
         let reason = text.strip_prefix("ERR ").unwrap_or(text);
         self.refuse(CommandError::new(format!(
@@ -120,8 +126,7 @@ impl Connection {
         }
         let staging = Staging(self.frontend.handle.database()).limits();
         queue.push(&request, staging.chunk_bytes.min(staging.bytes_max));
-        queue.selected =
-            selected_by(command.spec, &request).or(queue.selected);
+        queue.selected = selected_by(command.spec, &request).or(queue.selected);
         self.output.encoder(self.protocol).raw(b"+QUEUED\r\n");
     }
 
@@ -153,8 +158,7 @@ impl Connection {
                 return None;
             }
             (Control::Discard, true) => {
-                self.transaction = None;
-                self.watched = Watched::default();
+                self.discard_transaction();
                 self.output.encoder(self.protocol).ok();
                 return None;
             }
