@@ -60,8 +60,10 @@ impl PopSession {
 }
 
 /// The request that settles a [wrapped](PopSession::wrap) pop of one key whose outcome is unknown,
-/// without taking an element. It has the pop's idempotency key. So it returns the pop's reply if
-/// that has run, and otherwise keeps a delayed copy of it from running.
+/// without taking an element.
+///
+/// It has the pop's idempotency key. So it returns the pop's reply if that has run, and otherwise
+/// keeps a delayed copy of it from running.
 ///
 /// # Panics
 ///
@@ -72,7 +74,7 @@ pub fn cancellation(pop: &Batch) -> Batch {
     let key = once.command.first_key().expect("a pop has a key");
     // Only a collection command gets a reply that is too long to be saved. This range is empty.
     let op = const { Op::named("zremrangebyrank") };
-    let command = Command::Call(Call::new(op, [key, b"1", b"0"].into_iter(), 0));
+    let command = Command::Call(Call::new(op, [key, b"1", b"0"], 0));
     let mut batch = Batch::new();
     batch.push(&Command::Once(Box::new(Once { name: once.name, command })));
     batch
@@ -98,7 +100,11 @@ mod tests {
     fn a_cancellation_returns_the_reply_of_its_pop_or_stops_it() {
         for (fill, pop, length) in [
             (call("rpush", &[b"q", b"a", b"b"]), call("blpop", &[b"q", b"0"]), "llen"),
-            (call("zadd", &[b"q", b"1", b"a", b"2", b"b"]), call("bzpopmin", &[b"q", b"0"]), "zcard"),
+            (
+                call("zadd", &[b"q", b"1", b"a", b"2", b"b"]),
+                call("bzpopmin", &[b"q", b"0"]),
+                "zcard",
+            ),
         ] {
             let (mut machine, mut table) = (StateMachine::default(), MapTable::default());
             let mut run = |batch: &Batch| {

@@ -23,10 +23,7 @@ pub struct View {
 impl View {
     /// The view of a cluster with these members and voters.
     #[must_use]
-    pub fn new(
-        members: BTreeSet<NodeId>,
-        voters: [BTreeSet<NodeId>; 2],
-    ) -> Self {
+    pub fn new(members: BTreeSet<NodeId>, voters: [BTreeSet<NodeId>; 2]) -> Self {
         let sets = [&members, &voters[0], &voters[1]].into_iter();
         let numbers = sets.flat_map(|set| set.iter().map(|it| it.get()).chain([u64::MAX]));
         let id = hash_key(&Vec::from_iter(numbers.flat_map(u64::to_le_bytes)));
@@ -51,7 +48,7 @@ impl View {
     /// the replicas of their keys.
     #[must_use]
     pub fn is_large(&self) -> bool {
-         self.members.len() > SMALL_MEMBERS_MAX
+        self.members.len() > SMALL_MEMBERS_MAX
     }
 
     /// Whether subscriptions are registered at the directories. That begins one membership change
@@ -61,7 +58,7 @@ impl View {
     pub fn has_registrations(&self) -> bool {
         let has_learners =
             self.voters.iter().any(|it| !it.is_empty() && it.len() < self.members.len());
-         self.members.len() >= SMALL_MEMBERS_MAX && has_learners
+        self.members.len() >= SMALL_MEMBERS_MAX && has_learners
     }
 
     /// Whether publishers consult the directories: the cluster is large, and has several learners.

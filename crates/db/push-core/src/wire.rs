@@ -108,6 +108,8 @@ pub enum Request {
     },
     /// The encoded replies to pops of a round, each with its waiter's stamp. Needs feature level 13.
     Popped(u64, Vec<(u64, Bytes)>),
+    /// Response: the deliveries that a message on this channel would have. Needs feature level 13.
+    Receivers(Kind, Bytes),
 }
 
 /// Changes of one node's subscriptions.
@@ -208,6 +210,10 @@ impl Request {
             Self::Report => out.put_u8(22),
             Self::Invite { round, key, stamps } => put_invitation(out, *round, key, stamps),
             Self::Popped(round, replies) => put_replies(out, *round, replies),
+            Self::Receivers(kind, channel) => {
+                out.put_slice(&[25, *kind as u8]);
+                put_strings(out, [channel]);
+            }
         }
     }
 
@@ -256,6 +262,7 @@ impl Request {
                 take_number(input)?,
                 take_all(input, |it| Some((take_number(it)?, take_string(it)?)))?,
             ),
+            25 => Self::Receivers(take_kind(input)?, take_string(input)?),
             _ => return None,
         };
         input.is_empty().then_some(request)

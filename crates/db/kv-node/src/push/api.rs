@@ -1,7 +1,7 @@
 //! The part of [`Database`] that publishes, counts subscribers and queues blocked clients.
 //!
-//!  A member that is down is skipped. One that does not
-//! respond delays a request by at most `leader_wait`, and is skipped until it does.
+//! A member that is down is skipped. One that does not respond delays a request by at most
+//! `leader_wait`, and is skipped until it does.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,11 +21,12 @@ use crate::api::database::Database;
 use crate::error::{ExecuteError, ReadError};
 use crate::eviction::sizes;
 use crate::eviction::state::Eviction;
+use crate::features::level::Feature;
 use crate::node::handle::{ReplicaHandle, execute_error};
 use crate::push::broker::Broker;
 use crate::push::link::BusTraffic;
 use crate::push::outage::grace;
-use crate::push::publisher::{self, Sent, sum};
+use crate::push::publisher::{self, sum};
 use crate::push::waiting::Waiting;
 use crate::push::{directory, feed};
 use crate::shards::follow::{FollowError, Places};
@@ -89,9 +90,9 @@ impl<'a> Cluster<'a> {
     pub async fn select_clients(self, request: Bytes) -> (u64, Vec<u8>) {
         let (mut count, mut lines) = (0, Vec::new());
         for response in self.survey(&Request::Clients(request)).await {
-                count += response.counts.iter().sum::<u64>();
-                lines.extend(response.names.concat());
-}
+            count += response.counts.iter().sum::<u64>();
+            lines.extend(response.names.concat());
+        }
         (count, lines)
     }
 
@@ -199,7 +200,7 @@ impl Database {
     /// As [`Self::publish`] for at most about a megabyte, whose place among this node's messages is
     /// fixed before this returns.
     pub fn publish_now(&self, piece: Vec<Message>) -> impl Future<Output = Vec<u64>> + use<> {
-let sent = publisher::send(&self.home, piece.clone());
+        let sent = publisher::send(&self.home, piece.clone());
         let local = piece.into_iter().map(|it| self.broker().deliver(it, None));
         sent.count(local.collect())
     }
@@ -234,6 +235,23 @@ let sent = publisher::send(&self.home, piece.clone());
         let channels = Vec::from_iter(names.iter().map(|it| (kind, it.clone())));
         let nodes = directory::receivers(&self.home, &channels).await.into_iter().flatten();
         sum(local, hub.multicast(&nodes.collect(), &Request::Count(kind, names))).await
+    }
+
+    /// The deliveries that a message on this channel would have at the other nodes. Below feature
+    /// level 13 they do not count those to patterns.
+    pub async fn remote_receivers(&self, kind: Kind, channel: Bytes) -> u64 {
+        let hub = &self.home.node().push;
+        let request = match self.supports(Feature::Level13) {
+            true => Request::Receivers(kind, channel.clone()),
+            false => Request::Count(kind, vec![channel.clone()]),
+        };
+        let responses = if hub.layout().view.has_lookups() {
+            let nodes = directory::receivers(&self.home, &[(kind, channel)]).await;
+            hub.multicast(&nodes.into_iter().flatten().collect(), &request)
+        } else {
+            hub.broadcast(&request)
+        };
+        sum(vec![0], responses).await[0]
     }
 
     /// Queues a client behind those that wait for the same keys. Call it before reading the keys:

@@ -91,7 +91,7 @@ impl Hub {
         let mut blocked = self.blocked.lock();
         let ticket = blocked.queues.arrive(now_us, wanted, keys);
         let local = Local { wake, takes_invitations: false, invitation: None, awaited: None };
-blocked.local.insert(ticket, local);
+        blocked.local.insert(ticket, local);
         self.has_waiters.store(true, Ordering::SeqCst);
         ticket
     }
@@ -101,7 +101,7 @@ blocked.local.insert(ticket, local);
         let mut blocked = self.blocked.lock();
         let (new, woken) = blocked.queues.requeue(ticket, rivals);
         let local = blocked.local.remove(&ticket);
-blocked.local.extend(local.map(|it| (new, it)));
+        blocked.local.extend(local.map(|it| (new, it)));
         self.wake(&blocked, woken);
         new
     }

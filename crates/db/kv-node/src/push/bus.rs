@@ -20,6 +20,7 @@ use std::sync::Arc;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use kv_core::limits::STRING_BYTES_MAX;
 use listen::{ReadHalf, WriteHalf};
+use push_core::Message;
 use push_core::wire::{Request, Response};
 use stdx::NodeId;
 use tokio::io::{AsyncWriteExt as _, BufWriter};
@@ -31,8 +32,8 @@ use crate::diagnosis::{node_reports, survey};
 use crate::eviction::{expiring, sizes};
 use crate::node::handle::ReplicaHandle;
 use crate::push::hub::Hub;
-use crate::push::round::Timeouts;
 use crate::push::link::{Link, encode};
+use crate::push::round::Timeouts;
 use crate::push::{directory, feed};
 use crate::transport::Transport;
 use crate::transport::fragments::reassemble;
@@ -284,6 +285,9 @@ async fn respond(
         }
         Request::Names(kind, pattern) => response.names = hub.broker.names(kind, &pattern),
         Request::Count(kind, names) => response.counts = hub.broker.counts(kind, &names),
+        Request::Receivers(kind, channel) => {
+            response.counts.push(hub.broker.receivers(&Message::new(kind, &channel, b"")));
+        }
         Request::Join(waiter) => hub.join(waiter, connection),
         Request::Leave(ticket) => drop(hub.leave(ticket)),
         Request::Wake(ticket) => hub.wake_each([ticket]),

@@ -198,7 +198,7 @@ impl Round {
     async fn affordable(&self, database: &Database) -> Option<usize> {
         let (mut read, arguments) = (Batch::new(), [&b"usage"[..], &self.key]);
         let op = const { Op::named("memory|usage") };
-        read.push(&Command::Call(Call::new(op, arguments.into_iter(), 0)));
+        read.push(&Command::Call(Call::new(op, arguments, 0)));
         let (replies, _) = database.reads(Freshness::Linearizable).query(read).await.ok()?;
         let [Reply::Integer(bytes)] = replies[..] else { return None };
         let element_bytes = bytes.unsigned_abs().div_ceil(self.available).max(1);
@@ -215,7 +215,8 @@ impl Round {
             (node, hub.send(node, &Request::Invite { round, key: self.key.clone(), stamps }))
         }));
         let local = self.successors.iter().copied().filter(|it| it.node == hub.node);
-        for (ticket, Accepted { pop, reply }) in hub.collect_pops(&self.key, local, timeouts).await {
+        for (ticket, Accepted { pop, reply }) in hub.collect_pops(&self.key, local, timeouts).await
+        {
             pops.insert(ticket, (pop, Some(reply)));
         }
         for (node, response) in responses {

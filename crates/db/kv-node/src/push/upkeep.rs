@@ -89,8 +89,8 @@ impl Upkeep {
                 let control = Dialer::new(&self.home, peer, Kind::Control, &links.control);
                 hub.links.write().insert(peer, links);
                 self.tasks.spawn(self.home.supervise("a link of the message bus", async move {
-tokio::join!(main.run(), control.run());
-}))
+                    tokio::join!(main.run(), control.run());
+                }))
             });
         }
     }
@@ -102,9 +102,9 @@ tokio::join!(main.run(), control.run());
         former.for_each(|(_, task)| task.abort());
         for directory in directories {
             let start = || {
-let task = registration::run(self.home.clone(), directory);
-self.tasks.spawn(self.home.supervise("subscriptions", task))
-};
+                let task = registration::run(self.home.clone(), directory);
+                self.tasks.spawn(self.home.supervise("subscriptions", task))
+            };
             self.registrations.entry(directory).or_insert_with(start);
         }
     }

@@ -45,7 +45,7 @@ impl Waiting {
     ) -> Self {
         let wake = Arc::new(Notify::new());
         let (ticket, rivals) = (hub.arrive(wanted, keys, Arc::clone(&wake)), Rivals::default());
-        Self { hub, ticket, wake,  rivals, is_placed: false, survey_timeout }
+        Self { hub, ticket, wake, rivals, is_placed: false, survey_timeout }
     }
 
     /// Asks for the clients that are ahead of this one at the keys that its node does not mirror.
@@ -98,8 +98,8 @@ impl Waiting {
     }
 
     /// The index of the key that the client may take from, given the elements that each key has.
-/// With `takes_surplus`, it need not head the queue if those ahead of it leave an element.
-#[must_use]
+    /// With `takes_surplus`, it need not head the queue if those ahead of it leave an element.
+    #[must_use]
     pub fn choose(&self, available: &[u64], takes_surplus: bool) -> Option<usize> {
         let queues = &self.hub.blocked.lock().queues;
         queues.choose_among(self.ticket, available, takes_surplus, &self.rivals)
@@ -130,7 +130,7 @@ impl Waiting {
         leads.then_some(Round { key, available, head: self.ticket, successors })
     }
 
-    /// The invitation that the client has received, if any. 
+    /// The invitation that the client has received, if any.
     #[must_use]
     pub fn invitation(&self) -> Option<Invitation> {
         self.hub.invitation(self.ticket)
@@ -155,7 +155,7 @@ impl Waiting {
             self.survey(&[]).await;
         }
         // A round may count on the client as soon as its mirrors know of it.
-self.take_invitations();
+        self.take_invitations();
         let mut is_acknowledged = false;
         for response in self.hub.announce(self.ticket).into_iter().flat_map(|it| it.1) {
             is_acknowledged |= response.await.is_ok();

@@ -1,6 +1,6 @@
 //! Runs Redis commands on an overlay, for `redis.call` and for transactions.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,11 +9,10 @@ use bytes::{Bytes, BytesMut};
 use engine::ReadView;
 use kv_commands::databases::{number, qualify};
 use kv_commands::{
-    AccessCounts, Command, Context, Flags, Handler, Listing, Lookup, Method, Role,
-    write_reply,
+    AccessCounts, Command, Context, Flags, Handler, Listing, Lookup, Method, Role, write_reply,
 };
 use kv_core::eviction::Pressure;
-use kv_core::overlay::{Interrupt, PRELOADED_BYTES_MAX, Overlay, Source};
+use kv_core::overlay::{Interrupt, Overlay, PRELOADED_BYTES_MAX, Source};
 use kv_core::{Batch, Operand, Reply, ReplyError, SlotSet, TransactionReply};
 use kv_node::api::diagnosis::Flush;
 use kv_node::api::push::{Cluster, Kind, Message};
@@ -64,6 +63,8 @@ pub(super) struct Node {
     was_sharded: bool,
     /// Why the last read failed.
     failure: Option<Stop>,
+    /// The receivers of channels at other nodes, which are asked once in a round.
+    remote_receivers: BTreeMap<(Kind, Bytes), u64>,
 }
 
 impl Node {
@@ -73,7 +74,24 @@ impl Node {
         reads: LocalReads,
         was_sharded: bool,
     ) -> Self {
-        Self { frontend, runtime, reads, was_sharded, failure: None }
+        Self {
+            frontend,
+            runtime,
+            reads,
+            was_sharded,
+            failure: None,
+            remote_receivers: BTreeMap::new(),
+        }
+    }
+
+    /// The deliveries that a message would have, at all nodes.
+    fn receivers(&mut self, message: &Message) -> u64 {
+        let (database, channel) = (self.frontend.handle.database(), &message.channel);
+        let remote =
+            self.remote_receivers.entry((message.kind, channel.clone())).or_insert_with(|| {
+                self.runtime.block_on(database.remote_receivers(message.kind, channel.clone()))
+            });
+        database.broker().receivers(message) + *remote
     }
 
     /// A linearizable view of all keys, if this node has one.
@@ -181,7 +199,7 @@ impl Node {
                 "CROSSSLOT a script or a cross-shard collection command cannot be combined with \
                  lock commands, or under a token with a whole-database command; nothing was written",
             ),
-})
+        })
     }
 }
 
@@ -457,7 +475,7 @@ impl Host {
         Ok(ran)
     }
 
-    /// Queues a message, and replies with the number of its receivers on this node.
+    /// Queues a message, and replies with the number of its receivers.
     fn publish(&mut self, kind: Kind, request: &Request<'_>, out: &mut Encoder<'_>) -> Ran {
         if let Err(error) = check_channel(&request[1]) {
             return Ok(Err(error));
@@ -469,8 +487,8 @@ impl Host {
         }
         self.published_bytes += request.consumed() + size_of::<Message>();
         let message = Message::new(kind, &request[1], &request[2]);
-        let broker = self.node().frontend.handle.database().broker();
-        out.integer(broker.receivers(&message).cast_signed());
+        let node = self.node.as_mut().expect(IN_A_ROUND);
+        out.integer(node.receivers(&message).cast_signed());
         self.messages.push(message);
         Ok(Ok(()))
     }
@@ -550,7 +568,7 @@ impl Host {
                 return Err(CommandError::fixed(text));
             }
         };
-        crate::error::check_lengths( command.spec, request)?;
+        crate::error::check_lengths(command.spec, request)?;
         let user = caller.user.as_deref().ok_or(NOT_ALLOWED)?;
         if !user.is_unrestricted()
             && let Err(denied) = allows(frontend, user, command, request)

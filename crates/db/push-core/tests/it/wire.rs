@@ -14,6 +14,7 @@ fn requests() -> Vec<Request> {
     let others = [
         Request::Publish(messages.into()),
         Request::Names(Kind::Pattern, "*".into()),
+        Request::Receivers(Kind::Channel, "a".into()),
         Request::Count(Kind::Shard, vec!["a".into(), "b".into()]),
         Request::Leave(ticket),
         Request::Wake(ticket),
@@ -39,8 +40,8 @@ fn requests() -> Vec<Request> {
         Request::Rivals(3, Waiter { ticket, wanted: Wanted::List, keys: vec!["a".into()] }),
         Request::Measure,
         Request::Report,
-Request::Invite { round: 5, key: "a".into(), stamps: vec![7, 9] },
-Request::Popped(5, vec![(7, "reply".into()), (9, "".into())]),
+        Request::Invite { round: 5, key: "a".into(), stamps: vec![7, 9] },
+        Request::Popped(5, vec![(7, "reply".into()), (9, "".into())]),
     ];
     joins.into_iter().chain(others).collect()
 }

@@ -1,7 +1,7 @@
 //! Publishing and subscribing.
 
 use super::{Client, Site, compare_with_redis};
-use crate::cluster::{TestCluster, n};
+use crate::cluster::n;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redis_gives_the_same_replies() {
@@ -159,4 +159,21 @@ async fn a_script_counts_the_subscribers_of_all_nodes_and_a_muted_client_gets_it
     ] {
         assert_eq!(client.retry(&format!("{script} {line}")).await, client.retry(line).await);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_script_counts_the_subscribers_of_all_nodes() {
+    let site = Site::of(3).await;
+    site.until_introduced().await;
+    let mut subscribers = Vec::new();
+    for (id, line) in [(1, "SUBSCRIBE news"), (2, "SUBSCRIBE news"), (3, "PSUBSCRIBE n*")] {
+        subscribers.push(site.connect(n(id)).await);
+        subscribers.last_mut().unwrap().call(line).await;
+    }
+    let mut publisher = site.connect(n(1)).await;
+    // Patterns at other nodes count once the cluster has raised its level.
+    publisher.until("EVAL return(redis.call('publish','never',1)) 0", "1").await;
+    assert_eq!(publisher.retry("EVAL return(redis.call('publish','news',1)) 0").await, "3");
+    assert_eq!(publisher.retry("EVAL return(redis.call('publish','other',1)) 0").await, "0");
+    assert_eq!(subscribers[1].next().await, "[message news 1]");
 }
