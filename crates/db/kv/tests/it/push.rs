@@ -8,6 +8,7 @@ mod contention;
 mod databases;
 mod diagnostics;
 mod discovery;
+mod doubt;
 mod events;
 mod eviction;
 mod export;
@@ -22,6 +23,7 @@ mod pools;
 mod pubsub;
 mod replicas;
 mod restored_code;
+mod rounds;
 mod routing;
 mod stalls;
 
@@ -30,8 +32,8 @@ use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use kv_resp::{Options, RespServer};
 use kv_core::hash_slot;
+use kv_resp::{Options, RespServer};
 use resp::Value;
 use stdx::NodeId;
 use testkit::{AsyncClient, Redis};
