@@ -10,7 +10,6 @@ x-node: &node
   cap_drop: [ALL]
   environment:
     KONTIKI_PEERS: 1=node1:7379,2=node2:7379,3=node3:7379
-    KONTIKI_BOOTSTRAP_TIMEOUT: never
     KONTIKI_RESP_LISTEN: 0.0.0.0:6379
     KONTIKI_GRPC_LISTEN: 0.0.0.0:7379
     KONTIKI_HTTP_LISTEN: 0.0.0.0:8379

@@ -69,7 +69,6 @@ spec:
             - name: KONTIKI_JOIN
               value: kontiki-1.$(DOMAIN):7379,kontiki-2.$(DOMAIN):7379,kontiki-3.$(DOMAIN):7379
             # Two empty nodes must not found a cluster while the third, which may have data, is down.
-            - { name: KONTIKI_BOOTSTRAP_TIMEOUT, value: never }
             - { name: KONTIKI_CLUSTER_NAME, value: $(NAMESPACE) }
             - { name: KONTIKI_DATA_DIR, value: /data/node }
             - { name: KONTIKI_TLS_DIR, value: /tls }

@@ -44,7 +44,7 @@ pub struct Config {
     pub cluster: Cluster,
     /// How long the empty nodes of a [`Cluster::Static`] wait for a peer that does not answer, and
     /// may have data, before a majority of them founds a new cluster. `None`: until it answers.
-    /// Default zero; `kontiki serve` waits for 30 s.
+    /// Default `None`.
     pub bootstrap_timeout: Option<Duration>,
     /// This node's failure domain. The cluster records it, and keeps it if the node later starts
     /// without one. Default none.
@@ -220,7 +220,7 @@ impl Default for Config {
             client_allowance: Allowance::default(),
             advertise: None,
             cluster: Cluster::default(),
-            bootstrap_timeout: Some(Duration::ZERO),
+            bootstrap_timeout: None,
             zone: None,
             learner: false,
             preference_patience: Duration::from_secs(10),
@@ -278,9 +278,9 @@ impl Config {
         }
         self.check_cluster()?;
         if self.feature_level_max < Feature::LEVEL_MIN {
-return Err(ConfigError::FeatureLevelTooLow);
-}
-if self.feature_level_max > Feature::LEVEL_MAX {
+            return Err(ConfigError::FeatureLevelTooLow);
+        }
+        if self.feature_level_max > Feature::LEVEL_MAX {
             return Err(ConfigError::FeatureLevel);
         }
         let sizes = [

@@ -70,7 +70,6 @@ spec:
             - name: KONTIKI_JOIN
               value: {{ $name }}-1.$(DOMAIN):7379,{{ $name }}-2.$(DOMAIN):7379,{{ $name }}-{{ $third }}.$(DOMAIN):7379
             # Two empty nodes must not found a cluster while the third, which may have data, is down.
-            - { name: KONTIKI_BOOTSTRAP_TIMEOUT, value: never }
             - { name: KONTIKI_CLUSTER_NAME, value: {{ if ne $name "kontiki" }}{{ $name }}.{{ end }}$(NAMESPACE) }
             - { name: KONTIKI_DATA_DIR, value: /data/node }
             {{- if .Values.tls.enabled }}

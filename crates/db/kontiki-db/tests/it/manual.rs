@@ -111,7 +111,7 @@ fn a_node_that_lost_its_data_is_replaced() {
 
 #[test]
 fn a_lost_quorum_is_recovered_on_the_survivor_that_lagged() {
-    let mut cluster = Cluster::start(5, "--bootstrap-timeout never", Vec::new());
+    let mut cluster = Cluster::start(5, "", Vec::new());
     cluster.run("status --wait 60s").unwrap();
     cluster.nodes[2] = None;
     cluster.ask::<()>("SET late 1");

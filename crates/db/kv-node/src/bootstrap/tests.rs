@@ -95,10 +95,12 @@ impl Model {
                 );
             }
             match decide(known, self.is_overdue) {
-                Decision::Found { id } | Decision::Follow { id } => next.push(self.after(|it| {
-                    (it.disks[at], it.running[at]) =
-                        (Disk::Of(id.unwrap()), Some(knowledge(at, count)));
-                })),
+                Decision::Follow { id: None } => unreachable!("every cluster here has an id"),
+                Decision::Found { id } | Decision::Follow { id: Some(id) } => {
+                    next.push(self.after(|it| {
+                        (it.disks[at], it.running[at]) = (Disk::Of(id), Some(knowledge(at, count)));
+                    }));
+                }
                 Decision::Join { .. } => next.push(self.after(|it| it.joined.extend([at]))),
                 Decision::Wait { .. } | Decision::Refuse { .. } => {}
             }

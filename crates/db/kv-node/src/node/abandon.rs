@@ -1,16 +1,13 @@
-//! Abandons a cluster that was founded by mistake and holds no keys.
+//! Reads the marker `ABANDON`, with which an earlier release gave up a cluster without keys.
 //!
-//! The running node leaves a marker and restarts. The start moves the files into a subdirectory, and
-//! continues as an empty node. Nothing is deleted, and a crash in between is harmless.
+//! The start moves the files into a subdirectory, and continues as an empty node. Nothing is
+//! deleted, and a crash in between is harmless.
 
 use std::path::Path;
 use std::{fs, io};
 
-use crate::config::OnFatal;
 use crate::disk::DataDir;
 use crate::error::StartError;
-use crate::node::shared::Shared;
-use crate::node::{repair, runner};
 
 /// Exists from the decision until the files are moved. It names their destination.
 const MARKER: &str = "ABANDON";
@@ -27,24 +24,6 @@ const FILES: [&str; 9] = [
     "CLUSTER",
     "IDENTITY",
 ];
-
-/// Leaves the marker, and restarts or stops the node.
-pub(super) fn begin(node: &Shared, reason: &str) -> Result<(), StartError> {
-    let path = node.config.data_dir.join(MARKER);
-    let name = format!("abandoned-{:016x}", node.identity.store);
-    files::replace(&path, name.as_bytes()).map_err(|source| StartError::Io {
-        action: "write",
-        path,
-        source,
-    })?;
-    let reason = format!("{reason}; that one has no keys, so its files move to {name}");
-    if node.config.on_fatal == OnFatal::Abort {
-        tracing::warn!("{reason}");
-        tracing::error!("the restart failed: {}", repair::restart());
-    }
-    runner::fail(node, &format!("{reason} at the next start"));
-    Ok(())
-}
 
 /// Moves the files, if there is a marker.
 pub(super) fn finish(data: &DataDir) -> Result<(), StartError> {

@@ -9,12 +9,10 @@ use stdx::{LogIndex, NodeId};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::api::monitor::Monitor;
 use crate::bootstrap::{Admission, Decision, Holder, Knowledge, Standing, decide};
 use crate::config::Cluster;
 use crate::disk;
 use crate::error::{StartError, describe};
-use crate::node::abandon;
 use crate::node::handle::ReplicaHandle;
 use crate::node::join::ask_in_turn;
 use crate::node::runner::Runner;
@@ -110,7 +108,7 @@ async fn act(
             return Ok(());
         }
         Decision::Found { id } => Some(id),
-Decision::Follow { id } => id,
+        Decision::Follow { id } => id,
         Decision::Join { peer } => {
             node.enrolment.decided(decision);
             return join(home, runner, found, peer).await;
@@ -219,8 +217,7 @@ async fn draw_id(home: &ReplicaHandle) {
     let node = home.node();
     let is_named = matches!(node.config.cluster, Cluster::Static { .. });
     let is_due = is_named && node.enrolment.id.get().is_none();
-    if is_due  && home.replica.published.is_leading()
-    {
+    if is_due && home.replica.published.is_leading() {
         match store_id(home, |_, own| own.or_else(|| Some(stdx::random_id()))).await {
             Ok(()) => home.transport.announce(&home.transport.book()),
             Err(error) => tracing::warn!("cannot store the cluster's id: {}", describe(&error)),
@@ -262,7 +259,7 @@ async fn find_removal(home: &ReplicaHandle) -> Option<String> {
 }
 
 /// Asks the founders that this cluster has never met. If one has data of an earlier cluster, this
-/// one should not have been founded: it is abandoned if no key is lost with it.
+/// one was founded by mistake, after a bootstrap timeout.
 async fn find_earlier_cluster(home: &ReplicaHandle, founders: &[NodeId]) -> Option<String> {
     let (own, members) = (home.node().identity.node, home.replica.published.snapshot().membership);
     let is_unmet = |it: &NodeId| *it != own && !home.transport.knows_store(*it);
@@ -271,15 +268,9 @@ async fn find_earlier_cluster(home: &ReplicaHandle, founders: &[NodeId]) -> Opti
     let id = home.node().enrolment.id.get();
     let peer =
         holders.iter().filter(|(_, it)| it.predates(id)).map(|(peer, _)| peer.get()).min()?;
-    let status = Monitor { home: home.clone() }.status();
-    let mut text = format!(
+    Some(format!(
         "node {peer} has the data of an earlier cluster, and node {} founded a new one while it \
-         was down",
+         was down: stop the nodes of the cluster that is not wanted, and empty their directories",
         own.get()
-    );
-    if status.data.keys == 0 && status.applied == status.last_index && !home.is_sharded() {
-        let Err(error) = abandon::begin(home.node(), &text) else { return None };
-        text = format!("{text} ({})", describe(&error));
-    }
-    Some(text + ": stop the nodes of the cluster that is not wanted, and empty their directories")
+    ))
 }

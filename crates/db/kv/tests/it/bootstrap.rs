@@ -4,14 +4,14 @@
 use std::fs;
 
 use kv_node::config::Config;
-use kv_node::node::{NodeStatus};
+use kv_node::node::NodeStatus;
 use kv_node::survivor::Survivor;
 use stdx::NodeId;
 
 use crate::cluster::{TestCluster, contents, n, read, within, write};
 
 fn patient(config: &mut Config) {
-    config.bootstrap_timeout = None;
+    config.bootstrap_timeout = Config::default().bootstrap_timeout;
 }
 
 async fn with_a_key(tune: fn(&mut Config)) -> TestCluster {
@@ -107,24 +107,7 @@ async fn founded_by_mistake() -> TestCluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_without_keys_is_abandoned_for_a_recovered_one() {
-    let mut cluster = founded_by_mistake().await;
-    cluster.start(n(3)).await;
-    for id in [1, 2].map(n) {
-        let mut failed = cluster.nodes[&id].failed();
-        within("its end", async { failed.wait_for(Option::is_some).await.map(drop) })
-            .await
-            .unwrap();
-        // A server restarts itself.
-        cluster.kill(id);
-        cluster.start(id).await;
-    }
-    until_whole(&cluster).await;
-    assert_eq!(read(&cluster.handle(n(1)), "key").await.as_deref(), Some("old"));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_with_keys_is_kept_and_reports_the_recovered_one() {
+async fn a_cluster_that_was_founded_after_a_timeout_reports_the_recovered_one() {
     let mut cluster = founded_by_mistake().await;
     write(&cluster.handle(n(1)), "key", "new").await;
     cluster.start(n(3)).await;
@@ -138,20 +121,20 @@ async fn a_cluster_with_keys_is_kept_and_reports_the_recovered_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_are_wiped_one_after_the_other_form_a_new_cluster() {
     let mut cluster = with_a_key(patient).await;
-let old = until_whole(&cluster).await;
-        for id in [2, 1, 3].map(n) {
-            cluster.kill(id);
-            wipe(&cluster, id);
-            cluster.start(id).await;
-            if id != n(3) {
-                until_trouble(&cluster, id, "has recorded an earlier data directory").await;
-                let is_noticed = |_: &_| cluster.handle(n(3)).monitor().has_lost_data(id);
-                cluster.until("the survivor's refusal", is_noticed).await;
-            }
+    let old = until_whole(&cluster).await;
+    for id in [2, 1, 3].map(n) {
+        cluster.kill(id);
+        wipe(&cluster, id);
+        cluster.start(id).await;
+        if id != n(3) {
+            until_trouble(&cluster, id, "has recorded an earlier data directory").await;
+            let is_noticed = |_: &_| cluster.handle(n(3)).monitor().has_lost_data(id);
+            cluster.until("the survivor's refusal", is_noticed).await;
         }
-        until_whole(&cluster).await;
-        cluster.until("a new id", |all| all.iter().all(|it| it.cluster_id != old)).await;
-        assert_eq!(read(&cluster.handle(n(2)), "key").await, None);
+    }
+    until_whole(&cluster).await;
+    cluster.until("a new id", |all| all.iter().all(|it| it.cluster_id != old)).await;
+    assert_eq!(read(&cluster.handle(n(2)), "key").await, None);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

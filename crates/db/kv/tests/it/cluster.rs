@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::EngineError;
+use kv_core::{Batch, Reply};
 use kv_node::config::{Cluster, Config, OnFatal};
 use kv_node::node::{Handle, Node, NodeStatus, Role, StartError};
-use kv_core::{Batch, Reply};
 use stdx::{ByteSize, NodeId};
 use tempfile::TempDir;
 pub(crate) use testkit::clock::within;
@@ -78,6 +78,8 @@ impl TestCluster {
             data_dir: self.data_dir(id),
             listen: self.addresses.get(&id).cloned().unwrap_or_else(free_address),
             cluster,
+            // Many tests start only a majority.
+            bootstrap_timeout: Some(Duration::ZERO),
             log_segment: ByteSize::mib(1),
             leader_wait: Duration::from_secs(10),
             execute_timeout: Duration::from_secs(10),
