@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -36,7 +36,7 @@ use crate::up::SHAPE_FILE;
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   kontiki recover /var/lib/kontiki /mnt/node-4 --in-place --lost 1,2,5
-  kontiki recover /data/node-3 --into /data/new
+  kontiki recover /data/node-3 --into /data/new --lost 1,2
 
 Then move the directories of the other survivors aside, and start all nodes with their usual
 settings. They join the recovered node by themselves.")]
@@ -54,8 +54,7 @@ pub(crate) struct RecoverArgs {
     /// of the directory that is copied]
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     node_id: Option<u64>,
-    /// The members whose data is lost for good. Every other member's directory must then be named.
-    /// Without this flag the command warns of the members that are not named, and on a terminal asks
+    /// The members whose data is lost for good. Every other member's directory must be named
     #[arg(long, value_name = "ID,..", value_parser = parse_ids)]
     lost: Option<BTreeSet<u64>>,
     /// Afterwards, rename each further DIR to DIR.before-recovery, so that its node starts empty
@@ -163,28 +162,16 @@ fn account_for_members(survivors: &[Survivor], lost: Option<&BTreeSet<u64>>) -> 
     let unnamed = members.filter(|id| survivors.iter().all(|it| it.node() != *id));
     let unknown = unnamed.map(NodeId::get).filter(|id| lost.is_none_or(|lost| !lost.contains(id)));
     let ids = Vec::from_iter(unknown.map(|id| id.to_string())).join(",");
-    if ids.is_empty() {
-        return Ok(());
-    }
-    let refusal = || {
+    ensure!(
+        ids.is_empty(),
         Hint::new(
             format!("no directory is named for these members: {ids}; nothing was changed"),
             format!(
-                "name the directory of every survivor, or pass --lost with those that are lost for good (--lost {ids})"
+                "a survivor may hold acknowledged writes that the others lack, so name its \
+                 directory; pass --lost with the members that are lost for good (--lost {ids})"
             ),
         )
-    };
-    ensure!(lost.is_none(), refusal());
-    note!(
-        "warning: no directory is named for these members: {ids}. If one of them has survived, it \
-         may hold acknowledged writes that this recovery would drop: name its directory too."
     );
-    if io::stdin().is_terminal() && io::stderr().is_terminal() {
-        note!("Is the data of all of them lost for good? [y/N]");
-        let mut answer = String::new();
-        io::stdin().read_line(&mut answer)?;
-        ensure!(["y", "yes"].contains(&&*answer.trim().to_lowercase()), refusal());
-    }
     Ok(())
 }
 

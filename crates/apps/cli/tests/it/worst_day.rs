@@ -94,7 +94,9 @@ async fn a_survivor_becomes_a_cluster_of_its_own() {
     let (_, errors) = kontiki(&both, 2);
     assert!(errors.contains("2 of 3 nodes are here"), "{errors}");
     assert!(errors.contains("nothing is lost"), "{errors}");
-    let (_, errors) = kontiki(&["recover", text(&one), "--into", text(&two)], 2);
+    let (_, errors) = kontiki(&["recover", text(&one), "--into", text(&into)], 2);
+    assert!(errors.contains("no directory is named for these members: 2,3"), "{errors}");
+    let (_, errors) = kontiki(&["recover", text(&one), "--lost=2,3", "--into", text(&two)], 2);
     assert!(errors.contains("exists and is not empty"), "{errors}");
     let (_, errors) = kontiki(&["recover", text(&new), "--into", text(&into)], 2);
     assert!(errors.contains("holds no node's data"), "{errors}");
@@ -104,14 +106,10 @@ async fn a_survivor_becomes_a_cluster_of_its_own() {
     let disk = directory.path().join("disk");
     fs::create_dir(&disk).unwrap();
     std::os::unix::fs::symlink(&disk, &into).unwrap();
-    let (out, errors) = kontiki(&["recover", text(&one), "--into", text(&into)], 0);
+    let (out, errors) = kontiki(&["recover", text(&one), "--lost=2,3", "--into", text(&into)], 0);
     assert!(disk.join("engine").exists());
     assert!(errors.contains("WARNING: WRITES MAY BE MISSING"), "{errors}");
     assert!(errors.contains("the other nodes (2, 3)"), "{errors}");
-    assert!(
-        errors.starts_with("warning: no directory is named for these members: 2,3"),
-        "{errors}"
-    );
     assert!(out.contains(&format!("--node-id 1 --data-dir {}", text(&into))), "{out}");
     assert_eq!(fs::read_dir(&new).unwrap().count(), 1, "nothing else is left");
 
@@ -168,11 +166,11 @@ async fn what_is_left_of_several_groups_becomes_one() {
     let into = new.join("node-1");
     fs::create_dir(&new).unwrap();
     let (one, two) = (old.data_dir(0), old.data_dir(1));
-    let (_, errors) = kontiki(&["recover", text(&two), "--into", text(&into)], 2);
+    let (_, errors) = kontiki(&["recover", text(&two), "--lost=1,3", "--into", text(&into)], 2);
     assert!(errors.contains("are in none of these directories"), "{errors}");
     assert!(errors.contains("hint: name the directories of more"), "{errors}");
     assert!(!into.exists());
-    let (_, errors) = kontiki(&["recover", text(&one), "--into", text(&into)], 0);
+    let (_, errors) = kontiki(&["recover", text(&one), "--lost=2,3", "--into", text(&into)], 0);
     assert!(errors.contains("WARNING: WRITES MAY BE MISSING"), "{errors}");
     assert_eq!(fs::read_dir(&new).unwrap().count(), 1);
     let cluster = Cluster::start(&new, 1);
@@ -260,7 +258,7 @@ async fn groups_killed_during_migrations_and_transactions_become_one() {
 
     // The third group was on the third node alone.
     let into = directory.path().join("part");
-    let words = [text(&one), text(&two), "--into", text(&into)];
+    let words = [text(&one), text(&two), "--lost=3", "--into", text(&into)];
     let (_, errors) = kontiki(&[&["recover"], &words[..]].concat(), 2);
     assert!(errors.contains("that is a majority"), "{errors}");
     let (out, errors) = kontiki(&[&["recover", "--force"], &words[..]].concat(), 0);
@@ -301,7 +299,8 @@ async fn one_group_that_has_lost_its_majority_is_reason_to_recover() {
     let into = directory.path().join("new");
     let (_, errors) = kontiki(&["recover", text(&two), text(&three), "--into", text(&into)], 2);
     assert!(errors.contains("that is a majority"), "{errors}");
-    let (out, _) = kontiki(&["recover", text(&one), text(&two), "--into", text(&into)], 0);
+    let (out, _) =
+        kontiki(&["recover", text(&one), text(&two), "--lost=3", "--into", text(&into)], 0);
     let (_process, _, found) = recovered(&out, &into).await;
     assert_eq!(found.len(), 60);
 }
@@ -345,7 +344,8 @@ async fn a_damaged_survivor_is_preferred_to_an_intact_one_that_is_further_behind
     let (damaged, intact) = (old.data_dir(leader), old.data_dir(behind));
     flip(&largest(&damaged, &|name| name.contains("segment-")), 300_000);
     let into = directory.path().join("new");
-    let words = ["recover", text(&damaged), text(&intact), "--into", text(&into)];
+    let lost = format!("--lost={}", (leader + 2) % 3 + 1);
+    let words = ["recover", text(&damaged), text(&intact), &lost, "--into", text(&into)];
     let (output, errors) = kontiki(&words, 0);
     assert!(errors.contains("The log is damaged at byte"), "{errors}");
     assert!(output.contains(text(&damaged)), "{output}");
