@@ -15,7 +15,7 @@ use cli_base::note;
 use cli_base::process::Signals;
 use indicatif::HumanBytes;
 use kv::store::{Location, Store};
-use kv_cli::backup::{CHUNKS_MAX, Checked, Place, Writer, check, chunks_keeping_deadlines};
+use kv_cli::backup::{CHUNKS_MAX, Checked, Place, Writer, check, chunks};
 use kv_core::{Reply, RestoreStep};
 use market_proto::v1::BackupPiece;
 use tokio::sync::mpsc;
@@ -141,11 +141,11 @@ fn is_vacant(dir: &Path) -> std::io::Result<bool> {
     }
 }
 
-async fn fill(store: &Store, place: Place, Checked { count, state }: Checked) -> Result<()> {
+async fn fill(store: &Store, place: Place, Checked { count, state, .. }: Checked) -> Result<()> {
     step(store, RestoreStep::Begin { state: &state }).await?;
     let (sender, mut received) = mpsc::channel(CHUNKS_MAX);
     // Only sessions and one-time links expire, and those that have expired must not return.
-    let reading = spawn_blocking(move || chunks_keeping_deadlines(&place, &sender));
+    let reading = spawn_blocking(move || chunks(&place, &sender));
     while let Some(records) = received.recv().await {
         step(store, RestoreStep::Records { records: &records }).await?;
     }

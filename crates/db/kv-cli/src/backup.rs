@@ -37,7 +37,6 @@ use crate::serve::Signals;
 use crate::status;
 use folder::Folder;
 pub use place::Place;
-pub use restore::chunks_keeping_deadlines;
 pub use restore::{Checked, check, chunks};
 use writer::INTERRUPTED;
 pub use writer::{CHUNKS_MAX, Writer};
@@ -79,7 +78,7 @@ pub(crate) struct BackupArgs {
     #[arg(long)]
     force: bool,
     /// Treat the location as a folder: add a backup that is named by its time, then delete all but
-    /// the latest N of those
+    /// the latest N of this cluster
     #[arg(long, conflicts_with = "force", value_name = "N")]
     keep: Option<NonZeroUsize>,
     /// Back up the node's local state without contacting the leader, as after a loss of quorum
@@ -143,7 +142,8 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
     );
     if let Some((folder, count)) = folder.zip(args.keep) {
         note!("wrote {}", folder.dated_path(time));
-        spawn_blocking(move || folder.rotate(time, count.get())).await??;
+        let rotated = spawn_blocking(move || folder.rotate(time, count.get())).await?;
+        rotated.context("the backup is complete, but older ones could not be deleted")?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -163,8 +163,8 @@ async fn to_archive(args: &ClientArgs) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// After a total loss, the backup of the new cluster must not become the latest of a folder, and
-/// in time delete those that the restore needs.
+/// After a total loss, a backup of the new, empty cluster would keep `restore --to latest` from
+/// finding the good one.
 async fn refuse_empty_successor(earlier: Option<String>, args: &ClientArgs) -> Result<()> {
     let Some(earlier) = earlier else { return Ok(()) };
     match status::id_if_empty(args).await {

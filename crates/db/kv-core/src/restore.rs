@@ -19,7 +19,6 @@
 //! **Versions** never decrease. If the cluster had keys before, all restored versions are raised
 //! above theirs. In a new cluster they are unchanged.
 
-use crate::collections::is_alarm;
 use crate::layout::{put_record, split_value, take_record};
 use crate::system::RESTORES;
 
@@ -36,26 +35,11 @@ pub const RESTORED: &[u8] = b"1";
 
 /// Appends the checked records of a backup that is `age_ms` old, for [`RestoreStep::Records`].
 ///
-/// The restore moves every deadline by that age. Alarms are moved back first, so that they run when
-/// the fields expire: otherwise a hash would outlive its last field.
-pub fn copy_records(records: &[u8], age_ms: u64, out: &mut Vec<u8>) {
-    copy_moving_back(records, age_ms, is_alarm, out);
-}
-
-/// As [`copy_records`], but every deadline is moved back, and so keeps its date.
-pub fn copy_records_keeping_deadlines(records: &[u8], age_ms: u64, out: &mut Vec<u8>) {
-    copy_moving_back(records, age_ms, |_| true, out);
-}
-
-fn copy_moving_back(
-    mut records: &[u8],
-    age_ms: u64,
-    is_moved: fn(&[u8]) -> bool,
-    out: &mut Vec<u8>,
-) {
+/// The restore moves every deadline by that age. So each is moved back first, and keeps its date.
+pub fn copy_records(mut records: &[u8], age_ms: u64, out: &mut Vec<u8>) {
     let mut before = records;
     while let Some((key, stored)) = take_record(&mut records) {
-        match split_value(stored).filter(|(meta, _)| meta.expires_ms != 0 && is_moved(key)) {
+        match split_value(stored).filter(|(meta, _)| meta.expires_ms != 0) {
             Some((mut meta, value)) => {
                 meta.expires_ms = meta.expires_ms.saturating_sub(age_ms).max(1);
                 put_record(out, key, meta, value);

@@ -16,7 +16,7 @@ use kv_core::{Command, Put, begin_payload, hash_slot};
 use rustix::process::Signal;
 use stdx::{LogIndex, Term};
 
-use crate::cluster::{Cluster, Process, client_of, log_of, run, wait_until};
+use crate::cluster::{Cluster, Process, client_of, run, wait_until};
 
 /// Runs a command against a cluster, and asserts that it exits with `code`.
 fn kontiki(cluster: &Cluster, words: &[&str], code: i32) -> (String, String) {
@@ -420,7 +420,7 @@ fn a_backup_that_lacks_migrated_slots_fails_its_check_and_restores_the_rest() {
 }
 
 #[test]
-fn users_that_a_restore_leaves_out_are_named_or_added() {
+fn a_restore_adds_users_unless_their_own_cluster_has_removed_them() {
     let directory = tempfile::tempdir().unwrap();
     let (file, secret) = (path(directory.path(), "b"), path(directory.path(), "p"));
     fs::write(&secret, "password").unwrap();
@@ -442,13 +442,43 @@ fn users_that_a_restore_leaves_out_are_named_or_added() {
     kontiki(&source, &[&["backup", &file], &sign_in[..]].concat(), 0);
 
     let restore = [&["restore", &file], &sign_in[..]].concat();
-    let (_, errors) = kontiki(&target, &restore, 0);
-    assert!(errors.contains("restores them): app\n"), "{errors}");
-    redis(&target, "app:app", &["GET", "tmp(1)"]).unwrap_err();
-    kontiki(&target, &[&restore[..], &["--add-users"]].concat(), 0);
+    kontiki(&target, &restore, 0);
     redis(&target, "app:app", &["GET", "tmp(1)"]).unwrap();
+    redis(&source, "root:password", &["ACL", "DELUSER", "app"]).unwrap();
+    let (_, errors) = kontiki(&source, &restore, 0);
+    assert!(errors.contains("restores them): app\n"), "{errors}");
+    redis(&source, "app:app", &["GET", "tmp(1)"]).unwrap_err();
+    kontiki(&source, &[&restore[..], &["--add-users"]].concat(), 0);
     let rules = |cluster| redis(cluster, "root:password", &["ACL", "GETUSER", "app"]).unwrap();
     assert_eq!(rules(&target), rules(&source));
+
+    // The first administrator has closed the source to anonymous clients, and so does its backup.
+    kontiki(&source, &["get", "key"], 2);
+    let open = Cluster::start(&directory.path().join("open"), 1);
+    redis(&open, "default", &["ACL", "SETUSER", "other"]).unwrap();
+    kontiki(&open, &["restore", &file], 0);
+    kontiki(&open, &["get", "key"], 2);
+    kontiki(&open, &[&["get", "key"], &sign_in[..]].concat(), 1);
+}
+
+#[test]
+fn a_cluster_rotates_only_its_own_backups_and_no_restore_chooses_between_clusters() {
+    let directory = tempfile::tempdir().unwrap();
+    let folder = path(directory.path(), "backups");
+    fs::create_dir(&folder).unwrap();
+    let start = |name: &str| Cluster::start(&directory.path().join(name), 1);
+    for name in ["lost", "new"] {
+        let cluster = start(name);
+        kontiki(&cluster, &["put", "key", name], 0);
+        for _ in 0..3 {
+            kontiki(&cluster, &["backup", &folder, "--keep", "2"], 0);
+        }
+    }
+    assert_eq!(fs::read_dir(&folder).unwrap().count(), 4);
+    let target = start("target");
+    let (_, errors) = kontiki(&target, &["restore", &folder, "--to", "latest"], 2);
+    assert!(errors.contains("several clusters"), "{errors}");
+    assert_eq!(errors.matches(".backup (cluster ").count(), 2, "{errors}");
 }
 
 #[test]
@@ -473,16 +503,13 @@ fn a_record_of_the_largest_size_is_restored_behind_small_ones() {
 }
 
 #[test]
-fn a_job_that_expects_a_dump_file_succeeds_and_is_logged_once() {
+fn a_job_that_expects_a_dump_file_fails_and_learns_what_to_use() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path(), 1);
     let client = redis::Client::open(cluster.resp_url(0)).unwrap();
     let mut connection = client.get_connection().unwrap();
-    for command in ["BGSAVE", "SAVE", "BGREWRITEAOF", "BGSAVE"] {
-        redis::cmd(command).exec(&mut connection).unwrap();
+    for command in ["BGSAVE", "SAVE", "BGREWRITEAOF"] {
+        let error = redis::cmd(command).exec(&mut connection).unwrap_err().to_string();
+        assert!(error.contains("`kontiki backup`"), "{error}");
     }
-    let log = || log_of(directory.path(), 0);
-    wait_until("the warning", || log().contains("BGSAVE from 127.0.0.1:"));
-    cluster.stop();
-    assert_eq!(log().matches("use `kontiki backup` instead").count(), 1, "{}", log());
 }

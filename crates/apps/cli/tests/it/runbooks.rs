@@ -137,7 +137,6 @@ impl Deployment {
         order.into_iter().for_each(|id| self.start(id));
         self.until_whole(false);
         self.must(false, "user add alice --admin");
-        self.must(true, "user allow default off");
         self.must(true, "put key backed-up");
         self.must(true, &self.localize(backup, 1));
 
@@ -178,7 +177,7 @@ impl Deployment {
             self.start(id);
         }
         self.until_whole(false);
-        let has_users = restore.contains("--add-users");
+        let has_users = restore.contains("--to=latest");
         if has_users {
             self.must(false, "user add alice --admin");
         }
@@ -195,7 +194,7 @@ impl Deployment {
 const COMMANDS: [&str; 3] = [
     "backup /data/latest.backup",
     "recover /var/lib/kontiki --in-place --lost 1,2",
-    "restore /data/latest.backup --keep-deadlines",
+    "restore /data/latest.backup",
 ];
 
 fn follow(settings: &Settings, usual: [usize; 3], commands: [&str; 3]) {

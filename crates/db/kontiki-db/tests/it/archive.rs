@@ -399,9 +399,8 @@ fn after_a_total_loss_the_latest_state_returns_with_its_settings_and_deadlines()
     cluster.until_archived("archive", began);
     eventually("an old backup", || cluster.now().0 > began.0 + 3_000);
     let shift = || cluster.ask::<i64>("PEXPIRETIME session") - deadline;
-    let said = cluster.run("restore archive --to latest").unwrap();
-    assert!(said.contains("the expiry of 1 key is postponed") && shift() >= 3_000, "{said}");
-    let postponed = shift();
+    cluster.run("restore archive --to latest").unwrap();
+    assert!(shift() < 3_000, "postponed by {} ms", shift());
     for (name, value) in [
         ("maxmemory", "2147483648"),
         ("maxmemory-policy", "volatile-lru"),
@@ -409,9 +408,6 @@ fn after_a_total_loss_the_latest_state_returns_with_its_settings_and_deadlines()
     ] {
         eventually(name, || cluster.ask::<[String; 2]>(&format!("CONFIG GET {name}"))[1] == value);
     }
-    cluster.ask::<()>("FLUSHALL");
-    cluster.run("restore archive --to latest --keep-deadlines").unwrap();
-    assert!(shift().abs() < postponed, "{} {postponed}", shift());
 }
 
 #[test]

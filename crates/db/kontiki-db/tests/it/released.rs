@@ -55,8 +55,6 @@ struct Up {
     /// The nodes listen for RESP from this port on, and then for gRPC, HTTP and lines.
     port: u16,
     size: u16,
-    /// See [`Reader::postponed_ms_max`].
-    postponed_ms_max: i64,
 }
 
 impl Up {
@@ -74,7 +72,7 @@ impl Up {
         let mut lines = BufReader::new(process.0.stdout.as_mut().unwrap()).lines();
         let ready = lines.find(|line| line.as_ref().unwrap().contains("ready"));
         assert!(ready.is_some(), "the cluster did not start");
-        Self { process, port, size, postponed_ms_max: 0 }
+        Self { process, port, size }
     }
 
     /// A new cluster with another number of groups, into which a backup or an archive is restored.
@@ -86,7 +84,7 @@ impl Up {
 
     fn reader(&self, node: u16) -> Reader {
         let connection = connect(self.port + node, DEADLINE).unwrap();
-        Reader { connection, postponed_ms_max: self.postponed_ms_max }
+        Reader { connection }
     }
 
     /// Runs a client that must succeed.
@@ -126,12 +124,10 @@ fn check_directory(dir: &Path, size: u16, check: impl Fn(&Up, u16)) {
     }
 }
 
-/// Restores a backup, which postpones the deadlines of its keys by its age.
-fn check_backup(name: &str, expected: &Json, check: impl Fn(&Up, u16)) {
+/// Restores a backup, and checks the cluster.
+fn check_backup(name: &str, check: impl Fn(&Up, u16)) {
     let dir = tempfile::tempdir().unwrap();
-    let mut up = Up::restored(dir.path(), &fixture(name), "--add-users");
-    up.postponed_ms_max = 1_000 * (seconds_since(&expected["made_at"]) + 10);
-    check(&up, 0);
+    check(&Up::restored(dir.path(), &fixture(name), ""), 0);
 }
 
 fn check_fc7205b(mut reader: Reader) {
@@ -156,7 +152,7 @@ fn the_text_log_of_fc7205b_opens_whole() {
         cluster.restart(0);
         cluster.leader();
         let connection = connect(cluster.port, DEADLINE).unwrap();
-        check_fc7205b(Reader { connection, postponed_ms_max: 0 });
+        check_fc7205b(Reader { connection });
     }
 }
 
@@ -184,7 +180,7 @@ fn the_cluster_of_09b40e6_opens_whole() {
 
 #[test]
 fn the_backup_of_09b40e6_restores_whole() {
-    check_backup("09b40e6/sharded.backup", &expected("09b40e6/expected.json"), check_09b40e6);
+    check_backup("09b40e6/sharded.backup", check_09b40e6);
 }
 
 fn check_cbb5205(up: &Up, node: u16) {
@@ -204,7 +200,7 @@ fn the_cluster_of_cbb5205_opens_whole() {
 
 #[test]
 fn the_backup_of_cbb5205_restores_whole() {
-    check_backup("cbb5205/types.backup", &expected("cbb5205/expected.json"), check_cbb5205);
+    check_backup("cbb5205/types.backup", check_cbb5205);
 }
 
 #[test]
@@ -220,7 +216,7 @@ fn the_node_of_76200ece_opens_whole() {
 fn the_backup_of_76200ece_restores_whole() {
     let expected = expected("76200ece/expected.json");
     let check = |up: &Up, node| up.reader(node).check_all(&expected["checks"]);
-    check_backup("76200ece/paged.backup", &expected, check);
+    check_backup("76200ece/paged.backup", check);
 }
 
 fn check_a777df59(up: &Up, node: u16, load: &str) {
@@ -240,7 +236,8 @@ fn the_killed_cluster_of_a777df59_opens_whole() {
 /// Replies are kept for ten minutes, so the nodes' clocks are set back to the time of the kill.
 #[test]
 fn the_killed_cluster_of_a777df59_answers_retries_with_their_saved_replies() {
-    let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
+    let library =
+        format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
     if !Path::new(&library).exists() {
         return peers::missing("libfaketime is not installed");
     }
@@ -299,7 +296,7 @@ fn check_archive(release: &str) {
     }
     for time in list(&expected["times"]) {
         let (target, to) = (tempfile::tempdir().unwrap(), time["to"].as_str().unwrap());
-        let up = Up::restored(target.path(), &archive, &format!("--to {to} --add-users"));
+        let up = Up::restored(target.path(), &archive, &format!("--to {to}"));
         up.reader(0).check_all(&time["checks"]);
         up.check_users(0, &time["users"]);
     }

@@ -5,7 +5,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Result, anyhow, ensure};
 use backup::Contents;
 use backup::archive::{Catalog, Timestamp};
 use io_formats::storage::{self, Storage, StorageError};
@@ -175,24 +175,31 @@ impl Folder {
         self.path(&format!("{time}{DATED_SUFFIX}").replace(':', "_"))
     }
 
-    /// The cluster of the latest dated backup, if that can be read.
-    pub(super) fn latest_cluster(&self) -> Result<Option<String>> {
-        let Some(latest) = dates(&self.names()?).pop() else { return Ok(None) };
-        let (file, _) = Place::new(&self.dated_path(latest))?.open()?;
-        // A damaged backup is no reason to refuse a new one.
+    /// The cluster of a dated backup, unless its header is damaged.
+    pub(super) fn cluster_of(&self, time: Timestamp) -> Result<Option<String>> {
+        let (file, _) = Place::new(&self.dated_path(time))?.open()?;
         Ok(Contents::open(file).ok().map(|it| it.about().cluster.clone()))
     }
 
-    /// Keeps the dated backup `newest` and `count - 1` earlier ones, and no unfinished one.
+    /// The cluster of the latest dated backup, if that can be read.
+    pub(super) fn latest_cluster(&self) -> Result<Option<String>> {
+        dates(&self.names()?).pop().map_or(Ok(None), |latest| self.cluster_of(latest))
+    }
+
+    /// Keeps the dated backup `newest` and `count - 1` earlier ones of its cluster, all those of other
+    /// clusters, and no unfinished one.
     pub(super) fn rotate(&self, newest: Timestamp, count: usize) -> Result<()> {
-        let names = self.names()?;
-        let mut earlier = dates(&names).into_iter().rev().filter(|it| *it < newest);
-        let last_old = earlier.nth(count - 1);
-        let removed = self.remove(&names, |name| match name.strip_suffix(".part") {
+        let (names, cluster, mut own) = (self.names()?, self.cluster_of(newest)?, Vec::new());
+        for time in dates(&names).into_iter().filter(|it| *it < newest) {
+            if self.cluster_of(time)? == cluster {
+                own.push(time);
+            }
+        }
+        own.truncate(own.len().saturating_sub(count - 1));
+        self.remove(&names, |name| match name.strip_suffix(".part") {
             Some(unfinished) => date_of(unfinished).is_some_and(|it| it < newest),
-            None => date_of(name).is_some_and(|it| Some(it) <= last_old),
-        });
-        removed.context("the backup is complete, but older ones could not be deleted")
+            None => date_of(name).is_some_and(|it| own.contains(&it)),
+        })
     }
 }
 

@@ -9,9 +9,9 @@ use backup::Contents;
 use clap::Subcommand;
 use engine::SnapshotReader;
 use indicatif::HumanBytes;
-use kv_node::survivor::Survivor;
 use kv_core::layout::{split_value, take_record};
 use kv_core::{ClusterTime, Kind, Meta};
+use kv_node::survivor::Survivor;
 use serde::Serialize;
 
 use super::place::Place;

@@ -17,8 +17,8 @@ use indicatif::ProgressBar;
 use kv::client::{Client, Options, RestoreAbandon, RestoreOutcome, RestoreResponse, RestoreStep};
 use kv_core::StateMachine;
 use kv_core::codec::check_records;
-use kv_core::layout::{split_records, split_value, take_record};
-use kv_core::restore::{copy_records, copy_records_keeping_deadlines};
+use kv_core::layout::split_records;
+use kv_core::restore::copy_records;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking};
 
@@ -51,9 +51,9 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Restore a backup, or a past time from an archive, into an empty cluster.
 ///
 /// The restore is atomic: until it commits, readers see no keys and writes are refused. The whole
-/// backup is verified first. Values and versions are unchanged; a time to live continues with the
-/// time that was left at the backup, unless you pass --keep-deadlines. If this command is interrupted, the cluster stays empty: run
-/// it again.
+/// backup is verified first. Values, versions and expiry times are unchanged, so a key that has
+/// expired since the backup stays expired. If this command is interrupted, the cluster stays empty:
+/// run it again.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RestoreArgs {
     #[arg(
@@ -62,13 +62,12 @@ pub(crate) struct RestoreArgs {
                 or a prefix"
     )]
     from: String,
-    /// If the cluster has users of its own, add those of the backup that it lacks
+    /// Add the backup's users even if this same cluster has removed them since
     #[arg(long)]
     add_users: bool,
-    /// Let keys expire at their original times, so that those that have expired since the backup,
-    /// such as sessions and one-time codes, stay expired
-    #[arg(long, conflicts_with = "output")]
-    keep_deadlines: bool,
+    /// Has no effect: keys always expire at their original times
+    #[arg(long = "keep-deadlines", hide = true)]
+    _keep_deadlines: bool,
     #[command(flatten)]
     rewind: RewindArgs,
     #[command(flatten)]
@@ -84,13 +83,13 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
     let began = Instant::now();
     // A replay has a directory to remove. Otherwise a signal may end the process until the first step.
     let mut signals = args.rewind.to.map(|_| Signals::new()).transpose()?;
+    let empty_target = match args.rewind.output {
+        Some(_) => None,
+        None => status::id_if_empty(&args.client).await,
+    };
     let (place, _scratch) = match &mut signals {
         Some(signals) => {
-            let empty_target = match args.rewind.output {
-                Some(_) => None,
-                None => status::id_if_empty(&args.client).await,
-            };
-            rewind::run(&args.from, &args.rewind, empty_target, signals).await?
+            rewind::run(&args.from, &args.rewind, empty_target.clone(), signals).await?
         }
         None => (Place::new(&args.from)?, None),
     };
@@ -99,13 +98,13 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let checked = place.clone();
-    let (Checked { count, state }, expiring) = spawn_blocking(move || survey(&checked)).await??;
+    let Checked { count, state, cluster } = spawn_blocking(move || check(&checked)).await??;
     let id = stdx::random_id();
     let restoring = Restoring { client, id };
     let mut signals = signals.map_or_else(Signals::new, Ok)?;
     let restored = async {
         restoring.begin(state.clone()).await?;
-        anyhow::Ok(restoring.fill(place, count, args.keep_deadlines).await)
+        anyhow::Ok(restoring.fill(place, count).await)
     };
     let filled = tokio::select! {
         filled = restored => filled?,
@@ -123,16 +122,8 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
         }
     }
     note!("{} in {:.1} s", counted(count, "record"), began.elapsed().as_secs_f64());
-    if expiring > 0 && !args.keep_deadlines {
-        let time = StateMachine::decode(&state)?.time();
-        note!(
-            "the expiry of {} is postponed: they have the time to live that was left on {}; \
-             --keep-deadlines keeps the original times",
-            counted(expiring, "key"),
-            Date(time.date_of(time.now_ms()))
-        );
-    }
-    if args.add_users {
+    // The cluster's own list of users is newer than that of its backup.
+    if args.add_users || empty_target != Some(cluster) {
         users::add(&restoring.client, &state).await?;
     } else {
         users::report(&restoring.client, &state).await;
@@ -147,6 +138,8 @@ pub struct Checked {
     pub count: u64,
     /// The encoded state of the state machine.
     pub state: Bytes,
+    /// The id of the cluster that it was taken of.
+    pub cluster: String,
 }
 
 fn open(place: &Place) -> Result<(Contents<impl std::io::Read + use<>>, ProgressBar)> {
@@ -162,28 +155,19 @@ fn open(place: &Place) -> Result<(Contents<impl std::io::Read + use<>>, Progress
 ///
 /// If it is unreadable or damaged, or this release cannot store its records.
 pub fn check(place: &Place) -> Result<Checked> {
-    survey(place).map(|(checked, _)| checked)
-}
-
-/// As [`check`], and counts the keys that have a time to live.
-fn survey(place: &Place) -> Result<(Checked, u64)> {
-    let ((mut contents, bar), mut expiring) = (open(place)?, 0);
+    let (mut contents, bar) = open(place)?;
     let mut state = BytesMut::new();
     contents.machine().encode(&mut state);
     if lacks_slots(contents.machine()) {
         note!("warning: {LACKS_SLOTS}; the other keys are restored");
     }
-    while let Some(mut records) = contents.next().map_err(unreadable)? {
+    while let Some(records) = contents.next().map_err(unreadable)? {
         require_supported(records)?;
-        while let Some((_, stored)) = take_record(&mut records) {
-            let meta = split_value(stored).map(|it| it.0);
-            expiring +=
-                u64::from(meta.is_some_and(|it| it.expires_ms != 0 && !it.kind.is_hidden()));
-        }
         bar.set_position(contents.file_bytes());
     }
     bar.finish_and_clear();
-    Ok((Checked { count: contents.count(), state: state.freeze() }, expiring))
+    let cluster = contents.about().cluster.clone();
+    Ok(Checked { count: contents.count(), state: state.freeze(), cluster })
 }
 
 /// Earlier releases could miss a cluster's first slot migration during a backup.
@@ -204,20 +188,6 @@ pub(super) fn require_supported(records: &[u8]) -> Result<()> {
 ///
 /// If it is unreadable or damaged.
 pub fn chunks(place: &Place, chunks: &mpsc::Sender<Bytes>) -> Result<()> {
-    send_chunks(place, chunks, false)
-}
-
-/// As [`chunks`], but each key expires at its original time.
-///
-/// # Errors
-///
-/// If the backup is unreadable or damaged.
-pub fn chunks_keeping_deadlines(place: &Place, chunks: &mpsc::Sender<Bytes>) -> Result<()> {
-    send_chunks(place, chunks, true)
-}
-
-fn send_chunks(place: &Place, chunks: &mpsc::Sender<Bytes>, keeps_deadlines: bool) -> Result<()> {
-    let copy = if keeps_deadlines { copy_records_keeping_deadlines } else { copy_records };
     let (mut contents, bar) = open(place)?;
     let time = contents.machine().time();
     let age_ms = Date::now().0.saturating_sub(time.date_of(time.now_ms()));
@@ -230,7 +200,7 @@ fn send_chunks(place: &Place, chunks: &mpsc::Sender<Bytes>, keeps_deadlines: boo
             if chunk.len() + piece.len() > STEP_BYTES && !send(take(&mut chunk)) {
                 return Ok(());
             }
-            copy(piece, age_ms, &mut chunk);
+            copy_records(piece, age_ms, &mut chunk);
         }
         bar.set_position(contents.file_bytes());
     }
@@ -269,11 +239,11 @@ impl Restoring {
     }
 
     /// Sends all records, then the `End` step.
-    async fn fill(&self, place: Place, count: u64, keeps_deadlines: bool) -> Result<()> {
-        let (sender, mut chunks) = mpsc::channel(STEPS_AT_ONCE);
-        let reading = spawn_blocking(move || send_chunks(&place, &sender, keeps_deadlines));
+    async fn fill(&self, place: Place, count: u64) -> Result<()> {
+        let (sender, mut received) = mpsc::channel(STEPS_AT_ONCE);
+        let reading = spawn_blocking(move || chunks(&place, &sender));
         let mut steps = JoinSet::new();
-        while let Some(records) = chunks.recv().await {
+        while let Some(records) = received.recv().await {
             if steps.len() == STEPS_AT_ONCE
                 && let Some(step) = steps.join_next().await
             {

@@ -1,5 +1,6 @@
 //! `kontiki restore --to`: builds an ordinary backup of a past time from an archive.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -105,8 +106,7 @@ fn rewind(
     }
     let mut listing = root.list()?;
     if listing.archives.is_empty() {
-        let dated = listing.dated.iter().rfind(|it| time.is_none_or(|time| **it <= time));
-        let path = root.dated_path(*dated.ok_or_else(|| unavailable(root, &listing, time))?);
+        let path = root.dated_path(choose_dated(root, &listing, time)?);
         ensure!(output.is_none(), Hint::new("--output needs an archive", format!("copy {path}")));
         note!("restoring {path}");
         return Ok((Place::new(&path)?, None));
@@ -140,6 +140,29 @@ fn rewind(
         |plan: &Plan| replay(folder, plan, TempDir::new_in(&private)?.path(), &place, cancel);
     replay_from_intact_backup(folder, catalog, plan, cancel, &attempt)?;
     Ok((place, Some(scratch)))
+}
+
+/// The latest dated backup up to a time, if all of those are of one cluster.
+fn choose_dated(root: &Folder, listing: &Listing, time: Option<Timestamp>) -> Result<Timestamp> {
+    let (mut latest, mut of_cluster) = (None, BTreeMap::new());
+    for dated in listing.dated.iter().filter(|it| time.is_none_or(|time| **it <= time)) {
+        latest = Some(*dated);
+        of_cluster.extend(root.cluster_of(*dated)?.map(|cluster| (cluster, *dated)));
+    }
+    let name = |(cluster, time): (&String, &Timestamp)| {
+        format!("{} (cluster {cluster})", root.dated_path(*time))
+    };
+    ensure!(
+        of_cluster.len() <= 1,
+        Hint::new(
+            format!("{} has backups of several clusters", root.location()),
+            format!(
+                "restore one of these files, the latest of each: {}",
+                Vec::from_iter(of_cluster.iter().map(name)).join(", ")
+            )
+        )
+    );
+    latest.ok_or_else(|| unavailable(root, listing, time))
 }
 
 /// Attempts a plan. If its full backup is damaged, it begins with an earlier one instead.

@@ -1,4 +1,4 @@
-//! The users of a backup, which a restore leaves out if the cluster has had users of its own.
+//! The users of a backup, which the restore's own entries leave out if the cluster has had users.
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
@@ -9,8 +9,10 @@ use tonic::Code;
 
 use crate::client::committed;
 use crate::counted::counted;
+use crate::user::DEFAULT_USER;
 
 /// The names and rules of the users that are in a backup's encoded state, but not in the cluster.
+/// The last is `default`, if only the cluster's admits anonymous clients.
 async fn missing(client: &Client, state: &[u8]) -> Result<Vec<(Vec<u8>, Vec<Vec<u8>>)>> {
     let mut users = kv::accounts::stored_users(StateMachine::decode(state)?.system());
     if users.is_empty() {
@@ -21,7 +23,12 @@ async fn missing(client: &Client, state: &[u8]) -> Result<Vec<(Vec<u8>, Vec<Vec<
         Outcome::Rejected(failed) if failed.code == Code::Unauthenticated => return Ok(Vec::new()),
         outcome => committed(outcome)?,
     };
-    users.retain(|(name, _)| own.iter().all(|it| it.name.as_bytes() != name));
+    let is_open = own.iter().any(|it| it.name == DEFAULT_USER && it.on && it.needs_no_password);
+    users.retain(|(name, rules)| match name == DEFAULT_USER.as_bytes() {
+        true => is_open && !["on", "nopass"].iter().all(|it| rules.contains(&it.as_bytes().into())),
+        false => own.iter().all(|it| it.name.as_bytes() != name),
+    });
+    users.sort_by_key(|(name, _)| name == DEFAULT_USER.as_bytes());
     Ok(users)
 }
 
@@ -32,7 +39,7 @@ pub(super) async fn report(client: &Client, state: &[u8]) {
         Ok(users) => {
             let names = users.iter().map(|(it, _)| it.escape_ascii().to_string());
             note!(
-                "warning: the cluster has had users of its own, so these were not restored \
+                "the cluster has removed or opened these users since the backup, and they stay so \
                  (--add-users restores them): {}",
                 names.collect::<Vec<_>>().join(", ")
             );
@@ -52,8 +59,9 @@ pub(super) async fn add(client: &Client, state: &[u8]) -> Result<()> {
             format!("the keys are restored, but not the users from `{name}` on")
         };
         let text = str::from_utf8(&name).with_context(failed)?;
-        let rules = rules.into_iter().map(Bytes::from).collect();
-        committed(client.set_user(text, rules, UserScope::New).await).with_context(failed)?;
+        let rules = [b"reset".to_vec()].into_iter().chain(rules).map(Bytes::from).collect();
+        let scope = if text == DEFAULT_USER { UserScope::Present } else { UserScope::New };
+        committed(client.set_user(text, rules, scope).await).with_context(failed)?;
     }
     if count > 0 {
         note!("added {}", counted(count, "user"));

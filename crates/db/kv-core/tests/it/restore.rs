@@ -85,7 +85,7 @@ fn original() -> Replica {
 }
 
 #[test]
-fn a_hash_ends_with_its_last_field_and_a_string_keeps_its_time_to_live() {
+fn a_hash_and_a_string_end_at_their_original_times() {
     let mut original = original();
     original.run(&crate::calls::call("hsetex h PX 700 FIELDS 1 f v"));
     let (state, records) = original.backup();
@@ -100,7 +100,8 @@ fn a_hash_ends_with_its_last_field_and_a_string_keeps_its_time_to_live() {
         copy.now_ms += ends_after_ms;
         copy.run(&Command::Tick);
         assert_eq!(copy.meta("h"), None);
-        assert!(copy.meta("ends").is_some());
+        let is_due = original.meta("ends").unwrap().expires_ms <= copy.now_ms;
+        assert_eq!(copy.meta("ends").is_none(), is_due, "after {age_ms} ms");
     }
 }
 

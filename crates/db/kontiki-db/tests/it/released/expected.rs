@@ -18,11 +18,9 @@ const MIGRATED_MS_MAX: i64 = 1_000;
 /// A restore takes far less than this.
 const RESTORE_SECONDS_MAX: i64 = 600;
 
-/// A connection, and what is known about the deadlines of its cluster's keys.
+/// A connection that compares its cluster with expectations.
 pub(super) struct Reader {
     pub(super) connection: Connection,
-    /// A restore has postponed the deadlines by at most this much.
-    pub(super) postponed_ms_max: i64,
 }
 
 impl Reader {
@@ -40,7 +38,7 @@ impl Reader {
             let reply = self.ask(command).unwrap_or_else(|error| panic!("{command}: {error}"));
             let reply = sorted(reply, check["order"].as_str());
             match (command[0].as_str().unwrap(), &reply, expected.as_i64()) {
-                ("PEXPIRETIME", Value::Int(at), Some(due @ 1..)) => self.check_date(*at, due),
+                ("PEXPIRETIME", Value::Int(at), Some(due @ 1..)) => Self::check_date(*at, due),
                 ("TTL", Value::Int(left), Some(due @ 1..)) => {
                     assert!((left - due).abs() < RESTORE_SECONDS_MAX, "{command}: {left}");
                 }
@@ -69,11 +67,11 @@ impl Reader {
 
     pub(super) fn check_deadline(&mut self, key: &Json, due_ms: i64) {
         let Ok(Value::Int(at)) = self.ask(&json!(["PEXPIRETIME", key])) else { panic!("{key}") };
-        self.check_date(at, due_ms);
+        Self::check_date(at, due_ms);
     }
 
-    fn check_date(&self, at_ms: i64, due_ms: i64) {
-        let allowed = -MIGRATED_MS_MAX..=MIGRATED_MS_MAX + self.postponed_ms_max;
+    fn check_date(at_ms: i64, due_ms: i64) {
+        let allowed = -MIGRATED_MS_MAX..=MIGRATED_MS_MAX;
         assert!(allowed.contains(&(at_ms - due_ms)), "{at_ms} instead of {due_ms}");
     }
 

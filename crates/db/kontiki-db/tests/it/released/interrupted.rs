@@ -32,7 +32,7 @@ fn check(cluster: &Cluster, level: u32, node: u16) {
         transaction.exec(connection)
     };
     eventually("a write to all accounts", || connect().and_then(|mut it| rewrite(&mut it)).is_ok());
-    let mut reader = Reader { connection: connect().unwrap(), postponed_ms_max: 0 };
+    let mut reader = Reader { connection: connect().unwrap() };
     reader.check_all(&expected["checks"]);
     reader.check_load(&expected["load"]);
 }
@@ -94,7 +94,7 @@ fn a_recovery_from_one_old_directory_loses_nothing() {
         let (survivor, mut cluster) =
             (source.dir.path().join("data-1"), Cluster::stopped(1, "", Vec::new()));
         fs::rename(survivor, cluster.dir.path().join("data-1")).unwrap();
-        cluster.run("recover data-1 --lost 2,3").unwrap();
+        cluster.run("recover data-1 --in-place --lost 2,3").unwrap();
         cluster.restart(0);
         check(&cluster, level, 0);
     }

@@ -10,8 +10,8 @@ use backup::About;
 use backup::archive::{
     Catalog, FileReader, FileWriter, Point, PointId, Position, Positions, Segment,
 };
-use kv_node::api::{ArchiveSource, GroupSnapshot, UploadTask, Uploaded};
 use kv_core::batch::take_payload_header;
+use kv_node::api::{ArchiveSource, GroupSnapshot, UploadTask, Uploaded};
 use stdx::{GroupId, LogIndex, NodeId};
 
 use crate::backup::folder::Folder;
