@@ -3,28 +3,29 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use cli_base::{note, say};
 use kv::client::{User, UserScope};
 
 use crate::client::{ClientArgs, committed};
+use crate::error::Hint;
 use crate::secret::new_password;
 
 /// The default permissions: all keys and channels, but no administrative or dangerous commands.
 const USUAL: [&str; 6] = ["allkeys", "allchannels", "+@all", "-@admin", "-@dangerous", "+info"];
 /// The user that an unauthenticated client acts as.
-const DEFAULT_USER: &str = "default";
+pub(crate) const DEFAULT_USER: &str = "default";
 
 /// Manage users and their permissions
 ///
 /// They apply to Redis clients, gRPC, HTTP and the line protocol.
 ///
-/// Until the user `default` is changed, clients on a node's own machine may do everything without
-/// a password. To end that, create an administrator, then disable `default`:
+/// Clients on a node's own machine may do everything without a password, as the user `default`,
+/// until the first administrator is added:
 ///
 ///   kontiki user add alice --admin
-///   kontiki user allow default off --user alice
+///   kontiki user list --user alice
 ///
 /// Rules are those of Redis's `ACL SETUSER`, such as `~cache:*` or `+@read`.
 #[derive(Args, Clone, Debug)]
@@ -42,7 +43,8 @@ enum Action {
         name: String,
         /// ACL rules; put `--` before any that start with a hyphen [default: read and write all keys]
         rules: Vec<String>,
-        /// Grant all permissions, including user management
+        /// Grant all permissions, including user management. The first administrator turns off the
+        /// user `default`, so that every client must authenticate
         #[arg(long, conflicts_with = "rules")]
         admin: bool,
         /// A file whose first line is the new user's password
@@ -108,7 +110,10 @@ pub(crate) async fn run(args: UserArgs) -> Result<ExitCode> {
                 (false, true) => words(&USUAL),
                 (false, false) => rules,
             };
-            add(&client, &name, permissions, new_password_file.as_ref()).await?;
+            let added = add(&client, &name, permissions, new_password_file.as_ref()).await?;
+            if admin {
+                close_default(&client, &added).await?;
+            }
         }
         Action::List { client } => {
             for user in committed(client.connect()?.users().await)? {
@@ -147,21 +152,32 @@ async fn add(
     name: &str,
     permissions: Vec<String>,
     password_file: Option<&PathBuf>,
-) -> Result<()> {
+) -> Result<User> {
     let connection = client.connect()?;
     let password = new_password(password_file, name)?;
     let rules = [words(&["on"]), vec![format!(">{password}")], permissions].concat();
-    let added = connection.set_user(name, bytes(rules), UserScope::New);
-    say!("{}", describe(&committed(added.await)?));
+    let added = committed(connection.set_user(name, bytes(rules), UserScope::New).await)?;
+    say!("{}", describe(&added));
     if name.contains(':') {
         note!("warning: a name with a colon cannot sign in over gRPC or HTTP, or with `kontiki`");
     }
-    let users = connection.users().await.committed().unwrap_or_default();
-    let is_open = |user: &User| user.name == DEFAULT_USER && user.on && user.needs_no_password;
-    if users.iter().any(is_open) {
+    Ok(added)
+}
+
+/// Turns off `default` if anonymous clients were the only administrators before this one.
+async fn close_default(client: &ClientArgs, admin: &User) -> Result<()> {
+    let failed = || {
+        let hint = format!("run `kontiki user allow default off --user {}`", admin.name);
+        Hint::new("the user is added, but anonymous clients may still be administrators", hint)
+    };
+    let mut others = committed(client.connect()?.users().await).with_context(failed)?;
+    others.retain(|it| it.name != admin.name && it.on && it.rights == admin.rights);
+    if matches!(&others[..], [only] if only.name == DEFAULT_USER && only.needs_no_password) {
+        change(client, DEFAULT_USER, words(&["off"])).await.with_context(failed)?;
         note!(
-            "note: clients on a node's own machine still need no password; \
-             `kontiki user allow default off --user NAME` ends that"
+            "Every client must now authenticate, also a scheduled backup: pass --user {}, or set \
+             KONTIKI_USER and KONTIKI_PASSWORD_FILE.",
+            admin.name
         );
     }
     Ok(())

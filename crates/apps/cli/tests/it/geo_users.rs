@@ -51,9 +51,8 @@ fn the_database_s_commands_manage_users_for_passwords_and_certificates() {
         assert!(has_succeeded == succeeds && text.contains(expected), "{words}: {text}");
     };
     check(&format!("geo put other v {bob}"), true, "");
-    check("user add ann --admin", true, "ann  on");
-    check("user add bob ~bob:* +@read +@write", true, "bob  on");
-    check("user allow default off --user ann", true, "default  off");
+    check("user add ann --admin", true, "default  off");
+    check("user add bob ~bob:* +@read +@write --user ann", true, "bob  on");
     check("geo get other", false, "--user");
     check("user list", false, "--user");
     check(&format!("geo get other --user ann {ca}"), true, "v");

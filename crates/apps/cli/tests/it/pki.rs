@@ -208,7 +208,6 @@ fn a_lost_administrator_password_is_reset_with_a_certificate() {
     let alice = |password| [("KONTIKI_USER", "alice"), ("KONTIKI_PASSWORD", password)];
     let new = |password| [("KONTIKI_NEW_PASSWORD", password)];
     user(&["add", "alice", "--admin"], &new("lost"));
-    user(&["allow", "default", "off"], &alice("lost"));
 
     let rescue = Certificates::new(directory.path(), "rescue");
     cluster.interrupt_node(0);

@@ -190,15 +190,13 @@ fn a_certificate_says_who_its_client_is() {
     let password = directory.path().join("password");
     fs::write(&password, "a password\n").unwrap();
     let file = format!("--new-password-file={}", password.display());
-    for words in [
-        vec!["user", "add", "root", "--admin", &file],
-        vec!["user", "add", "ann", "~a*", "+@read", &file],
+    for (dir, words) in [
+        (&anonymous, vec!["user", "add", "root", "--admin", &file]),
+        (&root, vec!["user", "add", "ann", "~a*", "+@read", &file]),
     ] {
-        let output = call(&anonymous, &words);
+        let output = call(dir, &words);
         assert_eq!(output.status.code(), Some(0), "{}", said(&output));
     }
-    let output = call(&root, &["user", "allow", "default", "off"]);
-    assert_eq!(output.status.code(), Some(0), "{}", said(&output));
     for (dir, words, trouble) in [
         (&anonymous, vec!["list"], "authentication required"),
         (&ann, vec!["put", "a", "b"], "no permission to run 'set'"),

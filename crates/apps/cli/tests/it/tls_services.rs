@@ -101,7 +101,6 @@ fn a_user_who_loses_permissions_in_the_cluster_is_refused_by_its_services() {
     change(&["add", "root", "--admin", &file]);
     change(&["add", "ann", "+kontiki.jobs", &file]);
     change(&["add", "bob", &file]);
-    change(&["allow", "default", "off"]);
 
     let users = format!("--users={}", cluster.endpoints());
     let store = format!("--store={}", path("state"));

@@ -90,13 +90,13 @@ fn verification_works_over_tls_for_administrators() {
     let certificates = Certificates::new(directory.path(), "ours");
     let (node, tls) = (flag(&certificates.node("node")), flag(&certificates.authority()));
     let cluster = Cluster::start_with(directory.path(), 2, &[&node]);
-assert!(verify_all(&cluster, &[&tls], 0).contains("nodes 1, 2 agree"));
+    assert!(verify_all(&cluster, &[&tls], 0).contains("nodes 1, 2 agree"));
 
     let file = directory.path().join("password");
     fs::write(&file, "a long enough password\n").unwrap();
     let [new, password] = ["new-", ""].map(|it| format!("--{it}password-file={}", file.display()));
     exits_with(&cluster, &["user", "add", "root", "--admin", &new, &tls], 0, "");
-    exits_with(&cluster, &["user", "add", "app", &new, &tls], 0, "");
+    exits_with(&cluster, &["user", "add", "app", &new, "--user=root", &password, &tls], 0, "");
     assert!(verify_all(&cluster, &["--user=root", &password, &tls], 0).contains("1, 2 agree"));
     exits_with(&cluster, &["verify", "--user=app", &password, &tls], 2, "grants permissions");
 }
