@@ -112,8 +112,13 @@ impl Bounds<'_> {
     ///
     /// The command or key that the user may not use.
     pub fn allow_prefix(&self, prefix: &[u8], keys_only: bool) -> Result<(), Forbidden> {
-        let (command, access) =
-            if keys_only { ("scan", Access::NONE) } else { ("get", Access::READ) };
+        self.cover("scan", prefix, Access::NONE)?;
+        if keys_only { Ok(()) } else { self.cover("get", prefix, Access::READ) }
+    }
+
+    /// Checks that a command may run on every key with a prefix.
+    fn cover(&self, command: &'static str, prefix: &[u8], access: Access) -> Result<(), Forbidden> {
+        self.allow(command, &[], Access::NONE)?;
         let found = self.catalogue.find(command.as_bytes()).flatten();
         if self.known.is_unrestricted()
             || found.is_some_and(|it| self.known.user.covers(it, prefix, access))

@@ -19,10 +19,11 @@ const SCOPED: &[u8] = b"\0user ";
 /// * A transaction under a token saves its reply in the slot of its first operation, so a retry
 ///   finds it with other compares, or without the `WATCH` of the lost connection.
 #[must_use]
-pub fn scope_tokens( user: Option<&Known>, batch: Batch) -> Batch {
+pub fn scope_tokens(user: Option<&Known>, batch: Batch) -> Batch {
     let user = user.map_or(DEFAULT_USER, |user| &user.name);
-    let is_scoped = |name: RequestName<'_>| user != DEFAULT_USER || name.bytes.first() == Some(&RESERVED);
-let changes = |command: &Command<'_>| match command {
+    let is_scoped =
+        |name: RequestName<'_>| user != DEFAULT_USER || name.bytes.first() == Some(&RESERVED);
+    let changes = |command: &Command<'_>| match command {
         Command::Once(once) => once.name.sequence == 0 || is_scoped(once.name),
         _ => false,
     };

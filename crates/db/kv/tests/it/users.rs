@@ -5,8 +5,8 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use kv::client::{Consistency, Expiry, Outcome};
-use kv_resp::{Options, RespServer};
 use kv_proto::kv::v1 as pb;
+use kv_resp::{Options, RespServer};
 use pb::operation::Operation;
 use tonic::Code;
 
@@ -396,6 +396,10 @@ async fn a_denied_operation_fails_no_other_of_its_batch() {
     let expected = [Code::Ok, Code::PermissionDenied, Code::Ok].repeat(2);
     assert_eq!(codes.collect::<Vec<_>>(), expected);
     talk(&mut frontends.connect(), "EXISTS a:1 a:2 b -> :2");
+    // As in Redis, `get` does not reveal the names of keys.
+    let listing = kv::client::Listing { prefix: "a:".into(), ..Default::default() };
+    assert_eq!(ann.list(&listing).await.unwrap_err().code, Code::PermissionDenied);
+    assert_eq!(ann.watch("a:", None).next().await.unwrap_err().code, Code::PermissionDenied);
     frontends.close().await;
 }
 
