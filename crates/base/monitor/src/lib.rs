@@ -42,7 +42,8 @@ pub trait Service: Send + Sync + 'static {
     /// [trusted](Request::is_trusted) or have a certificate.
     fn authorize<'a>(&'a self, request: &'a Request) -> Reply<'a, ()> {
         let is_admitted = request.is_trusted() || request.peer().identity.is_some();
-        let text = "a remote client needs a certificate: `kontiki cert client` makes one";
+        let text = "a client needs a certificate, which `kontiki cert client` makes, unless it is on \
+                    this machine and uses an IP address or localhost";
         reply(is_admitted.then_some(()).ok_or_else(|| Refusal::forbidden(text)))
     }
 

@@ -52,10 +52,12 @@ impl Request {
         found.map_or_else(String::new, |(_, value)| value.into_owned())
     }
 
-    /// Whether the client is on this machine, or in a network that the operator trusts.
+    /// Whether the client is in a network that the operator trusts, or on this machine and not a
+    /// browser that a web site has sent here: see [`Self::is_local`].
     #[must_use]
     pub fn is_trusted(&self) -> bool {
-        self.reach == Reach::Anybody || self.is_here()
+        let has_no_host = !self.headers.contains_key(header::HOST);
+        self.reach == Reach::Anybody || self.is_local() || has_no_host && self.is_here()
     }
 
     /// Whether the client is on this machine and names it by address or as `localhost`.
@@ -147,7 +149,7 @@ mod tests {
         for (address, host, reach, is_trusted, is_local) in [
             ("127.0.0.1:5", "localhost:1", Reach::Known, true, true),
             ("[::1]:5", "[::1]:1", Reach::ThisMachine, true, true),
-            ("127.0.0.1:5", "site.example", Reach::Known, true, false),
+            ("127.0.0.1:5", "site.example", Reach::Known, false, false),
             ("192.0.2.1:5", "localhost", Reach::Known, false, false),
             ("192.0.2.1:5", "localhost", Reach::Anybody, true, false),
         ] {

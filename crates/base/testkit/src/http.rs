@@ -23,6 +23,7 @@ pub fn exchange(address: impl ToSocketAddrs, request: &str) -> io::Result<String
 /// The response to a `GET`. Each line of `headers` ends with CRLF.
 #[must_use]
 pub fn get(port: u16, path: &str, headers: &str) -> String {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{headers}\r\n");
+    let request =
+        format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}\r\n");
     exchange((Ipv4Addr::LOCALHOST, port), &request).expect("the server answers")
 }

@@ -333,7 +333,7 @@ fn keys_are_shown_only_to_clients_that_may_read_them() {
     let rebound = get(port + 6, "/console/key?name=6231", "Host: site.example");
     assert!(rebound.starts_with("HTTP/1.1 40"), "{rebound}");
 
-    for path in ["slow", "clients", "log"] {
+    for path in ["state", "charts", "causes", "slow", "clients", "log"] {
         let rebound = get(port + 6, &format!("/console/{path}"), "Host: site.example");
         assert!(rebound.starts_with("HTTP/1.1 40"), "{rebound}");
     }
