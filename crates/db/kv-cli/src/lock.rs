@@ -1,12 +1,15 @@
 //! `kontiki lock`: a command that runs while a lock is held.
 
+mod running;
+mod watchdog;
+
+use std::env;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, IsTerminal as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::{ExitCode, ExitStatus};
 use std::time::{Duration, Instant};
-use std::{env, fs};
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
@@ -15,21 +18,16 @@ use cli_base::process::Signals;
 use cli_base::{note, say};
 use kv::client::Client;
 use kv::lock::{Lock, LockOptions};
-use rustix::process::{
-    Pid, Signal, getpgrp, kill_process, kill_process_group, test_kill_process,
-    test_kill_process_group,
-};
-use rustix::termios::tcgetpgrp;
-use tokio::process::{Child, Command};
+use rustix::process::{Pid, Signal};
+use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
+use self::running::{Group, Running, is_in_foreground};
+use self::watchdog::Watchdog;
 use crate::client::{ClientArgs, unanswered};
 use crate::error;
 use crate::fence::{FENCE, Fence};
 use crate::span::Span;
-
-/// How often a terminated command's other processes are checked for their exit.
-const EXIT_POLL: Duration = Duration::from_millis(20);
 
 /// Exit codes, besides the command's own: those of `timeout` and `env`.
 const LATE: u8 = 124;
@@ -49,7 +47,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(2);
 ///
 /// The lock is granted in request order. It is renewed while the command runs, and released when
 /// the command ends or TTL after this process dies. If the lock is lost, because this process was
-/// paused or partitioned for that long, the command is terminated.
+/// paused or partitioned for that long, the command is terminated. If this process is killed, so is
+/// the command.
 ///
 /// The command gets the fencing token in `KONTIKI_LOCK_TOKEN` and, as NAME:TOKEN, in
 /// `KONTIKI_FENCE`. `kontiki put` and the other write commands read `KONTIKI_FENCE`, so their
@@ -76,6 +75,9 @@ pub(crate) struct LockArgs {
     /// Release the lock held with this token, whichever client holds it
     #[arg(long, value_name = "TOKEN", conflicts_with = "command")]
     free: Option<u64>,
+    /// Run as the watchdog of the parent process
+    #[arg(long, hide = true)]
+    watchdog: bool,
     /// The command and its arguments
     #[arg(trailing_var_arg = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -84,6 +86,9 @@ pub(crate) struct LockArgs {
 }
 
 pub(crate) async fn run(args: LockArgs) -> Result<ExitCode> {
+    if args.watchdog {
+        return watchdog::run().map(|()| ExitCode::SUCCESS);
+    }
     if let Some(token) = args.free {
         let client = args.client.connect()?;
         let freed = client.release_lock(args.name.clone(), token).await;
@@ -140,6 +145,7 @@ async fn hold(args: &LockArgs, mut command: Command) -> Result<u8> {
     let client = &args.client.connect()?;
     args.client.export(command.as_std_mut())?;
     let mut signals = Signals::new()?;
+    let mut watchdog = Watchdog::start(&args.name)?;
     let owner = Bytes::from(owner());
     let options = LockOptions { ttl: args.ttl.0, wait: args.wait.0, owner: Some(owner.clone()) };
     let taken = tokio::select! {
@@ -176,7 +182,13 @@ async fn hold(args: &LockArgs, mut command: Command) -> Result<u8> {
             return Ok(if is_missing { NOT_FOUND } else { NOT_RUN });
         }
     };
-    supervise(Running { child, group }, lock, signals, args).await
+    let running = Running { child, group };
+    if let Err(error) = running.id().map_or(Ok(()), |id| watchdog.watch(id)) {
+        group.signal(&group.ids(running.id()), Signal::KILL);
+        free(lock).await;
+        return Err(error).context("the watchdog has failed, so the command was killed");
+    }
+    supervise(running, lock, signals, args).await
 }
 
 /// Holds the lock until the command has ended, and ends the command if the lock is lost.
@@ -215,11 +227,6 @@ async fn supervise(
     }
 }
 
-/// Whether this process belongs to the foreground process group of a terminal.
-fn is_in_foreground() -> bool {
-    fs::File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()))
-}
-
 /// Releases the lock. If that fails, it expires after its TTL.
 async fn free(lock: Lock) {
     if let Err(failed) = lock.release().await {
@@ -237,101 +244,6 @@ async fn tell_who_holds(client: &Client, name: &str) -> std::convert::Infallible
         note!("Waiting for {name:?}, held by {owner}; {before} waiting. Ctrl-C cancels.");
     }
     std::future::pending().await
-}
-
-/// The command's process group.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Group {
-    /// Shared with this process.
-    Shared,
-    Own,
-}
-
-#[derive(Debug)]
-struct Running {
-    child: Child,
-    group: Group,
-}
-
-impl Running {
-    /// `None` once the command has exited.
-    fn id(&self) -> Option<Pid> {
-        Pid::from_raw(i32::try_from(self.child.id()?).ok()?)
-    }
-
-    /// Signals processes, or process groups if the command has its own.
-    fn signal(&self, ids: &[Pid], signal: Signal) {
-        for &id in ids {
-            // An error means that it has already exited.
-            let _ended = match self.group {
-                Group::Shared => kill_process(id, signal),
-                Group::Own => kill_process_group(id, signal),
-            };
-        }
-    }
-
-    /// The ids that reach the command and the processes that it has started.
-    fn ids(&self) -> Vec<Pid> {
-        let mut ids = Vec::from_iter(self.id());
-        if self.group == Group::Shared {
-            add_descendants(&mut ids);
-        }
-        ids
-    }
-
-    /// Forwards a signal to the command and its processes. Returns their ids.
-    fn pass_on(&self, signal: Signal) -> Vec<Pid> {
-        let ids = self.ids();
-        // Otherwise the terminal has probably sent them the signal too.
-        if self.group == Group::Own || signal != Signal::INT || !is_in_foreground() {
-            self.signal(&ids, signal);
-        }
-        // A stopped process handles a signal only after it is resumed.
-        self.signal(&ids, Signal::CONT);
-        ids
-    }
-
-    /// Waits for the command and for signalled processes, and kills them after `grace`.
-    async fn wait_for_all(&mut self, mut ids: Vec<Pid>, grace: Duration) -> Result<()> {
-        let group = self.group;
-        let all_ended = async {
-            self.child.wait().await?;
-            // A shell exits before its children, and only a parent is told of an exit.
-            loop {
-                ids.retain(|&id| match group {
-                    Group::Shared => test_kill_process(id).is_ok(),
-                    Group::Own => test_kill_process_group(id).is_ok(),
-                });
-                if ids.is_empty() {
-                    return io::Result::Ok(());
-                }
-                sleep(EXIT_POLL).await;
-            }
-        };
-        if !matches!(timeout(grace, all_ended).await, Ok(Ok(()))) {
-            if group == Group::Shared {
-                add_descendants(&mut ids);
-            }
-            self.signal(&ids, Signal::KILL);
-            let ended = self.child.wait().await;
-            ended.context("cannot get the command's exit status")?;
-        }
-        Ok(())
-    }
-}
-
-/// Adds the descendants of some processes, where `/proc` lists them.
-fn add_descendants(ids: &mut Vec<Pid>) {
-    let mut next = 0;
-    while let Some(id) = ids.get(next) {
-        let threads = fs::read_dir(format!("/proc/{}/task", id.as_raw_nonzero()));
-        for thread in threads.into_iter().flatten().flatten() {
-            let children = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
-            let children = children.split_whitespace();
-            ids.extend(children.filter_map(|id| Pid::from_raw(id.parse().ok()?)));
-        }
-        next += 1;
-    }
 }
 
 /// A unique, human-readable id of this process.

@@ -228,6 +228,20 @@ fn a_child_that_outlives_its_shell_is_killed_when_the_lock_is_lost() {
 }
 
 #[test]
+fn the_command_and_its_children_end_when_the_holder_is_killed() {
+    let directory = tempfile::tempdir().unwrap();
+    let (cluster, shell) = start(directory.path());
+    // The first write waits for the cluster, by when the watchdog knows the command.
+    let script = r#"trap '' TERM; "$KONTIKI" put k v; (touch began; exec sleep 600) & wait"#;
+    let holder = shell.spawn(&["lock", "l", "--", "sh", "-c", script]);
+    shell.wait_for("began");
+    kill_process(pid(&holder), Signal::KILL).unwrap();
+    // The child holds the output pipes, so this returns only after its end.
+    assert_eq!(outcome_of(holder).0, None);
+    cluster.stop();
+}
+
+#[test]
 fn a_signal_frees_the_lock_only_after_the_children_have_ended() {
     let directory = tempfile::tempdir().unwrap();
     let (cluster, shell) = start(directory.path());
