@@ -124,6 +124,7 @@ pub fn command<S: Services>() -> clap::Command {
 
 fn parse<S: Services>() -> Result<Args<S>> {
     let matches = settings::parse(command::<S>)?;
+    crate::config::variables::refuse_misspelt(command::<S>)?;
     umask::restrict(&matches);
     Ok(Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
 }

@@ -169,13 +169,19 @@ fn config_check_judges_the_file_the_variables_and_the_flags_and_writes_nothing()
 }
 
 #[test]
-fn config_check_names_a_misspelt_variable() {
-    let mut command = kontiki();
-    command.args(["config", "check"]).env("KONTIKI_PEER", "1=a:1").env("KONTIKI_GEO_ACTORS", "4");
-    let output = command.output().unwrap();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && errors.lines().count() == 1, "{output:?}");
-    assert!(errors.contains("KONTIKI_PEER is ignored: did you mean KONTIKI_PEERS?"), "{errors}");
+fn a_misspelt_variable_is_refused_and_an_unrelated_one_is_not() {
+    let dir = tempfile::tempdir().unwrap();
+    let run = |words: &[&str], name: &str| {
+        let output = kontiki().args(words).current_dir(&dir).env(name, "4").output().unwrap();
+        (output.status.code(), String::from_utf8(output.stderr).unwrap())
+    };
+    for words in [&["serve"][..], &["config", "check"]] {
+        let (code, errors) = run(words, "KONTIKI_DATADIR");
+        assert!(code == Some(2) && errors.contains("write KONTIKI_DATA_DIR"), "{errors}");
+    }
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
+    let (code, errors) = run(&["config", "check"], "KONTIKI_VERSION");
+    assert!(code == Some(0) && errors.contains("KONTIKI_VERSION is ignored"), "{errors}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! `kontiki config check`: validates a service's settings without starting it.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -81,7 +81,6 @@ pub async fn run(
     let matches = service.matches(&all).expect("the words name the service");
     let (root, mut out) = (command(), io::stdout().lock());
     let name = service.path.join(" ");
-    warn_of_misspelt_variables(&service.settings(&root));
     writeln!(out, "# Valid for `kontiki {name}`. Other settings have their defaults.")?;
     for arg in service.settings(&root) {
         let key = key_of(arg);
@@ -94,18 +93,6 @@ pub async fn run(
         writeln!(out, "{key} = {}  # {source}", value_of(arg, matches))?;
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Warns about variables that differ from a setting's only in case or separators.
-fn warn_of_misspelt_variables(settings: &[&Arg]) {
-    let letters = |name: &OsStr| name.to_string_lossy().to_uppercase().replace(['_', '-'], "");
-    for (name, _) in std::env::vars_os() {
-        let mut known = settings.iter().filter_map(|arg| arg.get_env());
-        if let Some(meant) = known.find(|it| *it != name && letters(it) == letters(&name)) {
-            let (name, meant) = (name.display(), meant.display());
-            tracing::warn!("{name} is ignored: write {meant}");
-        }
-    }
 }
 
 /// The parser's message, without the usage of a command that was not typed.

@@ -1,9 +1,15 @@
-//! Finds the `KONTIKI_` variables that no command reads, for `kontiki config check`.
+//! Finds the `KONTIKI_` variables that no command reads.
+//!
+//! One that resembles a known variable is a mistake, and is refused. Others may belong to a script
+//! or an image, as `KONTIKI_VERSION` does.
 
 use std::collections::BTreeSet;
 
+use anyhow::{Result, bail};
 use clap::Command;
-use clap::error::{ContextKind, ContextValue};
+use strsim::damerau_levenshtein;
+
+use crate::error::Hint;
 
 const PREFIX: &str = "KONTIKI_";
 
@@ -18,28 +24,54 @@ const WITHOUT_FLAG: [&str; 7] = [
     "SOURCE_PASSWORD",
 ];
 
-/// Logs a warning for each of them. It is no error, because the service would start.
+/// A shorter name may differ by one letter from the one that was meant, and others by two.
+const SHORT_LETTERS_MAX: usize = 6;
+
+/// Fails if a variable is a misspelling of a known one.
+pub(crate) fn refuse_misspelt(root: fn() -> Command) -> Result<()> {
+    let names = names();
+    if names.is_empty() {
+        return Ok(());
+    }
+    for (name, meant) in unknown(&root(), names) {
+        if let Some(meant) = meant {
+            bail!(Hint::new(
+                format!("{name} is no variable of any command"),
+                format!("write {meant}, or unset it")
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Logs a warning for each unknown variable.
 pub(crate) fn warn_of_unknown(root: &Command) {
-    let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
-    for warning in warnings(root, names) {
-        tracing::warn!("{warning}");
+    for (name, _) in unknown(root, names()) {
+        tracing::warn!("{name} is ignored: no command has this variable");
     }
 }
 
-fn warnings(root: &Command, names: impl Iterator<Item = String>) -> Vec<String> {
+/// This process's variables with the prefix, except those that Kubernetes sets for a Service.
+fn names() -> Vec<String> {
+    let own = std::env::vars_os().filter(|it| !it.1.as_encoded_bytes().starts_with(b"tcp://"));
+    let names = own.map(|(name, _)| name.to_string_lossy().into_owned());
+    names.filter(|name| name.to_uppercase().starts_with(PREFIX)).collect()
+}
+
+/// The names that no command reads, each with the one that was probably meant.
+fn unknown(root: &Command, mut names: Vec<String>) -> Vec<(String, Option<String>)> {
     let mut known = BTreeSet::from(WITHOUT_FLAG);
     collect(root, &mut known);
-    // The check itself reports a name that differs only in case or separators.
+    names.retain(|name| name.strip_prefix(PREFIX).is_none_or(|rest| !known.contains(rest)));
     let letters = |name: &str| name.to_uppercase().replace(['_', '-'], "");
-    let spellings: BTreeSet<_> = known.iter().copied().map(letters).collect();
-    let warnings = names.filter_map(|name| {
-        let rest = name.strip_prefix(PREFIX).filter(|it| !spellings.contains(&letters(it)))?;
-        Some(match most_similar(rest, &known) {
-            Some(meant) => format!("{name} is ignored: did you mean {PREFIX}{meant}?"),
-            None => format!("{name} is ignored: no command has this variable"),
-        })
-    });
-    warnings.collect()
+    let meant = |name: &str| {
+        let typed = letters(name.get(PREFIX.len()..)?);
+        let distances = known.iter().map(|it| (damerau_levenshtein(&typed, &letters(it)), it));
+        let (distance, nearest) = distances.min()?;
+        let distance_max = if typed.len() > SHORT_LETTERS_MAX { 2 } else { 1 };
+        (distance <= distance_max).then(|| format!("{PREFIX}{nearest}"))
+    };
+    names.iter().map(|name| (name.clone(), meant(name))).collect()
 }
 
 /// Adds the variables of a command and its subcommands, without their prefix.
@@ -51,18 +83,6 @@ fn collect<'a>(command: &'a Command, known: &mut BTreeSet<&'a str>) {
     }
 }
 
-/// clap offers its search for similar words only for the names in a command.
-fn most_similar(name: &str, known: &BTreeSet<&str>) -> Option<String> {
-    // clap needs `'static` names.
-    let subcommands = known.iter().map(|it| Command::new(&*(*it).to_owned().leak()));
-    let error = Command::new("").subcommands(subcommands).try_get_matches_from(["", name]).err()?;
-    match error.get(ContextKind::SuggestedSubcommand)? {
-        // The most similar one comes last.
-        ContextValue::Strings(names) => names.last().cloned(),
-        _ => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -71,24 +91,19 @@ mod tests {
 
     #[test]
     fn a_misspelt_variable_is_named_with_the_one_that_was_meant() {
-        let names = [
-            "KONTIKI_PEER",
-            "KONTIKI_ENGINE_MEMROY",
-            "KONTIKI_QQQ",
-            "KONTIKI_PEERS",
-            "KONTIKI_CONFIG",
-            "KONTIKI_ENDPOINT",
-            "KONTIKI_PASSWORD",
-            "KONTIKI_LOG_LEVEL",
-            "PATH",
-        ];
-        assert_eq!(
-            warnings(&command::<Absent>(), names.into_iter().map(str::to_owned)),
-            [
-                "KONTIKI_PEER is ignored: did you mean KONTIKI_PEERS?",
-                "KONTIKI_ENGINE_MEMROY is ignored: did you mean KONTIKI_ENGINE_MEMORY?",
-                "KONTIKI_QQQ is ignored: no command has this variable",
-            ]
-        );
+        let find = |name: &str| unknown(&command::<Absent>(), vec![name.to_owned()]).pop();
+        for (name, meant) in [
+            ("KONTIKI_PEER", Some("KONTIKI_PEERS")),
+            ("KONTIKI_DATADIR", Some("KONTIKI_DATA_DIR")),
+            ("kontiki_data_dir", Some("KONTIKI_DATA_DIR")),
+            ("KONTIKI_ENGINE_MEMROY", Some("KONTIKI_ENGINE_MEMORY")),
+            ("KONTIKI_VERSION", None),
+            ("KONTIKI_SERVICE_HOST", None),
+        ] {
+            assert_eq!(find(name).unwrap().1.as_deref(), meant, "{name}");
+        }
+        for name in ["KONTIKI_PEERS", "KONTIKI_CONFIG", "KONTIKI_PASSWORD", "KONTIKI_LOG_LEVEL"] {
+            assert_eq!(find(name), None);
+        }
     }
 }
