@@ -39,6 +39,9 @@ pub(crate) struct ReceiveArgs {
     /// Store one file here and exit; without it, messages are printed until interrupted
     #[arg(long, value_name = "FILE")]
     into: Option<PathBuf>,
+    /// Replace that file if it exists
+    #[arg(long, requires = "into")]
+    force: bool,
     #[command(flatten)]
     protocol: ProtocolArgs,
 }
@@ -46,12 +49,29 @@ pub(crate) struct ReceiveArgs {
 pub(crate) async fn run(args: ReceiveArgs) -> Result<ExitCode> {
     let mut signals = shutdown::signals()?;
     let into = args.into.as_deref().map(destination).transpose()?;
+    let into = into.map(|path| Target { path, may_replace: args.force });
+    into.iter().try_for_each(Target::check)?;
     // A sender of lines takes an acknowledgement as delivery, so it must get none.
     let is_header: fn(&[u8]) -> bool = |first| Header::parse(first).is_some();
     let server = args.listen.bind(&args.protocol.config(), into.is_some().then_some(is_header))?;
     match &into {
-        Some(path) => file(&server, path, &mut signals).await,
+        Some(target) => file(&server, target, &mut signals).await,
         None => lines(&server, &mut signals).await,
+    }
+}
+
+/// Where a file is stored.
+#[derive(Debug)]
+struct Target {
+    path: PathBuf,
+    may_replace: bool,
+}
+
+impl Target {
+    fn check(&self) -> Result<()> {
+        let is_free = self.may_replace || !self.path.try_exists()?;
+        ensure!(is_free, "{} exists: pass --force to replace it", self.path.display());
+        Ok(())
     }
 }
 
@@ -169,14 +189,14 @@ struct Arriving {
     started: Instant,
 }
 
-/// Receives one file into a temporary file beside `path`, and renames it when it is complete.
-async fn file(server: &Server, path: &Path, signals: &mut Signals) -> Result<ExitCode> {
-    // A fixed name could be another receiver's, and one derived from `path` too long.
+/// Receives one file into a temporary file beside the target, and renames it when it is complete.
+async fn file(server: &Server, target: &Target, signals: &mut Signals) -> Result<ExitCode> {
+    // A fixed name could be another receiver's, and one derived from the target's too long.
     let suffix = hex::encode(cli_base::secret::random::<4>()?);
-    let temporary = path.with_file_name(format!("kontiki.part-{suffix}"));
+    let temporary = target.path.with_file_name(format!("kontiki.part-{suffix}"));
     let mut arriving = None;
     let stored = tokio::select! {
-        stored = receive_file(server, &temporary, path, &mut arriving) => Some(stored),
+        stored = receive_file(server, &temporary, target, &mut arriving) => Some(stored),
         () = signals.asked() => None,
     };
     let mut client = None;
@@ -211,7 +231,7 @@ async fn file(server: &Server, path: &Path, signals: &mut Signals) -> Result<Exi
 async fn receive_file(
     server: &Server,
     temporary: &Path,
-    path: &Path,
+    target: &Target,
     arriving: &mut Option<Arriving>,
 ) -> Result<()> {
     // The connections that have passed the server's filter.
@@ -227,7 +247,7 @@ async fn receive_file(
         }
         match (&mut *arriving, message) {
             (None, Ok(first)) => match header(&first) {
-                Ok(header) => match begin(id, &header, temporary, path) {
+                Ok(header) => match begin(id, &header, temporary, &target.path) {
                     Ok(file) => *arriving = Some(file),
                     Err(error) => {
                         refuse(server, id, &format!("{error:#}")).await?;
@@ -250,7 +270,7 @@ async fn receive_file(
         }
         if let Some(file) = arriving.take_if(|file| file.bytes == file.expected) {
             let (from, bytes) = (file.from, file.bytes);
-            let stored = file.finish(temporary, path);
+            let stored = file.finish(temporary, target);
             let receipt = match &stored {
                 Ok(()) => Receipt::Stored { bytes },
                 Err(error) => Receipt::Failed { why: format!("{error:#}") },
@@ -315,9 +335,10 @@ impl Arriving {
     }
 
     /// Makes the file durable under its name.
-    fn finish(self, temporary: &Path, path: &Path) -> Result<()> {
-        let took = self.started.elapsed();
+    fn finish(self, temporary: &Path, target: &Target) -> Result<()> {
+        let (path, took) = (&target.path, self.started.elapsed());
         self.file.sync_all().context("cannot write the file")?;
+        target.check()?;
         std::fs::rename(temporary, path).with_context(|| path.display().to_string())?;
         let directory = directory_of(path);
         File::open(directory)

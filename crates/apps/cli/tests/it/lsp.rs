@@ -130,14 +130,16 @@ fn lines_for_a_receiver_of_a_file_never_count_as_delivered() {
 }
 
 #[test]
-fn a_replaced_file_keeps_its_mode_except_setuid() {
+fn a_file_is_replaced_only_by_force_and_keeps_its_mode_except_setuid() {
     let directory = tempfile::tempdir().unwrap();
     let (from, to) = (directory.path().join("from"), directory.path().join("to"));
     std::fs::write(&from, "new").unwrap();
     for (before, after) in [(0o600, 0o600), (0o4700, 0o700)] {
         std::fs::write(&to, "old").unwrap();
         std::fs::set_permissions(&to, Permissions::from_mode(before)).unwrap();
-        let receiver = Running::listen("recv", &["--into", to.to_str().unwrap()]);
+        let refused = run(&["recv", "--into", to.to_str().unwrap()], "");
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("--force"), "{refused:?}");
+        let receiver = Running::listen("recv", &["--into", to.to_str().unwrap(), "--force"]);
         run(&["send", &receiver.address, from.to_str().unwrap()], "");
         assert!(receiver.finish().0);
         assert_eq!(to.metadata().unwrap().permissions().mode() & 0o7777, after);
