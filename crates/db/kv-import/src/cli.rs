@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use cli_base::process::{self, DUPLICATE_WINDOW};
+use percent_encoding::percent_decode_str;
+use url::Url;
 
 use crate::convert::Expiry;
 use crate::deadlines::{Holds, now_ms};
@@ -89,6 +91,16 @@ pub struct ImportArgs {
 }
 
 impl ImportArgs {
+    /// The source's URL as it was typed and without its password, and that password, if it has one.
+    #[must_use]
+    pub fn split_password(&self) -> Option<(&str, String, Vec<u8>)> {
+        let typed = self.source.as_ref()?.to_str()?;
+        let mut url = Url::parse(typed).ok()?;
+        let password = percent_decode_str(url.password()?).collect();
+        url.set_password(None).ok()?;
+        Some((typed, url.into(), password))
+    }
+
     /// The cluster's user and password file, if the import needs a password.
     #[must_use]
     pub fn login(&self) -> Option<(&str, Option<&PathBuf>)> {

@@ -23,7 +23,7 @@ use crate::cluster::Shard;
 use crate::deadlines::now_ms;
 use crate::endpoint::Endpoint;
 use crate::error::Result;
-use crate::keys::{Keys, SCAN_COUNT, visit_each};
+use crate::keys::{Keys, SCAN_COUNT, Search, used, visit_each};
 use crate::report::{Report, Stage};
 use crate::request::{Request, info, quoted, string, unsigned};
 
@@ -166,7 +166,7 @@ impl Sides {
 impl<'a> Pass<'a> {
     /// Compares every key of either side, and calls `between` after each page.
     pub(crate) async fn all(&self, between: impl AsyncFn() -> Result) -> Result {
-        for shards in self.databases().await? {
+        for shards in self.databases(Search::Thorough).await? {
             for database in shards.iter().filter(|it| it.is_used) {
                 let visit = async |page| {
                     database.check_source_page(page).await?;
@@ -182,7 +182,7 @@ impl<'a> Pass<'a> {
     /// Compares the keys with these names in each database that the source uses, or that `has_had`
     /// keys.
     pub(crate) async fn some(&self, names: &[Bytes], has_had: impl Fn(u8) -> bool) -> Result {
-        for shards in self.databases().await? {
+        for shards in self.databases(Search::Quick).await? {
             if shards.iter().any(|it| it.is_used || has_had(it.number)) {
                 check_names(&shards, names).await?;
             }
@@ -197,7 +197,7 @@ impl<'a> Pass<'a> {
         let Some(names) = names else {
             return self.all(async || Ok(())).await;
         };
-        for shards in self.databases().await? {
+        for shards in self.databases(Search::Quick).await? {
             match shards.iter().any(|it| it.is_used) {
                 true => check_names(&shards, names).await?,
                 false => check_target(&shards, &async || Ok(())).await?,
@@ -207,10 +207,10 @@ impl<'a> Pass<'a> {
     }
 
     /// For each database, its part in each shard.
-    async fn databases(&self) -> Result<Vec<Vec<Database<'a>>>> {
+    async fn databases(&self, search: Search) -> Result<Vec<Vec<Database<'a>>>> {
         let mut all: Vec<_> = (0..DATABASES).map(|_| Vec::new()).collect();
         for (shard, keys) in &self.sides.shards {
-            let keyspace = keys[0].call(Request::of("INFO keyspace")).await?;
+            let used = used(keys, search).await?;
             for ((number, source), shards) in (0..DATABASES).zip(keys).zip(&mut all) {
                 shards.push(Database {
                     number,
@@ -218,7 +218,7 @@ impl<'a> Pass<'a> {
                     shard,
                     source,
                     target: self.sides.target(number),
-                    is_used: info(&keyspace, &format!("db{number}")).is_some(),
+                    is_used: used[usize::from(number)],
                     has_dates: self.sides.has_dates(),
                     has_field_deadlines: self.has_field_deadlines,
                     action: self.action,

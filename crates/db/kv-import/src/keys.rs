@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use futures_util::future::try_join_all;
 use futures_util::stream::iter;
 use resp::Value;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
@@ -11,7 +12,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
 use crate::client::Client;
 use crate::endpoint::{Endpoint, Side};
 use crate::error::{Error, Result};
-use crate::request::{Request, error_of, is_too_large, items, page};
+use crate::request::{Request, error_of, info, is_too_large, items, page, string};
 
 /// The keys that are visited at once. Each may have a value or a page in memory.
 const VISITORS_MAX: usize = 128;
@@ -131,6 +132,34 @@ impl Keys {
         }
         Ok(())
     }
+}
+
+/// How the databases that have keys are found.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Search {
+    /// By `INFO keyspace`. Some hosted services lack that section, and are then scanned.
+    Quick,
+    /// Every database that `INFO` does not list is scanned too.
+    Thorough,
+}
+
+/// For each database of a source, whether it has keys.
+pub(crate) async fn used(databases: &[Keys], search: Search) -> Result<Vec<bool>> {
+    let keyspace = databases[0].call(Request::of("INFO keyspace")).await?;
+    let is_trusted = search == Search::Quick && string(&keyspace).starts_with(b"# Keyspace");
+    let is_used = async |(number, keys): (usize, &Keys)| {
+        let is_listed = info(&keyspace, &format!("db{number}")).is_some();
+        if is_listed || is_trusted {
+            return Ok(is_listed);
+        }
+        match keys.call(Request::of("SCAN 0")).await {
+            Ok(reply) => Ok(page(&reply) != (None, Vec::new())),
+            // The source has no such database, or does not let this user select it.
+            Err(error) if number > 0 && !error.is_transient() => Ok(false),
+            Err(error) => Err(error),
+        }
+    };
+    try_join_all(databases.iter().enumerate().map(is_used)).await
 }
 
 /// The approximate size of a reply on the wire.

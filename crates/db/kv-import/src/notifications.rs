@@ -150,13 +150,15 @@ fn off(connection: &Connection, evidence: &str) -> Error {
     )
 }
 
-/// The database and the key of a notification, unless the target lacks that database.
+/// The database and the key of a notification, unless the target lacks that database. A miss is no
+/// change, and the import causes one with each read of a deleted key.
 fn changed_key(channel: &[u8], message: &[u8]) -> Option<Vec<u8>> {
     let (kind, rest) = channel.split_at_checked("__keyspace@".len())?;
     let end = memchr::memmem::find(rest, b"__:")?;
     let database = str::from_utf8(&rest[..end]).ok()?.parse().ok().filter(|it| *it < DATABASES)?;
-    let key = if kind == b"__keyspace@" { &rest[end + "__:".len()..] } else { message };
-    Some([&[database], key].concat())
+    let name = &rest[end + "__:".len()..];
+    let (key, event) = if kind == b"__keyspace@" { (name, message) } else { (message, name) };
+    (event != b"keymiss").then(|| [&[database], key].concat())
 }
 
 #[cfg(test)]
@@ -168,5 +170,7 @@ mod tests {
         assert_eq!(changed_key(b"__keyspace@12__:a__:b", b"set").unwrap(), b"\x0ca__:b");
         assert_eq!(changed_key(b"__keyevent@0__:set", b"").unwrap(), b"\0");
         assert_eq!(changed_key(b"__keyevent@16__:set", b"a"), None);
+        assert_eq!(changed_key(b"__keyevent@0__:keymiss", b"a"), None);
+        assert_eq!(changed_key(b"__keyspace@0__:a", b"keymiss"), None);
     }
 }

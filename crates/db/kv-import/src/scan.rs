@@ -24,12 +24,12 @@ use crate::compare::{deadline_command, deadline_in, is_before_redis_7, property}
 use crate::convert::{Converter, Expiry, NO_SUCH_DATABASE};
 use crate::deadlines::now_ms;
 use crate::error::{Error, Result};
-use crate::keys::{BYTES_IN_FLIGHT_MAX, Keys, SCAN_COUNT};
+use crate::keys::{BYTES_IN_FLIGHT_MAX, Keys, SCAN_COUNT, Search, used};
 use crate::live::SharedReplay;
 use crate::notifications::Listener;
 use crate::plan::Plan;
 use crate::report::Report;
-use crate::request::{Request, error_of, info, items, string, unsigned};
+use crate::request::{Request, error_of, items, string, unsigned};
 
 /// The pause between two batches of changed keys, in which repeated writes to one key merge.
 const ROUND_INTERVAL: Duration = Duration::from_millis(20);
@@ -147,8 +147,8 @@ impl<'a> Scanner<'a> {
 
     async fn scan(&self, source: &Source, is_first: bool) -> Result {
         let epoch = source.changes.epoch();
-        let keyspace = source.databases[0].call(Request::of("INFO keyspace")).await?;
-        for database in (0..DATABASES).filter(|it| info(&keyspace, &format!("db{it}")).is_some()) {
+        let used = used(&source.databases, Search::Quick).await?;
+        for database in (0..DATABASES).filter(|it| used[usize::from(*it)]) {
             let visit = async |page: Vec<Bytes>| {
                 self.copy((source, database), &page, is_first).await?;
                 self.copy_changes(source).await

@@ -1,7 +1,10 @@
 //! The procedures of `kontiki import` for a running source, against real servers.
 
 use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::PathBuf;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use redis::{Connection, FromRedisValue, RedisResult, Value};
@@ -131,6 +134,8 @@ fn the_cut_over_neither_scans_nor_rewrites_the_keys_that_did_not_change() {
     source.run("ACL SETUSER copy on >pw ~* +psync +replconf +info +select +@read");
     let mut import = Import::start(&redis, "copy:pw@", "");
     import.until(1, "following");
+    let words = fs::read_to_string(format!("/proc/{}/cmdline", import.process.0.id())).unwrap();
+    assert!(words.contains("redis://copy@") && !words.contains(":pw"), "{words}");
     // These move held deadlines while the scan that enables expiry runs.
     (0..100).for_each(|at| source.run(&format!("RENAME k{at} renamed{at}")));
     import.until(1, "ready:");
@@ -179,6 +184,41 @@ fn a_key_that_expires_before_its_extension_arrives_is_copied_again_while_followi
     import.target.until("HGET session user", "7");
     import.cut_over(0, &["0 differences"]);
     import.has_true_deadline("session");
+}
+
+/// Relays a connection, and asks the server for an unknown section instead of `INFO keyspace`.
+fn hide_keyspace(client: &TcpStream, server: &TcpStream) -> io::Result<()> {
+    let (mut requests, mut server, mut line) = (BufReader::new(client), server, Vec::new());
+    while requests.read_until(b'\n', &mut line)? > 0 {
+        server.write_all(if line == b"keyspace\r\n" { b"missing!\r\n" } else { &line })?;
+        line.clear();
+    }
+    server.shutdown(Shutdown::Both)
+}
+
+#[test]
+fn a_source_whose_info_lacks_the_keyspace_is_copied_whole() {
+    let Some(redis) = server("") else { return };
+    let mut source = Client::of(&redis);
+    source.fill("k", 30);
+    source.run("SELECT 5|SET other 1|ACL SETUSER default -psync -sync");
+    let (listener, address) = (TcpListener::bind("127.0.0.1:0").unwrap(), redis.address());
+    let hosted = listener.local_addr().unwrap();
+    thread::spawn(move || {
+        for client in listener.incoming().map_while(Result::ok) {
+            let server = TcpStream::connect(address).unwrap();
+            let (mut from, mut to) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            server.set_nodelay(true).and_then(|()| client.set_nodelay(true)).unwrap();
+            thread::spawn(move || io::copy(&mut from, &mut to));
+            thread::spawn(move || hide_keyspace(&client, &server));
+        }
+    });
+    let cluster = Cluster::start(1, "", Vec::new());
+    let line = format!("import redis://{hosted} --target 127.0.0.1:{} --no-follow", cluster.port);
+    cluster.run(&line).unwrap();
+    let mut target = Client(connect(cluster.port, DEADLINE).unwrap());
+    assert_eq!(target.get::<u64>("DBSIZE"), 30);
+    assert_eq!(target.get::<String>("SELECT 5|GET other"), "1");
 }
 
 /// A Redis Cluster of three shards, the first of which has a replica.

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::env;
+use std::ffi::OsString;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -48,7 +49,7 @@ impl Import {
             return Err(error.with_hint("save its dump with `redis-cli --rdb dump.rdb`"));
         }
         let mut source = Endpoint::of_url(url, args.source_tls_dir.as_deref(), args.timeout)?;
-        let password = env::var("KONTIKI_SOURCE_PASSWORD").ok().map(Into::into);
+        let password = env::var_os("KONTIKI_SOURCE_PASSWORD").map(OsString::into_encoded_bytes);
         source.password = source.password.or(password);
         let prepare = async {
             let target = self.connect().await?;
