@@ -18,9 +18,6 @@ use stdx::{ByteSize, NodeId};
 use crate::error::Hint;
 use crate::span::Span;
 
-/// Long enough for machines that are started together, and short enough to wait for.
-const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// All settings. One that is absent has its default.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Settings {
@@ -35,7 +32,7 @@ pub(crate) struct Settings {
     #[arg(long, env = "KONTIKI_PEERS", value_delimiter = ',', value_name = "ID=ADDR")]
     peers: Vec<Peer>,
     /// How long empty nodes wait for one of --peers that does not answer, and may have data, before
-    /// a majority founds a new cluster. With `never`, all of them must answer [default: 30s]
+    /// a majority founds a new cluster. With `never`, all of them must answer [default: never]
     #[arg(long, env = "KONTIKI_BOOTSTRAP_TIMEOUT", value_name = "DURATION")]
     bootstrap_timeout: Option<Timeout>,
     /// Join a running cluster, with a new --node-id: gRPC addresses of some of its nodes. With
@@ -72,7 +69,7 @@ pub(crate) struct Settings {
     /// Listen address for gRPC clients and the other nodes [default: 127.0.0.1:7379]
     #[arg(long, env = "KONTIKI_GRPC_LISTEN", value_name = "ADDR")]
     grpc_listen: Option<String>,
-    /// Read consistency of Redis clients until they send READONLY or READWRITE
+    /// Read consistency of Redis clients unless they send READWRITE
     /// [default: linearizable]
     #[arg(long, env = "KONTIKI_READ_MODE", value_name = "MODE")]
     read_mode: Option<ReadMode>,
@@ -80,8 +77,7 @@ pub(crate) struct Settings {
     /// [default: one]
     #[arg(long, env = "KONTIKI_CLUSTER_VIEW", value_name = "VIEW")]
     cluster_view: Option<ClusterView>,
-    /// Which pipelined Redis commands keep their order across shards
-    /// [default: strict, or per-key with --cluster-view leaders or redirects]
+    /// Which pipelined Redis commands keep their order across shards [default: strict]
     #[arg(long, env = "KONTIKI_PIPELINE_ORDER", value_name = "ORDER")]
     pipeline_order: Option<PipelineOrder>,
     /// Maximum staleness of Redis clients' bounded reads, such as 500ms [default: 1s]
@@ -221,12 +217,9 @@ fn redis_options(
 ) -> kv_resp::Options {
     let usual = kv_resp::Options::default();
     let shows_leaders = matches!(view, Some(ClusterView::Leaders | ClusterView::Redirects));
-    // A client that sees several shards expects no order between them.
-    let order = if shows_leaders { PipelineOrder::PerKey } else { PipelineOrder::Strict };
     kv_resp::Options {
         read_only: reads == Some(ReadMode::Bounded),
         shows_leaders,
-        pipeline_order: order.into(),
         redirects: view == Some(ClusterView::Redirects),
         max_staleness: max_staleness.map_or(usual.max_staleness, |Span(span)| span),
         ..usual
@@ -337,7 +330,7 @@ impl Settings {
             client_allowance,
             advertise: self.advertise,
             cluster,
-            bootstrap_timeout: self.bootstrap_timeout.map_or(Some(BOOTSTRAP_TIMEOUT), |it| it.0),
+            bootstrap_timeout: self.bootstrap_timeout.and_then(|it| it.0),
             zone,
             learner: self.learner.unwrap_or(false),
             feature_level_max: self.max_feature_level.unwrap_or(default.feature_level_max),
@@ -560,7 +553,7 @@ mod tests {
     #[test]
     fn the_bootstrap_timeout_is_a_duration_or_never() {
         let timeout = |flag| typed(flag).into_node().unwrap().config.bootstrap_timeout;
-        assert_eq!(timeout(""), Some(BOOTSTRAP_TIMEOUT));
+        assert_eq!(timeout(""), None);
         assert_eq!(timeout("--bootstrap-timeout 0s"), Some(Duration::ZERO));
         assert_eq!(timeout("--bootstrap-timeout never"), None);
         assert!(Typed::try_parse_from(["serve", "--bootstrap-timeout", "soon"]).is_err());

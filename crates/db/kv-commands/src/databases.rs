@@ -149,9 +149,11 @@ pub(crate) const SPECS: &[Spec] = &[
         "4.0.0",
         "Exchanges the keys of two databases.",
     ),
-    Spec::write("flushdb", -1, flushdb)
-        .role(Role::FlushDatabase)
-        .docs("server", "1.0.0", "Deletes every key of the selected database."),
+    Spec::write("flushdb", -1, flushdb).role(Role::FlushDatabase).docs(
+        "server",
+        "1.0.0",
+        "Deletes every key of the selected database.",
+    ),
     Spec::write("flushall", -1, flushall).role(Role::FlushAll).docs(
         "server",
         "1.0.0",

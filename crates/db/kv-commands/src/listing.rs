@@ -93,7 +93,7 @@ impl Listing {
         Self { goal, pattern, database: None }
     }
 
-    /// Restricts it to the keys of one database. 
+    /// Restricts it to the keys of one database.
     #[must_use]
     pub fn in_database(self, database: u8) -> Self {
         Self {

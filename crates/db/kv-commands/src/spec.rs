@@ -208,7 +208,7 @@ impl Spec {
 
     pub(crate) const fn writes_at(mut self, offset: fn(&Request<'_>) -> u64) -> Self {
         self.offset = offset;
-self
+        self
     }
 
     pub(crate) const fn values(mut self, is_value: fn(usize) -> bool) -> Self {

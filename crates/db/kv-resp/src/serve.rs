@@ -59,9 +59,9 @@ pub struct Options {
     pub clients_max: usize,
     /// Threads that serve clients. Default: half of the CPUs, at least 1.
     pub threads: NonZeroUsize,
-    /// Starts every connection as after `READONLY`, with bounded-staleness reads. Default false.
+    /// Gives a connection bounded-staleness reads, unless it sends `READWRITE`. Default false.
     pub read_only: bool,
-    /// The staleness bound of reads after `READONLY`. Default 1 s.
+    /// The bound of those reads. Default 1 s.
     pub max_staleness: Duration,
     /// Tells cluster clients which node leads which slots. Listings such as `DBSIZE` then cover
     /// only the groups that this node leads, because such clients ask every node. Default false.
@@ -151,7 +151,7 @@ impl RespServer {
             clients,
             stats,
             denials: Denials::default(),
-lost_pops: 0.into(),
+            lost_pops: 0.into(),
             entrance,
             started: Instant::now(),
             run_id: random::hex(40),
@@ -164,7 +164,6 @@ lost_pops: 0.into(),
             sentinel: Sentinel::new(is_sentinel),
             scans: Scans::default(),
             dumps: Arc::new(Semaphore::new(limits::DUMPS_MAX)),
-            save_warned_at: Mutex::default(),
             timings: Timings::default(),
             monitors: Monitors::default(),
             hints: Mutex::default(),

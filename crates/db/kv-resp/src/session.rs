@@ -41,7 +41,7 @@ pub(crate) struct Frontend {
     pub(super) sampled: Mutex<(Instant, u64)>,
     /// The initial read mode of a connection, which `RESET` restores.
     pub(super) read_only: bool,
-    /// The staleness bound of reads after `READONLY`.
+    /// The bound of bounded-staleness reads.
     pub(super) max_staleness: Duration,
     /// See [`super::serve::Options::shows_leaders`].
     pub(super) shows_leaders: bool,
@@ -53,15 +53,13 @@ pub(crate) struct Frontend {
     pub(super) scans: Scans,
     /// Limits the dumps that are being sent.
     pub(super) dumps: Arc<Semaphore>,
-    /// When the log has last warned that `SAVE` writes no file.
-    pub(super) save_warned_at: Mutex<Option<Instant>>,
     pub(super) timings: Timings,
     pub(super) monitors: Monitors,
     /// The values that clients gave to parameters without effect.
     pub(super) hints: Mutex<BTreeMap<&'static str, String>>,
     pub(super) executor: Executor,
-/// The blocking pops whose clients had left when the elements arrived.
-pub(super) lost_pops: AtomicU64,
+    /// The blocking pops whose clients had left when the elements arrived.
+    pub(super) lost_pops: AtomicU64,
 }
 
 /// One request's access to its connection.

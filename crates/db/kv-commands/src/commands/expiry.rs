@@ -8,7 +8,7 @@ use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::read::{Done, Results, meta};
 use crate::reply::Shape;
-use crate::spec::{Spec};
+use crate::spec::Spec;
 
 /// Parses the options after the time.
 fn parse_condition(request: &Request<'_>) -> Result<ExpireCondition, CommandError> {
@@ -136,10 +136,11 @@ fn pexpiretime(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encod
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::write("expire", -3, expire)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs("generic", "1.0.0", "Sets a key's TTL in seconds."),
+    Spec::write("expire", -3, expire).flags(Flags::FAST).keys(Keys::ONE).docs(
+        "generic",
+        "1.0.0",
+        "Sets a key's TTL in seconds.",
+    ),
     Spec::write("pexpire", -3, pexpire).flags(Flags::FAST).keys(Keys::ONE).docs(
         "generic",
         "2.6.0",

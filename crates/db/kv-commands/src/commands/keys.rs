@@ -10,7 +10,7 @@ use crate::flags::{Flags, Keys};
 use crate::listing::{Goal, Listing};
 use crate::read::{Done, Results, meta};
 use crate::reply::Shape;
-use crate::spec::{Spec};
+use crate::spec::Spec;
 
 /// Keys that one step of `SCAN` examines by default, and at most: a view blocks writes.
 const SCAN_COUNT: i64 = 10;
@@ -119,11 +119,7 @@ pub(super) fn keys_in_slot(request: &Request<'_>) -> Result<Listing, CommandErro
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::write("del", -2, del).keys(Keys::ALL).docs(
-        "generic",
-        "1.0.0",
-        "Deletes keys.",
-    ),
+    Spec::write("del", -2, del).keys(Keys::ALL).docs("generic", "1.0.0", "Deletes keys."),
     Spec::write("unlink", -2, del).flags(Flags::FAST).keys(Keys::ALL).docs(
         "generic",
         "4.0.0",
@@ -171,8 +167,9 @@ pub(crate) const SPECS: &[Spec] = &[
         "1.0.0",
         "Renames a key, overwriting the destination.",
     ),
-    Spec::write("renamenx", 3, renamenx)
-        .flags(Flags::FAST)
-        .keys(Keys::TWO)
-        .docs("generic", "1.0.0", "Renames a key if the destination does not exist."),
+    Spec::write("renamenx", 3, renamenx).flags(Flags::FAST).keys(Keys::TWO).docs(
+        "generic",
+        "1.0.0",
+        "Renames a key if the destination does not exist.",
+    ),
 ];

@@ -7,7 +7,7 @@ use crate::arguments::{integer, key};
 use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::reply::Shape;
-use crate::spec::{Spec};
+use crate::spec::Spec;
 
 fn add(request: &Request<'_>, batch: &mut Batch, by: i64) -> Result<Shape, CommandError> {
     batch.push(&Command::Increment { key: key(request, 1)?, by });

@@ -62,7 +62,7 @@ const COMMANDLOG: &[Spec] = &[
     ),
 ];
 
-const ALREADY_SAVED: &str = "Does nothing: every acknowledged write is on disk.";
+const NO_FILE: &str = "Fails, because no such file is written: use kontiki backup.";
 
 const LATENCY: &[Spec] = &[
     Spec::local("latency|latest", 2).flags(OPERATOR).docs(
@@ -110,9 +110,9 @@ pub(crate) const SPECS: &[Spec] =
             "7.2.0",
             "How many nodes have every acknowledged write on disk.",
         ),
-        Spec::local("save", 1).only_flags(OPERATOR).docs("server", "1.0.0", ALREADY_SAVED),
-        Spec::local("bgsave", -1).only_flags(OPERATOR).docs("server", "1.0.0", ALREADY_SAVED),
-        Spec::local("bgrewriteaof", 1).only_flags(OPERATOR).docs("server", "1.0.0", ALREADY_SAVED),
+        Spec::local("save", 1).only_flags(OPERATOR).docs("server", "1.0.0", NO_FILE),
+        Spec::local("bgsave", -1).only_flags(OPERATOR).docs("server", "1.0.0", NO_FILE),
+        Spec::local("bgrewriteaof", 1).only_flags(OPERATOR).docs("server", "1.0.0", NO_FILE),
         Spec::local("replconf", -1).flags(OPERATOR).docs("server", "3.0.0", "Prepares SYNC."),
         Spec::local("sync", 1).only_flags(OPERATOR).docs(
             "server",
@@ -127,7 +127,7 @@ pub(crate) const SPECS: &[Spec] =
         Spec::local("readonly", 1).flags(Flags::FAST).docs(
             "cluster",
             "3.0.0",
-            "Allows bounded-staleness reads on this connection.",
+            "Undoes READWRITE: reads follow the node's --read-mode.",
         ),
         Spec::local("readwrite", 1).flags(Flags::FAST).docs(
             "cluster",

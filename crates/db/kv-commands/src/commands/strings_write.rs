@@ -14,7 +14,7 @@ use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::reply::Shape;
 use crate::role::Role;
-use crate::spec::{Spec};
+use crate::spec::Spec;
 
 /// The options after the value of `SET` or the key of `GETEX`.
 #[derive(Default)]

@@ -57,8 +57,8 @@ impl Replica {
                 unreachable!("{} is a read", spec.name);
             };
             if !is_routed {
-return (answer(spec, request, Source::Local(self)), 0);
-}
+                return (answer(spec, request, Source::Local(self)), 0);
+            }
             match read.commands(spec, request) {
                 Ok(commands) => {
                     let replies = self.apply(&commands);
@@ -107,8 +107,10 @@ fn every_read_replies_the_same_wherever_it_runs() {
     let others = ["0", "2", "-1", "-3", "x", "LEN", "SAMPLES"];
     let table = CommandTable::new();
     let reads = table.all().iter();
-    for spec in reads.filter(|it| matches!(it.handler, Handler::Read(_)) && (it.op.is_none() || it.name.contains('|') && !it.name.starts_with('x')))
-    {
+    for spec in reads.filter(|it| {
+        matches!(it.handler, Handler::Read(_))
+            && (it.op.is_none() || it.name.contains('|') && !it.name.starts_with('x'))
+    }) {
         let mut successes = 0;
         for _ in 0..100 {
             let mut words: Vec<_> = spec.name.split('|').map(str::as_bytes).collect();
@@ -120,8 +122,8 @@ fn every_read_replies_the_same_wherever_it_runs() {
                 words.push(prng.choose(choices).unwrap().as_bytes());
             }
             let (local, _) = replica.read(&words, false);
-let (remote, _) = replica.read(&words, true);
-assert!(remote == local, "{}: {remote:.80}", spec.name);
+            let (remote, _) = replica.read(&words, true);
+            assert!(remote == local, "{}: {remote:.80}", spec.name);
             successes += usize::from(!local.starts_with("ERR"));
         }
         assert!(successes > 0, "{} always failed", spec.name);

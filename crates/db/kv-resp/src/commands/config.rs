@@ -9,7 +9,7 @@ use kv_core::eviction::Policy;
 use kv_core::limits::STRING_BYTES_MAX;
 use kv_core::system::{KEYSPACE_EVENTS, MAXMEMORY};
 use kv_core::{EventFilter, glob_match};
-use kv_node::api::{visitors};
+use kv_node::api::visitors;
 use listen::KEEPALIVE;
 use resp::{Encoder, Request, parse_i64};
 

@@ -4,8 +4,6 @@
 //! to do or to wait for.
 
 use core::sync::atomic::Ordering;
-use core::time::Duration;
-use std::time::Instant;
 
 use accounts::rules::Asked;
 use kv_commands::arguments::{integer, is, text};
@@ -17,8 +15,6 @@ use crate::error::CommandError;
 use crate::session::{Flow, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
-
-const SAVE_WARNING_PERIOD: Duration = Duration::from_secs(3_600);
 
 /// The leader counts as the local server.
 fn waitaof(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
@@ -35,43 +31,15 @@ fn waitaof(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
     Ok(Flow::Continue)
 }
 
-/// Tells the operator, because the sender may be a backup job that copies Redis's files next.
-fn warn_of_no_file(session: &Session<'_>, command: &str) {
-    let mut warned_at = session.frontend.save_warned_at.lock();
-    if warned_at.is_some_and(|it| it.elapsed() < SAVE_WARNING_PERIOD) {
-        return;
-    }
-    *warned_at = Some(Instant::now());
-    drop(warned_at);
-    tracing::warn!(
-        "{command} from {} wrote no file, so a job that copies dump.rdb or an append-only file \
-         has no backup: use `kontiki backup` instead",
-        session.client.peer
-    );
+/// The sender may be a backup job, which would go on to copy a file that does not exist.
+fn save(_session: &mut Session<'_>, _request: &Request<'_>, _out: &mut Encoder<'_>) -> Done {
+    Err(CommandError::fixed(
+        "ERR Kontiki writes no dump file, because every acknowledged write is already on disk; for \
+         a backup use `kontiki backup`, or `redis-cli --rdb`",
+    ))
 }
 
-fn save(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    warn_of_no_file(session, "SAVE");
-    out.ok();
-    Ok(Flow::Continue)
-}
-
-fn bgsave(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    if request.len() > 2 || request.get(1).is_some_and(|word| !is(word, "SCHEDULE")) {
-        return Err(CommandError::SYNTAX);
-    }
-    warn_of_no_file(session, "BGSAVE");
-    out.simple("Background saving started");
-    Ok(Flow::Continue)
-}
-
-fn bgrewriteaof(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    warn_of_no_file(session, "BGREWRITEAOF");
-    out.simple("Background append only file rewriting started");
-    Ok(Flow::Continue)
-}
-
-/// The current time, so a script that polls it after `BGSAVE` continues within a second.
+/// The current time, since no acknowledged write is unsaved.
 fn lastsave(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     out.integer(session.frontend.handle.database().time_of_day().as_secs().cast_signed());
     Ok(Flow::Continue)
@@ -135,8 +103,8 @@ pub(super) const HANDLERS: Handlers = &[
     ("sync", sync),
     ("waitaof", waitaof),
     ("save", save),
-    ("bgsave", bgsave),
-    ("bgrewriteaof", bgrewriteaof),
+    ("bgsave", save),
+    ("bgrewriteaof", save),
     ("lastsave", lastsave),
     ("memory|stats", memory_stats),
 ];

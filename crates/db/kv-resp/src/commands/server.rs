@@ -45,9 +45,10 @@ pub(super) fn followers_in_quorum(
     Ok(voters / 2)
 }
 
-/// Enables bounded-staleness reads on this connection, which this node answers locally.
+/// Cluster clients send this to masters too, and still expect their own writes. So it only returns
+/// to the node's read mode.
 fn readonly(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    session.client.read_only.store(true, Ordering::Relaxed);
+    session.client.read_only.store(session.frontend.read_only, Ordering::Relaxed);
     out.ok();
     Ok(Flow::Continue)
 }

@@ -310,9 +310,21 @@ fn without_tokens<'s, 'r>(
     (spec, request)
 }
 
+/// The parameters of `CONFIG SET` that Redis or Valkey treat as sensitive.
+const SECRETS: [&str; 7] = [
+    "requirepass",
+    "masterauth",
+    "masteruser",
+    "primaryauth",
+    "primaryuser",
+    "tls-key-file-pass",
+    "tls-client-key-file-pass",
+];
+
 fn is_secret(table: &CommandTable, spec: &Spec, request: &Request<'_>) -> bool {
     // A secret command is refused under a token, but only after it has been admitted.
     let inner = spec.prefix_len().and_then(|_| table.innermost(request));
     inner.unwrap_or(spec).flags.has(Flags::SECRET)
-        || spec.role == Role::Configure && request.iter().any(|word| is(word, "requirepass"))
+        || spec.role == Role::Configure
+            && request.iter().any(|word| SECRETS.iter().any(|it| is(word, it)))
 }

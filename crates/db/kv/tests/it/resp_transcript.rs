@@ -314,11 +314,6 @@ async fn connections_and_operators() {
         WAITAOF 2 0 0 => -ERR value is out of range, value must between 0 and 1
         WAITAOF 1 -1 0 => -ERR value is out of range, must be positive
         WAITAOF 1 0 -1 => -ERR timeout is negative
-        SAVE => +OK
-        BGSAVE => +Background saving started
-        BGSAVE SCHEDULE => +Background saving started
-        BGSAVE NOW => -ERR syntax error
-        BGREWRITEAOF => +Background append only file rewriting started
         CONFIG SET slowlog-log-slower-than -1 => +OK
         SLOWLOG RESET => +OK
         SLOWLOG GET => *0

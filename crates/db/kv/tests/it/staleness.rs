@@ -60,19 +60,21 @@ async fn a_follower_answers_while_it_can_prove_how_old_its_data_is() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readonly_lets_a_redis_client_read_at_a_partitioned_node() {
+async fn only_the_read_mode_lets_a_redis_client_read_at_a_partitioned_node() {
     let (mut cluster, follower) = with_follower().await;
     let options = Options {
         listen: "127.0.0.1:0".to_owned(),
         max_staleness: Duration::from_secs(60),
         ..Options::default()
     };
+    let usual = RespServer::start(cluster.handle(follower), &options).unwrap();
+    let options = Options { read_only: true, ..options };
     let frontend = RespServer::start(cluster.handle(follower), &options).unwrap();
-    let mut client = Client::connect(frontend.local_addr());
+    let [mut strict, mut client] = [&usual, &frontend].map(|it| Client::connect(it.local_addr()));
     // After one linearizable read, the node has the value locally.
-    let value = client.line("GET key");
+    let value = strict.line("GET key");
     assert_eq!(value, "$5 value");
-    assert_eq!(client.line("READONLY"), "+OK");
+    assert_eq!(client.line("GET key"), value);
     isolate(&mut cluster, follower);
     assert_eq!(client.line("GET key"), value);
     assert_eq!(client.line("READWRITE"), "+OK");
@@ -80,8 +82,10 @@ async fn readonly_lets_a_redis_client_read_at_a_partitioned_node() {
     assert!(refused.starts_with("-CLUSTERDOWN"), "{refused}");
     assert_eq!(client.line("READONLY"), "+OK");
     assert_eq!(client.line("GET key"), value);
-    assert_eq!(client.line("RESET"), "+RESET");
-    assert_eq!(client.line("GET key"), refused);
+    assert_eq!(strict.line("READONLY"), "+OK");
+    assert_eq!(strict.line("GET key"), refused);
+    drop(strict);
+    within("the end of the frontend", usual.shutdown()).await;
     drop(client);
     within("the end of the frontend", frontend.shutdown()).await;
 }

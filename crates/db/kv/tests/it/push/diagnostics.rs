@@ -64,6 +64,8 @@ async fn the_slow_log_keeps_the_latest_commands_abridged() {
     client.call("CLIENT SETNAME worker").await;
     let all = "CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 2";
     assert_eq!(client.call(all).await, "OK");
+    client.call("CONFIG SET masterauth hunter2").await;
+    assert!(!client.call("SLOWLOG GET -1").await.contains("hunter2"));
     let (long, many) = ("v".repeat(130), "k ".repeat(40));
     client.call(&format!("SET k {long}")).await;
     client.call(&format!("EXISTS {many}")).await;
@@ -247,7 +249,8 @@ async fn every_node_learns_of_the_flushes_that_ran_and_of_no_others() {
     let expected = expected.map(|it| format!("{it} by default from {peer}"));
     let handle = site.cluster.handle(n(1));
     let are_listed = async || {
-        let events = handle.monitor().diagnose(kv_node::api::diagnosis::Viewer::Trusted).await.events;
+        let events =
+            handle.monitor().diagnose(kv_node::api::diagnosis::Viewer::Trusted).await.events;
         let mut texts =
             Vec::from_iter(events.into_iter().map(|it| it.text).filter(|it| it.contains(" by ")));
         texts.sort();

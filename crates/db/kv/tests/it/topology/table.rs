@@ -29,7 +29,7 @@ pub(super) const EXTENDED: &str = "SET K V IFEQ V|SET K V IFNE V GET|SET K V IFD
 
 /// Commands about the node or the connection that succeed, also inside `MULTI`.
 pub(super) const SERVER: &str = "PING|ECHO x|SELECT 0|TIME|WAIT 0 0|LOLWUT|INFO server|READWRITE\
-    |XGROUP HELP|XINFO HELP|WAITAOF 0 0 0|BGSAVE|BGREWRITEAOF|SAVE|LASTSAVE|MEMORY STATS\
+    |XGROUP HELP|XINFO HELP|WAITAOF 0 0 0|LASTSAVE|MEMORY STATS\
     |DEBUG SLEEP 0|DEBUG HELP|OBJECT HELP|MEMORY HELP|SLOWLOG GET|SLOWLOG LEN|SLOWLOG RESET\
     |COMMANDLOG GET 1 slow|COMMANDLOG LEN slow|COMMANDLOG RESET slow|COMMANDLOG HELP\
     |CLUSTER SLOT-STATS SLOTSRANGE 0 1\
@@ -48,7 +48,8 @@ pub(super) const SERVER: &str = "PING|ECHO x|SELECT 0|TIME|WAIT 0 0|LOLWUT|INFO 
     |SENTINEL SENTINELS m|SENTINEL MYID|SENTINEL HELP|REPLCONF capa eof";
 
 /// Commands about the node that fail when they run.
-pub(super) const FAILING: &str = "CONFIG REWRITE|ACL LOAD|ACL SAVE|CLIENT CACHING yes|SYNC";
+pub(super) const FAILING: &str = "CONFIG REWRITE|ACL LOAD|ACL SAVE|CLIENT CACHING yes|SYNC\
+    |SAVE|BGSAVE|BGREWRITEAOF";
 
 /// Commands that cannot be queued. Slots migrate concurrently with the generator, so the two
 /// commands that would interfere get invalid arguments. Scripts have their own generator, in
