@@ -132,13 +132,48 @@ fn under_load(layout: &Layout<'_>, rounds: &[AtomicI64; 3], without: u16, step: 
     });
 }
 
-#[test]
-fn a_sharded_cluster_of_the_previous_release_is_upgraded_with_no_failed_request() {
-    let Some(old_binary) = std::env::var_os(OLD_BINARY) else {
-        return testkit::peers::skip(&format!(
+fn old_binary() -> Option<OsString> {
+    let binary = std::env::var_os(OLD_BINARY);
+    if binary.is_none() {
+        testkit::peers::skip(&format!(
             "{OLD_BINARY} does not name a binary of the previous release"
         ));
-    };
+    }
+    binary
+}
+
+#[test]
+fn a_node_that_is_upgraded_alone_below_the_lowest_level_says_what_to_do_and_nothing_is_lost() {
+    let Some(old_binary) = old_binary() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let layout =
+        Layout { directory: directory.path(), first_port: free_ports(3 * NODES), old_binary };
+    let mut nodes = [1, 2, 3].map(|node| {
+        let mut held = layout.old();
+        held.env("KONTIKI_MAX_FEATURE_LEVEL", (Feature::LEVEL_MIN - 1).to_string());
+        layout.start(held, node)
+    });
+    (1..).zip(&mut nodes).for_each(|(node, process)| layout.wait_ready(process, node));
+    let rounds = <[AtomicI64; 3]>::default();
+    under_load(&layout, &rounds, 0, || {});
+    under_load(&layout, &rounds, 1, || {
+        nodes[0].signal(Signal::TERM);
+        assert_eq!(nodes[0].wait(), Some(0));
+        nodes[0] = layout.start(kontiki(), 1);
+        wait_until("the advice", || log_of(directory.path(), 0).contains("stop all nodes"));
+    });
+    drop(nodes);
+    let mut nodes = [1, 2, 3].map(|node| layout.start(kontiki(), node));
+    (1..).zip(&mut nodes).for_each(|(node, process)| layout.wait_ready(process, node));
+    let enabled = format!("features  level {}\n", Feature::LEVEL_MAX);
+    wait_until("the new level", || layout.status().contains(&enabled));
+    // Each client finds its counters where it left them.
+    under_load(&layout, &rounds, 0, || {});
+}
+
+#[test]
+fn a_sharded_cluster_of_the_previous_release_is_upgraded_with_no_failed_request() {
+    let Some(old_binary) = old_binary() else { return };
     let directory = tempfile::tempdir().unwrap();
     let layout =
         Layout { directory: directory.path(), first_port: free_ports(3 * (NODES + 1)), old_binary };
