@@ -1,6 +1,6 @@
 //! The module tree of the workspace's libraries, parsed from source, with name resolution.
 //!
-//! Nothing is compiled, so any commit can be read in a second. Items that a macro generates are
+//! Nothing is compiled, so this takes a second. Items that a macro generates are
 //! invisible, and `#[cfg(test)]` items are left out.
 
 use std::collections::BTreeMap;
@@ -26,8 +26,6 @@ pub(crate) struct Binding {
     /// `*` for a glob import.
     pub(crate) name: String,
     pub(crate) visibility: Visibility,
-    /// It has `#[doc(hidden)]`.
-    pub(crate) is_hidden: bool,
     target: Target,
 }
 
@@ -101,7 +99,6 @@ impl Workspace {
                     self.modules[id].bindings.push(Binding {
                         name: module.ident.to_string(),
                         visibility: module.vis,
-                        is_hidden: is_hidden(&module.attrs),
                         target: Target::Defined(Definition::Module(child)),
                     });
                 }
@@ -201,7 +198,6 @@ impl Module {
             self.bindings.push(Binding {
                 name: name.to_string(),
                 visibility: visibility.clone(),
-                is_hidden: is_hidden(attributes),
                 target: Target::Defined(Definition::Item(id, self.items.len())),
             });
         }
@@ -212,11 +208,6 @@ impl Module {
 /// Whether an item is compiled for unit tests only.
 pub(crate) fn is_test(attributes: &[Attribute]) -> bool {
     has_attribute(attributes, "cfg (test)")
-}
-
-/// Whether an item is left out of the documentation.
-pub(crate) fn is_hidden(attributes: &[Attribute]) -> bool {
-    has_attribute(attributes, "doc (hidden)")
 }
 
 /// Whether one of the attributes has these tokens.
@@ -246,7 +237,6 @@ fn flatten(tree: &UseTree, mut path: Vec<String>, import: &ItemUse, into: &mut V
     into.push(Binding {
         name: rename.or_else(|| path.last().cloned()).unwrap_or_default(),
         visibility: import.vis.clone(),
-        is_hidden: is_hidden(&import.attrs),
         target: Target::Imported(path),
     });
 }

@@ -87,13 +87,13 @@ pub const TARGETS: [Target; 37] = [
     },
     Target { name: "kv_protobuf", run: protobuf::run, samples: protobuf::samples },
     Target { name: "kv_requests", run: kv_grpc::fuzz_requests, samples: protobuf::write_samples },
-    Target {
-        name: "kv_resp_commands",
-        run: kv_resp::fuzz_commands,
-        samples: resp_commands,
-    },
+    Target { name: "kv_resp_commands", run: kv_resp::fuzz_commands, samples: resp_commands },
     Target { name: "kv_lines", run: kv_line::fuzz_lines, samples: lines },
-    Target { name: "peer_frames", run: kv_node::fuzz_frames, samples: kv_node::fuzz_frames_samples },
+    Target {
+        name: "peer_frames",
+        run: kv_node::fuzz_frames,
+        samples: kv_node::fuzz_frames_samples,
+    },
     Target { name: "geo_packets", run: geo_core::fuzz_decode, samples: geo_core::fuzz::samples },
     Target {
         name: "geo_segments",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_core::eviction::{ExpiringKeys, ExpiryCursor};
-use kv_core::{Effect, Effects, Reply, SlotSet, Touched};
+use kv_core::{Reply, SlotSet, Touched};
 use stdx::{LogIndex, Term};
 
 use crate::cold::ColdRecords;

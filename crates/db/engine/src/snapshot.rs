@@ -160,7 +160,7 @@ impl Writer {
     }
 }
 
-/// Copies a stream, and compresses the frames of records that shrink by an eighth. 
+/// Copies a stream, and compresses the frames of records that shrink by an eighth.
 ///
 /// # Errors
 ///

@@ -32,7 +32,7 @@ pub(crate) struct Summary {
 
 impl Summary {
     pub(crate) fn encode(store: &Store, applied: LogIndex) -> Vec<u8> {
-let mut bytes = vec![VERSION];
+        let mut bytes = vec![VERSION];
         for number in [
             applied.get(),
             store.answers.count,

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use kv_node::api::health::{Facts, Severity};
 use kv::client::{Consistency, Failed, StatusResponse};
+use kv_node::api::health::{Facts, Severity};
 use kv_proto::admin::v1::{Door, Member, Role};
 use serde::Serialize;
 use tokio::task::LocalSet;
@@ -258,10 +258,7 @@ fn summarise(
         leader: leader.map_or(0, |status| status.node_id),
         term: source.map_or(0, |status| status.term),
         lease: source.map_or_else(|| "unknown".to_owned(), cluster::lease_of),
-        feature_level: statuses
-            .values()
-            .map(|(_, status)| status.feature_level)
-            .fold(1, u32::max),
+        feature_level: statuses.values().map(|(_, status)| status.feature_level).fold(1, u32::max),
         preferred_zones: source.map(|status| status.preferred_zones.clone()).unwrap_or_default(),
         commit_zones: source.map_or(0, |status| status.commit_zones),
         trouble: leader.map(|status| status.trouble.clone()).unwrap_or_default(),

@@ -5,10 +5,8 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 use clap::Args;
 use cli_base::{note, say};
-use kv::client::{Client, Failed};
 use kv_core::{SLOT_COUNT, SlotSet};
 use kv_proto::admin::v1::{VerifiedReplica, VerifyResponse};
-use tonic::Code;
 
 use crate::client::{ClientArgs, unanswered};
 use crate::counted::counted;
@@ -36,7 +34,7 @@ pub(crate) async fn run(args: VerifyArgs) -> Result<ExitCode> {
         missing += response.replicas.iter().filter(|it| !it.error.is_empty()).count() as u64;
     };
     let client = args.client.connect()?;
-let ended = client.verify(args.group, report).await.map_err(|failed| unanswered(&failed));
+    let ended = client.verify(args.group, report).await.map_err(|failed| unanswered(&failed));
     if has_diverged {
         ended.unwrap_or_else(|error| error::print(&error));
         note!(

@@ -370,7 +370,7 @@ impl<'a> SweptKeys<'a> {
     }
 }
 
-/// Makes the sweep of a tick take no step of a [remap](crate::remap). 
+/// Makes the sweep of a tick take no step of a [remap](crate::remap).
 pub const fn pause_moves(header: &mut [u8]) {
     header[0] |= WITHOUT_MOVES;
 }

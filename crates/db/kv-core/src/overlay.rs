@@ -38,7 +38,6 @@ use crate::batch::Rules;
 use crate::collections::alarm_date_ms;
 use crate::command::Command;
 use crate::events::EventFilter;
-use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::machine::StateMachine;
 use crate::options::{Deadline, Expiry};
 use crate::reply::{Reply, ReplyError, Seen};
@@ -87,7 +86,7 @@ pub enum Interrupt {
     /// The commit, the records that were read, or the flushes and swaps exceed their limit.
     TooLarge,
     /// The command needs more than the records of its keys: a lock, or a read of the whole
-    /// keyspace. 
+    /// keyspace.
     Unsupported,
 }
 

@@ -22,7 +22,6 @@ use crate::opcode::Records as _;
 use crate::remap::Location;
 use crate::reply::{Reply, ReplyError};
 pub use crate::reply_pins::{PinRequest, PinnedKey, ReplyPins};
-use crate::rules::Rules;
 use crate::table::Table;
 use crate::types;
 use crate::types::strings::{StringCommand, offsets};

@@ -6,12 +6,10 @@
 
 use std::borrow::Cow;
 
-use crate::changes::Change;
 use crate::database::{self, Counts};
 pub use crate::edits::{Patch, Splice};
 use crate::effects::Effect;
 use crate::listing::{ListPage, ListQuery};
-use crate::lock::Passed;
 use crate::reply_pins::ReplyPins;
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;

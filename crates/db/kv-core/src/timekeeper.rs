@@ -297,17 +297,4 @@ mod tests {
         assert_eq!(agreed(5, &[5, 1, 900, 4, 3]), Some((4, 4)));
         assert_eq!(agreed(2, &[5, 6, 900]), Some((5, 6)), "learners have no say");
     }
-
-    #[test]
-    fn a_node_that_does_not_speak_of_clocks_is_remembered_until_it_does() {
-        let mut timekeeper = Timekeeper::new(NodeId::new(1), NOW, ClusterTime::default());
-        let members = BTreeSet::from([NodeId::new(1), NodeId::new(2)]);
-        timekeeper.heard_nothing(NodeId::new(3));
-        assert!(timekeeper.all_know_calendars(&members));
-        timekeeper.heard_nothing(NodeId::new(2));
-        assert!(!timekeeper.all_know_calendars(&members));
-        let report = timekeeper.report(NOW, 1);
-        timekeeper.heard(NOW, NodeId::new(2), report);
-        assert!(timekeeper.all_know_calendars(&members));
-    }
 }

@@ -25,8 +25,8 @@ pub enum Kind {
     /// A sorted set whose index may have stale entries. It has its own kind so that releases which
     /// would take those for members refuse the record. Compare it by [`Self::data_type`].
     LazySortedSet = 9,
-    /// A string above [`crate::limits::VALUE_BYTES_MAX`], which is stored as a collection. 
-/// Compare it by [`Self::data_type`].
+    /// A string above [`crate::limits::VALUE_BYTES_MAX`], which is stored as a collection.
+    /// Compare it by [`Self::data_type`].
     LargeString = 10,
 }
 

@@ -19,7 +19,6 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::collections::is_whole;
 use crate::command::Command;
 pub use crate::command::ShardRead;
 use crate::database::{self, Counts};
@@ -34,12 +33,8 @@ use crate::slot_set::SlotSet;
 use crate::time::ClusterTime;
 use crate::transaction::Transaction;
 use crate::types::databases::{DatabaseCommand, count_reply};
-use crate::types::strings::{StringCommand, offsets};
-use crate::value::{Kind, Meta};
+use crate::value::Meta;
 use crate::versions::Versions;
-
-/// The size of a record up to this length stands for that of any reply from it.
-const ESTIMATED_BYTES_MAX: usize = 512;
 
 /// A replica's applied state, which does not change while the view is borrowed.
 ///

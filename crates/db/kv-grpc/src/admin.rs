@@ -32,7 +32,7 @@ impl pb::admin_server::Admin for AdminService {
         let caught_up =
             if monitor.leader().is_some() { monitor.check_caught_up().await } else { Ok(()) };
         Ok(Response::new(describe(&self.handle, caught_up.err())))
-}
+    }
 
     async fn add_member(
         &self,
@@ -186,18 +186,18 @@ fn role(role: Role) -> pb::Role {
 
 fn condition(condition: &Condition) -> pb::Condition {
     let kind = match condition.kind {
-ConditionKind::DiskFull => pb::ConditionKind::DiskFull,
-ConditionKind::PeerDisksFull => pb::ConditionKind::PeerDisksFull,
-ConditionKind::LostData => pb::ConditionKind::LostData,
-ConditionKind::OutsideCluster => pb::ConditionKind::OutsideCluster,
-ConditionKind::OutdatedMember => pb::ConditionKind::OutdatedMember,
-ConditionKind::ZonesMissing => pb::ConditionKind::ZonesMissing,
-ConditionKind::LinkDown => pb::ConditionKind::LinkDown,
-ConditionKind::Diverged => pb::ConditionKind::Diverged,
-ConditionKind::ArchiveFailing => pb::ConditionKind::ArchiveFailing,
-ConditionKind::VotersInOneZone => pb::ConditionKind::VotersInOneZone,
-ConditionKind::CatchingUp => pb::ConditionKind::CatchingUp,
-};
+        ConditionKind::DiskFull => pb::ConditionKind::DiskFull,
+        ConditionKind::PeerDisksFull => pb::ConditionKind::PeerDisksFull,
+        ConditionKind::LostData => pb::ConditionKind::LostData,
+        ConditionKind::OutsideCluster => pb::ConditionKind::OutsideCluster,
+        ConditionKind::OutdatedMember => pb::ConditionKind::OutdatedMember,
+        ConditionKind::ZonesMissing => pb::ConditionKind::ZonesMissing,
+        ConditionKind::LinkDown => pb::ConditionKind::LinkDown,
+        ConditionKind::Diverged => pb::ConditionKind::Diverged,
+        ConditionKind::ArchiveFailing => pb::ConditionKind::ArchiveFailing,
+        ConditionKind::VotersInOneZone => pb::ConditionKind::VotersInOneZone,
+        ConditionKind::CatchingUp => pb::ConditionKind::CatchingUp,
+    };
     pb::Condition { kind: kind.into(), text: condition.text.to_string() }
 }
 
@@ -235,7 +235,7 @@ fn describe(handle: &Handle, catching_up: Option<Condition>) -> pb::StatusRespon
         preferred_zones: status.preferred_zones.iter().map(Zone::to_string).collect(),
         commit_zones: status.commit_zones.into(),
         trouble,
-conditions: status.conditions.iter().map(condition).collect(),
+        conditions: status.conditions.iter().map(condition).collect(),
         line: line(status.line),
         doors: frontends(&status.doors),
         feature_level: levels.enabled,

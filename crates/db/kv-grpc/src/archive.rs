@@ -9,7 +9,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
 use super::guard::{Revocable, allow};
-use super::status::rejected;
 
 type Responses = Revocable<ReceiverStream<Result<pb::TakeFullBackupResponse, Status>>>;
 

@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 
 use accounts::commands::ADMINISTRATION;
 use engine::EngineError;
-use kv_core::layout::{split_value, take_record};
-use kv_core::{Batch, Command, Kind, Reply, Restore, RestoreStep};
+use kv_core::{Batch, Command, Reply, Restore, RestoreStep};
 use kv_node::api::{BackupSource, Handle, Monitor, SupplyError};
 use kv_proto::admin::v1 as pb;
 use kv_proto::reason::failed;

@@ -117,6 +117,7 @@ pub use crate::node::{
     NodeStatus, ReadError, Role, Scope, describe_error, locks,
 };
 
+/// Users and their permissions.
 pub mod accounts {
     pub use crate::accounts::{
         AGE_MAX, Applicant, Bounds, Busy, Caller, DEFAULT_USER, Denied, Forbidden, Known,
@@ -125,14 +126,17 @@ pub mod accounts {
     };
 }
 
+/// What the frontends report about their clients.
 pub mod activity {
     pub use crate::activity::{ClientDetails, Reporter, SlowCommand, Traffic};
 }
 
+/// Checks of settings.
 pub mod config {
     pub use crate::config::is_address;
 }
 
+/// Slow commands, hot keys and other findings.
 pub mod diagnosis {
     pub use crate::diagnosis::report::{
         Diagnosis, ErrorCount, Event, Flush, HotKey, LargeKey, NodeLoad, SlowCommand,
@@ -141,26 +145,33 @@ pub mod diagnosis {
     pub use crate::diagnosis::survey::Viewer;
 }
 
+/// Metrics in Prometheus's text format.
 pub mod exposition {
     pub use crate::exposition::{Collector, Exposition};
 }
 
+/// A cluster's problems, as derived from the status of its nodes.
 pub mod health {
     pub use crate::health::{
         Facts, GroupFacts, NodeFacts, Presence, Problem, Replication, Severity, problems,
     };
 }
 
+/// The memory and CPU time of this process.
 pub mod process {
     pub use crate::process::{CpuTime, Memory};
 }
 
+/// Messages, invalidations and wake-ups for waiting clients.
 pub mod push {
     pub use crate::eviction::state::{Eviction, OverLimit};
     pub use crate::node::push::{PushLimits, PushQueue};
-    pub use crate::push::{Awaited, Cluster, Invitation, Kind, Mailbox, Message, Notice, Outages, Round, Waiting};
+    pub use crate::push::{
+        Awaited, Cluster, Invitation, Kind, Mailbox, Message, Notice, Outages, Round, Waiting,
+    };
 }
 
+/// The slot configuration, and changes to it.
 pub mod shards {
     pub use shard_core::is_shareable;
 
@@ -171,6 +182,7 @@ pub mod shards {
     };
 }
 
+/// The connections of all frontends.
 pub mod visitors {
     pub use crate::visitors::{
         CLIENTS_MAX, ConnectionCounts, Connections, CountedStream, CountsByFrontend, Entry,

@@ -63,7 +63,11 @@ impl Admin {
     }
 
     /// Has the archiver take a full backup now, and waits until it can be restored. It has every
-    /// write that was acknowledged before. 
+    /// write that was acknowledged before.
+    ///
+    /// # Errors
+    ///
+    /// When the cluster has no archive, or the backup fails.
     pub async fn backup_to_archive(&self) -> Result<ArchivedBackup, ArchiveError> {
         Client::new(self.home.clone()).backup().await
     }
@@ -103,12 +107,20 @@ impl ArchiveSource {
     }
 
     /// The groups that a cut must include now.
+    ///
+    /// # Errors
+    ///
+    /// When the slot configuration cannot be read.
     pub fn groups(&self) -> Result<Vec<GroupId>, ArchiveError> {
         let client = self.client.clone();
         self.run(async move { cut::groups(&client).await })
     }
 
     /// The state of these groups at one instant during the call.
+    ///
+    /// # Errors
+    ///
+    /// When a group does not answer, or the groups have changed.
     pub fn cut(&self, groups: Vec<GroupId>) -> Result<Cut, ArchiveError> {
         let (client, is_open) = (self.client.clone(), Arc::clone(&self.is_open));
         self.run(async move {
@@ -161,6 +173,10 @@ impl ArchiveSource {
 
     /// The payloads of at least one of the committed entries `from..=to`. `None` if every live
     /// replica has compacted the first.
+    ///
+    /// # Errors
+    ///
+    /// When no replica of the group answers.
     pub fn entries(
         &self,
         group: GroupId,
@@ -172,6 +188,10 @@ impl ArchiveSource {
     }
 
     /// Opens a snapshot that contains the entry `from`.
+    ///
+    /// # Errors
+    ///
+    /// When no replica of the group can send one.
     pub fn snapshot(&self, group: GroupId, from: LogIndex) -> Result<GroupSnapshot, ArchiveError> {
         let client = self.client.clone();
         let (index, link) = self.run(async move { client.snapshot(group, from).await })?;
@@ -179,6 +199,10 @@ impl ArchiveSource {
     }
 
     /// The next chunk of a snapshot. The last one is empty.
+    ///
+    /// # Errors
+    ///
+    /// When the link to the replica fails.
     pub fn chunk(&self, snapshot: &GroupSnapshot) -> Result<Bytes, ArchiveError> {
         let (home, link) = (self.client.home.clone(), Arc::clone(&snapshot.link));
         self.run(async move { link.lock().await.ask(&home, Request::Chunk).await })
@@ -189,11 +213,11 @@ impl ArchiveSource {
         self.client.home.node().archive.uploads.uploader.get_or_init(|| Arc::downgrade(uploader));
     }
 
-    /// The nodes that can upload a group's data, its leader first. 
+    /// The nodes that can upload a group's data, its leader first.
     #[must_use]
     pub fn uploaders(&self, group: GroupId) -> Vec<NodeId> {
         self.client.leader_first(group)
-}
+    }
 
     /// Runs these uploads at the same time, and returns their results in order.
     #[must_use]

@@ -49,7 +49,7 @@ impl Features {
         identity: &Identity,
     ) -> Result<Self, StartError> {
         let (stored, supported) = (file.levels()?, config.feature_level_max);
-let levels = stored.raised();
+        let levels = stored.raised();
         if levels.pledged > supported {
             return Err(StartError::FeatureLevel {
                 dir: config.data_dir.clone(),

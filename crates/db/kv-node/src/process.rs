@@ -13,12 +13,14 @@ const TICK: Duration = Duration::from_millis(10);
 /// Memory that the process occupies, in bytes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Memory {
+    /// At present.
     pub now: u64,
     /// The peak since the process started.
     pub peak: u64,
 }
 
 impl Memory {
+    /// Asks the kernel. `None` on a system without `/proc`.
     #[must_use]
     pub fn read() -> Option<Self> {
         Self::parse(&fs::read_to_string("/proc/self/status").ok()?)
@@ -36,11 +38,14 @@ impl Memory {
 /// CPU time of all threads.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct CpuTime {
+    /// Spent in the program.
     pub user: Duration,
+    /// Spent in the kernel.
     pub system: Duration,
 }
 
 impl CpuTime {
+    /// Asks the kernel. `None` on a system without `/proc`.
     #[must_use]
     pub fn read() -> Option<Self> {
         Self::parse(&fs::read_to_string("/proc/self/stat").ok()?)

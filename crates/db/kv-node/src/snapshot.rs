@@ -172,8 +172,7 @@ impl SnapshotThread {
         };
         let Files { replica, spools, receiver } = files;
         let engine = &*replica.engine;
-        let compresses = replica.node.config.engine_compression
-            ;
+        let compresses = replica.node.config.engine_compression;
         let answer = match job {
             Job::Read { group, request } => match spools.read(engine, request, compresses) {
                 Ok(chunk) => Control::ChunkRead(group, chunk),

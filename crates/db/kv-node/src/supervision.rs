@@ -17,12 +17,11 @@ pub(crate) async fn supervised<T>(
 ) -> Option<T> {
     let mut task = pin!(task);
     // Unwind safety: the node stops, so no state that the task touched is used again.
-    let outcome = poll_fn(|context| {
-        match catch_unwind(AssertUnwindSafe(|| task.as_mut().poll(context))) {
+    let outcome =
+        poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| task.as_mut().poll(context))) {
             Ok(poll) => poll.map(Some),
             Err(_) => Poll::Ready(None),
-        }
-    });
+        });
     let outcome = outcome.await;
     if outcome.is_none() {
         fail(&format!("the task for {name} panicked"));

@@ -44,6 +44,10 @@ pub struct Comparison {
 
 impl Admin {
     /// The nodes of every group.
+    ///
+    /// # Errors
+    ///
+    /// When the slot configuration cannot be read.
     pub async fn replica_nodes(&self) -> Result<BTreeMap<GroupId, Vec<NodeId>>, ShardError> {
         let placed = self.shards(None).await?.groups.into_iter();
         let mut groups: BTreeMap<_, _> = placed.map(|(id, group)| (id, group.nodes)).collect();

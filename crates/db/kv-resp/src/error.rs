@@ -76,10 +76,7 @@ impl FromNode for CommandError {
 
 /// Refuses an argument that exceeds a record, unless it is a value that may be as long as a string.
 #[inline]
-pub(crate) fn check_lengths(
-    spec: &Spec,
-    request: &Request<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn check_lengths(spec: &Spec, request: &Request<'_>) -> Result<(), CommandError> {
     // The command after a token is checked by itself.
     if request.consumed() <= VALUE_BYTES_MAX || spec.prefix_len().is_some() {
         return Ok(());

@@ -31,7 +31,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kv_core::{Batch, Reply, ReplyError};
-use kv_node::api::{Database, ReplySender, Staging};
+use kv_node::api::{ReplySender, Staging};
 use parking_lot::Mutex;
 use script_core::{JobState, ROUNDS_MIN, hash_key};
 
@@ -52,7 +52,7 @@ const ROUNDS_MAX: usize = 16;
 
 /// Returns true if the router refused a command that the executor can run.
 pub(crate) fn needs_executor(reply: &Reply) -> bool {
-    *reply == Reply::Error(ReplyError::AcrossGroups) 
+    *reply == Reply::Error(ReplyError::AcrossGroups)
 }
 
 /// Whether other writes have changed the source of a cross-shard rename during every attempt. The
@@ -154,8 +154,7 @@ impl Frontend {
             None => Staging(database).execute_shared(&batch).await,
         };
         let replies = replies.map_err(CommandError::of_execute)?;
-        if !matches!(&replies[..], [reply] if needs_executor(reply) || is_starved( &batch, reply))
-        {
+        if !matches!(&replies[..], [reply] if needs_executor(reply) || is_starved( &batch, reply)) {
             return Ok(replies);
         }
         let outcome = self.run_optimistically(Work::Commands(Arc::unwrap_or_clone(batch))).await?;

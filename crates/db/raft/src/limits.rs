@@ -78,4 +78,3 @@ const _: () =
 /// A leader may quiesce after being idle for this many maximum election timeouts. By then it has
 /// stepped down if no quorum answers, and has abandoned a failed leadership transfer.
 pub const QUIESCE_ELECTION_TIMEOUTS: u32 = 2;
-

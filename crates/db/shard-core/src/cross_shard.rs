@@ -125,8 +125,8 @@ pub trait Coordinator: Sync {
 
     /// Which changes are staged.
     fn staging_limits(&self) -> StagingLimits {
- StagingLimits::DEFAULT
- }
+        StagingLimits::DEFAULT
+    }
 
     /// Whether a request was refused because a disk is full.
     fn is_disk_full(_error: &Self::Error) -> bool {
@@ -146,7 +146,6 @@ pub trait Coordinator: Sync {
     fn known(&self) -> Option<Arc<Known>> {
         None
     }
-
 }
 
 /// A command expressed as a transaction.
@@ -223,7 +222,7 @@ pub async fn run_across<C: Coordinator>(
         Command::Fenced(fenced) => (Some(fenced.fence), &fenced.command),
         command => (None, command),
     };
-    if command.is_read_only()  {
+    if command.is_read_only() {
         return read(coordinator, command, fence, attempt).await.or_else(|it| it);
     }
     let (seen, rewrite);

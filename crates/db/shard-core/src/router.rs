@@ -70,7 +70,6 @@ pub trait Router: Coordinator<Error: Clone + Sync> {
     ) -> impl Future<Output = Option<Result<Vec<Reply>, Self::Error>>> + Send {
         core::future::ready(None)
     }
-
 }
 
 /// Runs a batch and returns one reply per command.
@@ -84,7 +83,7 @@ pub async fn route<R: Router>(
     order: Order,
 ) -> Result<Vec<Reply>, R::Error> {
     let limits = router.staging_limits();
-if limits.is_exceeded_by(batch)
+    if limits.is_exceeded_by(batch)
         && let Some(outcome) = Box::pin(run_staged(router, batch, limits)).await
     {
         return outcome.map(|reply| vec![reply]);

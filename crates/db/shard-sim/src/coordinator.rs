@@ -175,7 +175,11 @@ impl Coordinator for Router {
     /// Some servers commit as those of a very large cluster do, so that both protocols meet.
     fn parallel_parts_max(&self) -> usize {
         let is_reliable = lock(&self.world).settings.network == Network::Reliable;
-        if self.server.replica != 0 || is_reliable { kv_core::shards::PARALLEL_PARTS_MAX } else { 0 }
+        if self.server.replica != 0 || is_reliable {
+            kv_core::shards::PARALLEL_PARTS_MAX
+        } else {
+            0
+        }
     }
 
     /// Some servers do not stage, so that both kinds of transaction meet.
@@ -183,7 +187,6 @@ impl Coordinator for Router {
         let stages = lock(&self.world).staged_chunks.is_some() && self.server.replica != 1;
         if stages { StagingLimits::SCALED_DOWN } else { StagingLimits::DEFAULT }
     }
-
 }
 
 impl Router {
@@ -210,7 +213,6 @@ impl shard_core::Router for Router {
         let outcome = route_shared(self, core::slice::from_ref(writes)).await.transpose()?;
         Some(outcome.map(|replies| replies.concat()))
     }
-
 }
 
 /// Retries a command through random servers until one replies.

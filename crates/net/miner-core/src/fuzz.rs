@@ -14,6 +14,10 @@ use crate::{
 };
 
 /// Seed inputs for [`codec`].
+///
+/// # Panics
+///
+/// If one of the fixed samples is invalid.
 #[must_use]
 pub fn codec_samples() -> Vec<Vec<u8>> {
     let best = Best { hash: 1, nonce: 2 };
@@ -121,6 +125,10 @@ pub fn header(bytes: &[u8]) {
 }
 
 /// Seed inputs for [`header`].
+///
+/// # Panics
+///
+/// If one of the fixed samples is invalid.
 #[must_use]
 pub fn header_samples() -> Vec<Vec<u8>> {
     let header: Header = HEADER.parse().expect("a header");

@@ -29,8 +29,7 @@ fn unpack(name: &str, directory: &Path) {
 
 /// Reads everything that the archives' writer stored.
 fn check(connection: &mut redis::Connection) {
-
-let mut ask = |command: &str, key: &str| -> Value {
+    let mut ask = |command: &str, key: &str| -> Value {
         redis::cmd(command).arg(key).query(connection).unwrap()
     };
     let text = |text: &str| Value::BulkString(text.as_bytes().to_vec());
@@ -55,7 +54,7 @@ let mut ask = |command: &str, key: &str| -> Value {
         }
         let expires = ask("EXPIRETIME", &format!("expires:{n}"));
         assert_eq!(expires, Value::Int(EXPIRES_AT));
-}
+    }
     let size: u64 = redis::cmd("DBSIZE").query(connection).unwrap();
     assert_eq!(size, 10 * u64::from(COUNT));
 }

@@ -35,7 +35,7 @@
 //!
 //! Flag 16 appears alone. It means that the node has left the group, and voids all earlier records
 //! of the group; a new group with the same number may follow. (The text format deletes the group's
-//! files.) 
+//! files.)
 //!
 //! The body of *opened* is the number of times that the log has been opened (8 bytes). It is
 //! written and synced at every start, directly after the last valid record. It forks the checksum

@@ -48,11 +48,19 @@ pub struct FileWriter<'a>(Writer<&'a mut dyn Write>);
 
 impl<'a> FileWriter<'a> {
     /// Writes the header of a file without segments.
+    ///
+    /// # Errors
+    ///
+    /// When the write fails.
     pub fn new(out: &'a mut dyn Write, about: &About, positions: &Positions) -> io::Result<Self> {
         Self::with_segments(out, about, positions, &Segments::default())
     }
 
     /// Writes the header.
+    ///
+    /// # Errors
+    ///
+    /// When the write fails.
     pub fn with_segments(
         out: &'a mut dyn Write,
         about: &About,
@@ -75,7 +83,11 @@ impl<'a> FileWriter<'a> {
         Ok(file)
     }
 
-    /// Appends all items of another file. It also fails if that file is damaged.
+    /// Appends all items of another file.
+    ///
+    /// # Errors
+    ///
+    /// When the write fails, or the other file is damaged.
     pub fn append(&mut self, mut other: FileReader<'_>) -> io::Result<()> {
         while let Some((group, index)) = other.advance()? {
             self.entry(group, index, &other.item)?;
@@ -84,17 +96,29 @@ impl<'a> FileWriter<'a> {
     }
 
     /// Appends a log entry.
+    ///
+    /// # Errors
+    ///
+    /// When the write fails.
     pub fn entry(&mut self, group: GroupId, index: LogIndex, payload: &[u8]) -> io::Result<()> {
         self.numbers(&[group.get(), index.get(), payload.len() as u64])?;
         self.0.write_all(payload)
     }
 
     /// Appends a chunk of a snapshot. The last one is empty.
+    ///
+    /// # Errors
+    ///
+    /// When the write fails.
     pub fn snapshot_chunk(&mut self, group: GroupId, chunk: &[u8]) -> io::Result<()> {
         self.entry(group, LogIndex::ZERO, chunk)
     }
 
     /// Completes the file.
+    ///
+    /// # Errors
+    ///
+    /// When the write fails.
     pub fn finish(self) -> io::Result<()> {
         self.0.finish().map(drop)
     }
@@ -123,6 +147,10 @@ pub struct FileReader<'a> {
 
 impl<'a> FileReader<'a> {
     /// Reads the header.
+    ///
+    /// # Errors
+    ///
+    /// When the read fails, or this is no file of an archive.
     pub fn open(source: &'a mut dyn Read) -> io::Result<Self> {
         let mut reader = Reader::open(source).map_err(io::Error::other)?;
         let mut magic = [0; MAGIC.len()];
@@ -154,6 +182,10 @@ impl<'a> FileReader<'a> {
     }
 
     /// Reads the rest of the file, which verifies its checksums.
+    ///
+    /// # Errors
+    ///
+    /// When the read fails, or the file is damaged.
     pub fn verify(mut self) -> io::Result<()> {
         while self.advance()?.is_some() {}
         Ok(())

@@ -43,6 +43,10 @@ pub struct Replay {
 
 impl Replay {
     /// Creates the engines in an empty directory.
+    ///
+    /// # Errors
+    ///
+    /// When an engine cannot be created.
     pub fn new(dir: &Path, target: &Positions) -> Result<Self, ReplayError> {
         let share = MEMORY.get() / target.len().max(1) as u64;
         let options = Options {
@@ -60,6 +64,10 @@ impl Replay {
     }
 
     /// Applies the next file. An engine skips the entries that its snapshot contains.
+    ///
+    /// # Errors
+    ///
+    /// When the file is damaged, or does not continue the earlier ones.
     pub fn apply(&self, mut file: FileReader<'_>) -> Result<(), ReplayError> {
         while let Some((group, index)) = file.advance()? {
             // The records of a group that has left are in the logs of their new owners.
@@ -74,6 +82,10 @@ impl Replay {
     }
 
     /// Continues beyond the restore point of a single group, with the entries up to a date.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::apply`].
     pub fn roll_forward(
         &mut self,
         mut file: FileReader<'_>,
@@ -107,6 +119,10 @@ impl Replay {
 
     /// The merged snapshot of all groups, with the TTLs that were left at a date. It has all
     /// of each transaction whose commit was recorded, and nothing of any other.
+    ///
+    /// # Errors
+    ///
+    /// When a group has not reached the restore point, or its engine fails.
     pub fn snapshot(&self, date_ms: u64) -> Result<Box<dyn SnapshotSource>, ReplayError> {
         let (mut engines, mut machines) = (Vec::new(), Vec::new());
         for (group, (engine, target)) in &self.groups {

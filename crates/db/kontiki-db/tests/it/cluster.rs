@@ -22,7 +22,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn start(size: u16, flags: &str, environment: Environment) -> Self {
-                let mut cluster = Self::stopped(size, flags, environment);
+        let mut cluster = Self::stopped(size, flags, environment);
         (0..size.into()).for_each(|node| cluster.restart(node));
         cluster.leader();
         cluster

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use kv_grpc::{GrpcMetrics};
+use kv_grpc::GrpcMetrics;
 use kv_http::{HttpServer, Recorder, Sources};
-use kv_line::{LineServer};
+use kv_line::LineServer;
 use kv_node::node::Node;
-use kv_resp::{RespServer};
+use kv_resp::RespServer;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
@@ -58,7 +58,7 @@ impl Frontends {
             grpc_address,
             resp_address: Some(resp.local_addr()),
         };
-let until = stopped(stopping.clone());
+        let until = stopped(stopping.clone());
         let grpc = tokio::spawn(async move {
             kv_grpc::serve(handle, incoming, metrics, until).await.context("gRPC")
         });
@@ -75,11 +75,7 @@ let until = stopped(stopping.clone());
         })
     }
 
-    pub(crate) fn open_sentinel(
-        &mut self,
-        node: &Node,
-        options: &kv_resp::Options,
-    ) -> Result<()> {
+    pub(crate) fn open_sentinel(&mut self, node: &Node, options: &kv_resp::Options) -> Result<()> {
         let sentinel = RespServer::start_sentinel(node.handle(), options);
         self.sentinel = Some(sentinel.context("cannot open --sentinel-listen")?);
         Ok(())

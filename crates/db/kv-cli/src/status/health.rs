@@ -1,7 +1,9 @@
 //! The problems that `kontiki status` finds in the nodes' answers, and their text.
 
-use kv_node::api::health::{Facts, GroupFacts, NodeFacts, Presence, Problem, Replication, problems};
 use kv::client::StatusResponse;
+use kv_node::api::health::{
+    Facts, GroupFacts, NodeFacts, Presence, Problem, Replication, problems,
+};
 use kv_node::node::describe_error;
 use serde::Serialize;
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
-use kv_node::api::health::Facts;
 use kv::client::{Client, Failed, StatusResponse};
+use kv_node::api::health::Facts;
 use kv_proto::admin::v1::DiagnoseResponse;
 use tokio::task::JoinSet;
 use tokio::time::timeout;

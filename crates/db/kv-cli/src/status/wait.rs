@@ -53,8 +53,7 @@ pub(super) async fn until_safe(args: &ClientArgs, timeout: Duration) -> Result<(
         let collected = collect(args, true).await;
         let is_safe = collected.as_ref().is_ok_and(|cluster| {
             let Progress(led) = &cluster.progress;
-            let are_all_led =
-                 cluster.groups.iter().all(|it| led.contains_key(&it.id));
+            let are_all_led = cluster.groups.iter().all(|it| led.contains_key(&it.id));
             let is_settled = cluster.is_flawless() && are_all_led;
             goal.take_if(|_| !is_settled);
             is_settled

@@ -4,7 +4,6 @@ use super::{Change, Recording};
 use crate::database::Counts;
 use crate::effects::Effect;
 use crate::listing::{ListPage, ListQuery};
-use crate::lock::Passed;
 use crate::reply_pins::ReplyPins;
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
@@ -279,5 +278,4 @@ impl<T: Table> Table for Recorded<'_, T> {
         }
         self.table.emit(effect);
     }
-
 }

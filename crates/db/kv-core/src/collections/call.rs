@@ -16,7 +16,7 @@ use crate::database::split;
 use crate::execution::Execution;
 use crate::limits::{KEY_BYTES_MAX, STRING_BYTES_MAX};
 use crate::opcode::{CALL, Description, Effect, Found, KeyAccess, Keys, Records};
-use crate::reply::{Reply, ReplyError};
+use crate::reply::Reply;
 use crate::table::Table;
 use crate::time::ClusterTime;
 use crate::wire::{DecodeError, put_number, put_string, take_count, take_number, take_string};

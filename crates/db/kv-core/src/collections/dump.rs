@@ -238,8 +238,7 @@ fn load(keyspace: &mut Keyspace<'_>, key: &[u8], payload: &[u8], appends: bool) 
     let (mut budget, mut owner) = (Budget::default(), Owner::default());
     // A collection without elements is invalid.
     let mut outcome = Err(BAD_FORMAT);
-    let is_string =
-        payload.starts_with(&[STRING_TYPE]) && keyspace.rules().has_large_strings();
+    let is_string = payload.starts_with(&[STRING_TYPE]) && keyspace.rules().has_large_strings();
     let has_long_elements = keyspace.rules().has_long_elements();
     let bytes_max = if is_string || has_long_elements { STRING_BYTES_MAX } else { NODE_BYTES_MAX };
     // The allowance alone limits a large string, and what a long element has beyond a record.

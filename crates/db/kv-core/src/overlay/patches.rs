@@ -36,7 +36,7 @@ pub(super) fn apply(overlay: &mut Overlay, at: usize, meta: Meta, patch: Patch<'
     let (length, is_dirty) = (value_bytes(entry.record.as_ref()), entry.is_dirty);
     let bytes: usize = patch.parts.iter().map(|(_, part)| part.len() + PART_BYTES).sum();
     let so_far = entry.patched.as_ref().map_or(if is_dirty { length } else { 0 }, |it| it.bytes);
-    if !is_long(overlay, entry) || so_far + bytes > length / 2 {
+    if !is_long(entry) || so_far + bytes > length / 2 {
         return false;
     }
     overlay.size.bytes += bytes + if is_dirty { 0 } else { entry.key.len() + 2 * FRAMING_BYTES };
@@ -62,9 +62,9 @@ pub(super) fn apply(overlay: &mut Overlay, at: usize, meta: Meta, patch: Patch<'
 }
 
 /// Returns true for a string that may be patched.
-pub(super) fn is_long(overlay: &Overlay, entry: &Entry) -> bool {
+pub(super) fn is_long(entry: &Entry) -> bool {
     let is_long = |it: &(Meta, Bytes)| it.0.kind == Kind::String && it.1.len() >= PATCHED_BYTES_MIN;
-    entry.record.as_ref().is_some_and(is_long) 
+    entry.record.as_ref().is_some_and(is_long)
 }
 
 /// Treats an entry as a whole record again, before it is replaced or rolled back.

@@ -9,7 +9,6 @@ use super::index::ENTRIES_KEPT;
 use super::{
     Entry, FRAMING_BYTES, Interrupt, OptimisticCommand, Overlay, Source, patches, value_bytes,
 };
-use crate::batch::Rules;
 use crate::collections::is_reserved;
 use crate::command::Command;
 use crate::effects::Effect;
@@ -265,7 +264,7 @@ impl Table for OverlayTable<'_> {
         };
         let entry = &self.overlay.entries[at];
         if meta.kind == Kind::String
-            && patches::is_long(self.overlay, entry)
+            && patches::is_long(entry)
             && entry.record.as_ref().is_some_and(|it| it.1 == value)
         {
             // Only the deadline changes.

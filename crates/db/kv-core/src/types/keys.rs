@@ -13,7 +13,6 @@ use crate::opcode::{Description, KeyAccess, Keys, Permission, Records, Shown, op
 use crate::options::{Condition, ConditionField, Deadline, DeadlineField, Expiry};
 use crate::remap::Remap;
 use crate::reply::{Reply, ReplyError, Seen};
-use crate::rules::Rules;
 use crate::slot::hash_slot;
 use crate::table::{KeyRange, Record, Table};
 use crate::value::{Kind, Meta};

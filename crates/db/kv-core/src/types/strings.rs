@@ -17,7 +17,7 @@ use crate::wire::{Flag, KEY, List, Number, Signed, Tags, Text, VALUE, put_string
 
 /// String commands beyond those that [`Command`] lists itself.
 ///
-/// These reads run where the value is and return only their result. 
+/// These reads run where the value is and return only their result.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum StringCommand<'a> {
@@ -48,19 +48,43 @@ pub enum StringCommand<'a> {
     /// A put whose value exceeds [`VALUE_BYTES_MAX`].
     PutLarge(Put<'a>),
     /// The same for `SETRANGE`, or for `APPEND` if the offset is negative. Reply: `Integer`.
-    WriteLarge { key: &'a [u8], offset: i64, value: &'a [u8] },
+    WriteLarge {
+        /// The key.
+        key: &'a [u8],
+        /// Where the value is written.
+        offset: i64,
+        /// The bytes to write.
+        value: &'a [u8],
+    },
     /// A `PutLarge` whose value follows in `Fill`s: see [`crate::staging::cut`].
     BeginPut {
+        /// The key.
         key: &'a [u8],
+        /// The length of the whole value.
         length: u64,
+        /// As in [`Put`].
         expiry: Expiry,
+        /// As in [`Put`].
         condition: Condition<'a>,
+        /// As in [`Put`].
         returning: Returning,
     },
     /// The same for `WriteLarge`.
-    BeginWrite { key: &'a [u8], offset: i64, length: u64 },
+    BeginWrite {
+        /// The key.
+        key: &'a [u8],
+        /// Where the value is written.
+        offset: i64,
+        /// The length of the whole value.
+        length: u64,
+    },
     /// The next bytes of such a value. They are ignored if the write was refused. Reply: `Ok`.
-    Fill { key: &'a [u8], value: &'a [u8] },
+    Fill {
+        /// The key.
+        key: &'a [u8],
+        /// The bytes.
+        value: &'a [u8],
+    },
 }
 
 /// A plain `Put` has this shorter form, which bypasses the table below: key, value.

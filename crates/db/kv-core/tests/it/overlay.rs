@@ -129,7 +129,8 @@ fn a_script_logs_the_changes_to_a_large_sorted_set_instead_of_its_pages() {
 /// A healthy replica, a commit with deltas, the replica after it, and the records that it edits.
 fn edited_ranking() -> (Group, Batch, Group, Vec<Vec<u8>>) {
     let mut before = with_ranking(200, &mut Prng::from_seed(4));
-    let (commit, mut after) = (add_score(&mut before, Overlay::new(DATE_MS, 1), 7, 100), before.clone());
+    let (commit, mut after) =
+        (add_score(&mut before, Overlay::new(DATE_MS, 1), 7, 100), before.clone());
     after.apply(DATE_MS, &commit);
     let edited = before.table.0.iter().filter(|(key, old)| after.table.0[*key] != **old);
     let edited: Vec<_> = edited.map(|(key, _)| key.clone()).collect();
@@ -217,7 +218,7 @@ fn random_units_behave_as_in_the_log_and_leak_no_page() {
     let (mut direct, mut optimistic) = (Group::default(), Group::default());
     let mut pages_max = 0;
     for round in 0..150 {
-        let mut overlay = if round % 2 == 0 { Overlay::new(DATE_MS, round) } else { Overlay::new(DATE_MS, round) };
+        let mut overlay = Overlay::new(DATE_MS, round);
         for _ in 0..3 {
             overlay.begin_unit();
             let mut attempt = direct.clone();

@@ -18,7 +18,8 @@ impl Monitor {
             Kind::PeerDisksFull.with(peer_disk_trouble(home)),
             Kind::LostData.with(witness.map(|peer| describe_lost_data(self.node_id(), peer))),
             Kind::OutsideCluster.with(node.enrolment.trouble()),
-            Kind::OutdatedMember.with(node.features.outdated_member(&snapshot.membership.members())),
+            Kind::OutdatedMember
+                .with(node.features.outdated_member(&snapshot.membership.members())),
             Kind::ZonesMissing.with(self.missing_zones(snapshot)),
             Kind::LinkDown.with(self.link_trouble()),
             Kind::Diverged.with(divergence(home)),

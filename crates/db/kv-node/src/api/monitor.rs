@@ -20,7 +20,7 @@ use crate::error::ReadError;
 use crate::features::level::FeatureLevels;
 use crate::health::{Problem, problems};
 use crate::node::handle::ReplicaHandle;
-use crate::node::status::{DataStatus, DiskStatus, MemberStatus, NodeStatus, Role};
+use crate::node::status::{DataStatus, DiskStatus, MemberStatus, NodeStatus};
 
 /// How long a readiness probe waits for the node to catch up.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
@@ -214,7 +214,7 @@ impl Monitor {
             preferred_zones: snapshot.membership.zones.preferred.clone(),
             commit_zones: snapshot.membership.zones.commit,
             conditions: self.conditions(&snapshot),
-line: *shared.node.line.lock(),
+            line: *shared.node.line.lock(),
             doors: shared.node.connections.doors(),
         }
     }
@@ -367,7 +367,8 @@ line: *shared.node.line.lock(),
             let barrier = tokio::time::timeout_at(deadline, handle.read_barrier()).await;
             if !matches!(barrier, Ok(Ok(()) | Err(ReadError::Behind))) {
                 let (own, group) = (node.identity.node.get(), replica.group.get());
-                let text = format!("node {own} is catching up with group {group}: stop no other node yet");
+                let text =
+                    format!("node {own} is catching up with group {group}: stop no other node yet");
                 return Err(Condition { kind: ConditionKind::CatchingUp, text: text.into() });
             }
         }

@@ -4,8 +4,6 @@
 //! Read sets are passed as closures, because the common case needs none: one group, with a basis
 //! that covers every key.
 
-use std::collections::BTreeMap;
-
 use engine::{EngineError, KeyHash, ReadView};
 use group_core::{Basis, Freshness, ReadSet};
 use kv_core::{Batch, Reply};
@@ -143,6 +141,10 @@ impl<'a> Reads<'a> {
 
     /// Waits until [`Self::metadata`] is linearizable, which no group's long command or replay
     /// delays.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::wait`].
     pub async fn wait_for_system(self) -> Result<(), ReadError> {
         self.database.home.confirm_metadata(ReadScope::SystemRecords).await
     }

@@ -20,7 +20,7 @@ impl Database {
 
     /// Tries to keep reserved keys, and their fields, from expiring for `duration`.
     pub async fn postpone_expiry(&self, keys: &[&[u8]], duration: Duration) {
-postpone_keys(&self.router, keys, duration).await;
+        postpone_keys(&self.router, keys, duration).await;
     }
 
     /// Ends reservations. Those of a group that does not answer expire.

@@ -48,8 +48,8 @@ impl Monitor {
         let Flush { command, user, client, .. } = &flush;
         tracing::warn!(target: "kontiki::flush", "{command} by {user} from {client}");
         let node = self.home.node();
-// The flush has run, so its reply does not wait for a node that is frozen.
-drop(node.push.broadcast(&Request::Flushed(encode(&flush))));
+        // The flush has run, so its reply does not wait for a node that is frozen.
+        drop(node.push.broadcast(&Request::Flushed(encode(&flush))));
         node.recorder.add_flush(flush);
     }
 
@@ -86,7 +86,7 @@ drop(node.push.broadcast(&Request::Flushed(encode(&flush))));
 
     async fn collect_reports(&self) -> Vec<Diagnosis> {
         let (node, deadline) = (self.home.node(), Instant::now() + WAIT_MAX);
-let responses = node.push.broadcast(&Request::Diagnose);
+        let responses = node.push.broadcast(&Request::Diagnose);
         let mut reports = vec![self.own_diagnosis()];
         for response in responses {
             if let Ok(Ok(response)) = timeout_at(deadline, response).await {

@@ -4,7 +4,7 @@
 //! for each group   id | applied index | bytes | keys | keys with a deadline | 8 cursors
 //! ```
 //!
-//! A report without cursors has the doubtful bytes in place of the first. 
+//! A report without cursors has the doubtful bytes in place of the first.
 
 use engine::{EngineError, ReadView, cursor_of_slot};
 use kv_core::SLOT_COUNT;

@@ -81,7 +81,7 @@ impl Negotiation {
         founders: BTreeSet<NodeId>,
     ) -> Self {
         let own = Advertisement { supported, levels };
-Self { node, own, founders, peers: BTreeMap::new(), outdated: BTreeMap::new() }
+        Self { node, own, founders, peers: BTreeMap::new(), outdated: BTreeMap::new() }
     }
 
     pub(super) const fn advertisement(&self) -> Advertisement {
@@ -116,9 +116,9 @@ Self { node, own, founders, peers: BTreeMap::new(), outdated: BTreeMap::new() }
     ) -> Result<Levels, String> {
         let Advertisement { supported, levels } = self.own;
         self.outdated.remove(&peer);
-self.admit(peer, theirs.supported).inspect_err(|_| {
-self.outdated.insert(peer, theirs.supported);
-})?;
+        self.admit(peer, theirs.supported).inspect_err(|_| {
+            self.outdated.insert(peer, theirs.supported);
+        })?;
         check(self.node, supported, theirs.levels.enabled)?;
         self.peers.insert(peer, theirs);
         let is_founding = |it: &Advertisement| it.levels.is_founding && it.supported == supported;
@@ -242,7 +242,7 @@ mod tests {
         let mut upgraded = 0;
         for seed in 0..300 {
             let mut prng = Prng::from_seed(seed);
-            let mut nodes: Vec<_> = (1..=3).map(|id| node(id, 3, OLD,  Levels::LOWEST)).collect();
+            let mut nodes: Vec<_> = (1..=3).map(|id| node(id, 3, OLD, Levels::LOWEST)).collect();
             let mut in_flight = Vec::new();
             for _ in 0..1_000 {
                 let (id, at) = (prng.below(3) + 1, prng.index(3));

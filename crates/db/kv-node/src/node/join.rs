@@ -41,7 +41,7 @@ pub(crate) async fn ask_in_turn<A: Future<Output = Result<Joined, FrameError>>>(
             let mut answer = ask(Recipient::At(member.clone())).await;
             if let Ok(Joined::NotLeader { address: Some(leader) }) = &answer {
                 answer = ask(Recipient::At(leader.clone())).await;
-                // Only this link may be broken. 
+                // Only this link may be broken.
                 if answer.as_ref().is_err_and(|error| !error.is_refusal()) {
                     answer = ask(Recipient::LeaderBehind(member.clone())).await.or(answer);
                 }

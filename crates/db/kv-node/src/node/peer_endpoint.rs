@@ -185,7 +185,7 @@ impl Owner for PeerEndpoint {
             let report = match replica.group {
                 HOME_GROUP => report,
                 _ => ClockReport { count_ms: None, leads: false, ..report },
-};
+            };
             replica.time.on_report(from, report);
         }
     }
@@ -202,10 +202,10 @@ impl Owner for PeerEndpoint {
     }
 
     fn fail(&self, reason: &str) {
-super::runner::fail(&self.replica.node, reason);
-}
+        super::runner::fail(&self.replica.node, reason);
+    }
 
-fn is_ending(&self) -> bool {
+    fn is_ending(&self) -> bool {
         self.replica.node.stop.borrow().is_some()
     }
 

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use shard_core::{Configuration, Group};
-use stdx::{GroupId, NodeId};
+use stdx::GroupId;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -134,7 +134,7 @@ impl Controller {
         });
         given_up.await.map_err(|_| RenewError::Ending)??;
         // The controller restores the group's replica count, on this node or another.
-if returns && !configuration.newcomers.contains(&own) {
+        if returns && !configuration.newcomers.contains(&own) {
             // Its replicas may have gone to other nodes, so it gets its share again.
             let refill = |it: &Configuration| match it.drained.contains(&own) {
                 true => Ok(it.clone()),
@@ -145,8 +145,4 @@ if returns && !configuration.newcomers.contains(&own) {
         fs::remove_file(&file)?;
         Ok(files::sync_names_around(&file)?)
     }
-}
-
-fn nodes_of(group: &Group) -> Vec<NodeId> {
-    group.nodes.clone()
 }

@@ -56,8 +56,7 @@ impl Shared {
             zones.is_empty() || home.is_some_and(|home| zones.contains(home))
         };
         let is_included = matches!(members.lease, LeasePolicy::Log(..))
-            && self.roster.zones.lock().as_ref().is_some_and(includes)
-            ;
+            && self.roster.zones.lock().as_ref().is_some_and(includes);
         let flag = &self.roster.includes_this_node;
         if flag.load(Ordering::Relaxed) != is_included {
             flag.store(is_included, Ordering::Relaxed);
@@ -124,9 +123,7 @@ impl ReplicaHandle {
         }
     }
 
-    fn validate_roster(zones: &BTreeSet<Zone>,
-        members: &Membership,
-    ) -> Result<(), AdminError> {
+    fn validate_roster(zones: &BTreeSet<Zone>, members: &Membership) -> Result<(), AdminError> {
         let is_empty = |zone: &&Zone| members.zones.homes.values().all(|home| home != *zone);
         zones.iter().find(is_empty).map_or(Ok(()), |zone| {
             let reason = format!("no node is in zone {zone}: start nodes with --zone");

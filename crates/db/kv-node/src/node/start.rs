@@ -315,7 +315,7 @@ async fn new_identity(
         promise: config.raft.election_timeout_min,
     };
     // A sole founder has no peer to agree with.
-    let is_sole_founder = config.cluster.peers().len() == 1 ;
+    let is_sole_founder = config.cluster.peers().len() == 1;
     let id = if is_sole_founder { Some(identity.store) } else { id };
     ClusterId::create(data.path(), id, false)?;
     data.create_identity(&identity, levels)?;
@@ -549,10 +549,10 @@ fn spawn_tasks(
     found: disk::Identity,
 ) {
     let mut tasks = Vec::new();
-let mut start = |name, task: Boxed<'static, ()>| {
-tasks.push(tokio::spawn(handle.supervise(name, task)).abort_handle());
-};
-if let Some(listener) = listener {
+    let mut start = |name, task: Boxed<'static, ()>| {
+        tasks.push(tokio::spawn(handle.supervise(name, task)).abort_handle());
+    };
+    if let Some(listener) = listener {
         let policy = Admission { home: handle.clone() }.entrance(Alpn::Http2, HTTP_REFUSAL);
         let queues = GrpcQueues { plain: grpc, others: handle.node().other_grpc.sender.clone() };
         let serving = transport::serve(handle.transport.clone(), listener, policy, peers, queues);

@@ -84,7 +84,7 @@ pub struct NodeStatus {
     /// The number of zones that a commit must span; 0 and 1 impose no constraint.
     pub commit_zones: u8,
     /// Its problems, the most urgent first.
-pub conditions: Vec<Condition>,
+    pub conditions: Vec<Condition>,
     /// The line frontend's counters.
     pub line: LineStatus,
     /// The connection counts of each frontend.

@@ -97,7 +97,7 @@ impl Timekeeping {
         let Reading { now, date_ms } = self.read()?;
         let timekeeper = self.timekeeper.lock();
         timekeeper.correction(now, date_ms, &members.voters, applied)
-}
+    }
 
     /// The clock report for peers; `None` if the clocks cannot be read.
     pub(crate) fn report(&self) -> Option<ClockReport> {
@@ -105,10 +105,10 @@ impl Timekeeping {
         Some(self.timekeeper.lock().report(now, date_ms))
     }
 
-/// Records a peer's clock report.
-pub(crate) fn on_report(&self, from: NodeId, report: ClockReport) {
-self.timekeeper.lock().heard(clock::now(), from, report);
-}
+    /// Records a peer's clock report.
+    pub(crate) fn on_report(&self, from: NodeId, report: ClockReport) {
+        self.timekeeper.lock().heard(clock::now(), from, report);
+    }
 
     /// Publishes the time of the applied state.
     pub(crate) fn publish(&self, applied: ClusterTime) {

@@ -6,7 +6,7 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use group_core::voters::{Candidates, SMALL_NODES_MAX, has_enough_voters};
+use group_core::voters::{Candidates, has_enough_voters};
 use kv_core::system::STANDBYS;
 use kv_core::{Batch, Command, Reply, SystemChange};
 use raft::MembershipChange;
@@ -130,7 +130,7 @@ async fn change_voters(home: &ReplicaHandle) -> Result<(), AdminError> {
         let change = home.candidates(&snapshot).next_change(&home.standbys());
         change.filter(|_| home.replica.published.is_leading())
     };
-    if next().is_none()  {
+    if next().is_none() {
         return Ok(());
     }
     let _turn = home.membership_turn().await;

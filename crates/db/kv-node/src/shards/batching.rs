@@ -68,7 +68,7 @@ impl Router {
         let node = self.node();
         let leader = node.leader_of(group).filter(|it| *it != node.identity.node)?;
         // A peer closes the connection if it cannot decode a request.
-        if  check_size(batch).is_err() {
+        if check_size(batch).is_err() {
             return None;
         }
         let replaced = async {

@@ -194,9 +194,9 @@ impl Controller {
     /// Writes group 0's initial records, unless another node has done so.
     async fn write_first_records(&self) -> Result<(), ShardError> {
         let mut first = bytes::BytesMut::new();
-Configuration::first(self.groups.members()?).encode(&mut first);
-let writes = vec![(RECORD, Some(&first[..]))];
-let expected = vec![(RECORD, 0)];
+        Configuration::first(self.groups.members()?).encode(&mut first);
+        let writes = vec![(RECORD, Some(&first[..]))];
+        let expected = vec![(RECORD, 0)];
         self.groups.change_records(CONTROLLER, SystemChange { expected, writes }).await?;
         Ok(())
     }

@@ -59,9 +59,9 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
                     let (controller, id) = (controller.clone(), *id);
                     leaving.insert(id);
                     left.spawn(handle.supervise("a resync", async move {
-controller.renew(id).await;
-id
-}));
+                        controller.renew(id).await;
+                        id
+                    }));
                     continue;
                 }
                 if *id != HOME_GROUP && !group.hosts().any(|node| node == own) {
@@ -70,9 +70,9 @@ id
                         let (controller, id) = (controller.clone(), *id);
                         leaving.insert(id);
                         left.spawn(handle.supervise("leaving a group", async move {
-controller.leave(id).await;
-id
-}));
+                            controller.leave(id).await;
+                            id
+                        }));
                     }
                     continue;
                 }

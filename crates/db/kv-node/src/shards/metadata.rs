@@ -42,10 +42,10 @@ impl ReplicaHandle {
         let node = self.node();
         // After a restart, the copy may be in the part of group 0's log that is not applied yet.
         let mut controller = self.of_group(CONTROLLER);
-if controller.is_none() {
+        if controller.is_none() {
             self.barrier_of(scope).await?;
             // A new node is about to replay group 0's log, and with it the old copies.
-            if  self.replica.system_records().get(INITIAL_VOTERS).is_some() {
+            if self.replica.system_records().get(INITIAL_VOTERS).is_some() {
                 controller = Some(Box::pin(Controller::new(self).wait_for_controller()).await?);
             }
         }
@@ -113,8 +113,8 @@ pub(super) async fn keep_copy(handle: &ReplicaHandle) {
     while leadership.wait_for(|it| it.serves).await.is_ok() {
         let Ok(home) = controller.groups.home() else { return };
         let revision = home.replica.system_records().revision();
-let copied = Header::of(&handle.replica.system_records());
-let is_due = copied.is_none_or(|header| header.revision < revision);
+        let copied = Header::of(&handle.replica.system_records());
+        let is_due = copied.is_none_or(|header| header.revision < revision);
         if is_due && let Err(error) = update_copy(&controller, revision).await {
             tracing::debug!("cannot copy the users and the code: {}", describe(&error));
         }

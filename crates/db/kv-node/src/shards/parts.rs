@@ -36,8 +36,7 @@ impl Coordinator for Router {
     }
 
     async fn ask(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, ExecuteError> {
-        let replies = match self.logs_large_reads && commands.is_read_only() 
-        {
+        let replies = match self.logs_large_reads && commands.is_read_only() {
             true => self.ask_reads(group, commands).await?,
             false => self.groups().ask(group, commands).await?,
         };
@@ -79,10 +78,10 @@ impl Coordinator for Router {
         backoff.wait().await
     }
 
-#[inline]
-fn staging_limits(&self) -> StagingLimits {
-*self.node().shards.staging_limits.get().unwrap_or(&StagingLimits::DEFAULT)
-}
+    #[inline]
+    fn staging_limits(&self) -> StagingLimits {
+        *self.node().shards.staging_limits.get().unwrap_or(&StagingLimits::DEFAULT)
+    }
 
     fn unique(&self) -> [u8; 16] {
         (u128::from(stdx::random_id()) << 64 | u128::from(stdx::random_id())).to_le_bytes()
@@ -99,7 +98,6 @@ fn staging_limits(&self) -> StagingLimits {
     fn is_disk_full(error: &ExecuteError) -> bool {
         *error == ExecuteError::DiskFull
     }
-
 }
 
 impl ReplicaHandle {

@@ -166,7 +166,6 @@ impl shard_core::Router for Router {
     async fn share(&self, writes: &Batch) -> Option<Outcome> {
         self.execute_shared(writes, Order::Strict).await
     }
-
 }
 
 impl ReplicaHandle {

@@ -191,9 +191,7 @@ fn settle(groups: &[SurvivingGroup]) -> Result<(), SurvivorError> {
     if machines.iter().any(StateMachine::is_restoring) {
         return Err(SurvivorError::Restoring);
     }
-    kv_core::offline::resolve(&machines, |nth, command| {
-        run(&groups[nth].engine, command)
-    })
+    kv_core::offline::resolve(&machines, |nth, command| run(&groups[nth].engine, command))
 }
 
 /// A group that owns some slots, and has no keys.
@@ -237,7 +235,7 @@ fn unite(
 ) -> Result<(LogIndex, Term), SurvivorError> {
     for left in groups {
         // One entry frees a bounded number of expired keys, and takes one step of a flush.
-while left.engine.next_deadline().is_some_and(|it| it <= left.engine.view().now_ms()) {
+        while left.engine.next_deadline().is_some_and(|it| it <= left.engine.view().now_ms()) {
             run(&left.engine, &Command::Tick)?;
         }
     }
@@ -252,7 +250,7 @@ while left.engine.next_deadline().is_some_and(|it| it <= left.engine.view().now_
 #[cfg(test)]
 mod tests {
     use kv_core::machine::SWEEP_RECORDS_MIN;
-use kv_core::shards::{Decision, Part, PartStep, StagedStep, staged_id};
+    use kv_core::shards::{Decision, Part, PartStep, StagedStep, staged_id};
     use kv_core::{Deadline, Expiry, Put, Transaction, hash_slot};
 
     use super::*;

@@ -656,8 +656,7 @@ mod tests {
     #[test]
     fn levels_survive_the_wire() {
         let newer = |levels| Advertisement { supported: 13, levels };
-        for advertised in [newer(Levels::founding(13)), newer(Levels::at(12))]
-        {
+        for advertised in [newer(Levels::founding(13)), newer(Levels::at(12))] {
             let mut body = BytesMut::new();
             put_levels(&mut body, advertised);
             put_proofs(&mut body, b"proofs");

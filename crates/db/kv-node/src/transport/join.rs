@@ -99,7 +99,7 @@ impl Transport {
     pub(crate) async fn standing_of(&self, peer: NodeId) -> Standing {
         let Identity { cluster, node, store } = self.identity();
         let details = Details { store: Some(store), ..Details::default() };
-let question = question(NO_CLUSTER, PROMOTE, node, "", details);
+        let question = question(NO_CLUSTER, PROMOTE, node, "", details);
         let known = self.address(peer);
         let configured = self.configured_address(peer).filter(|it| Some(it) != known.as_ref());
         for address in [known, configured].into_iter().flatten() {
@@ -126,7 +126,7 @@ pub(crate) async fn join(
     supported: u32,
 ) -> Result<Joined, FrameError> {
     let details = Details { supported: Some(supported), ..Details::default() };
-ask(tls, member, NO_CLUSTER, JOIN, node, own, details).await
+    ask(tls, member, NO_CLUSTER, JOIN, node, own, details).await
 }
 
 /// Asks one member to promote this node to voter.
@@ -195,9 +195,9 @@ fn question(
     body.put_u64_le(node.get());
     put_text(body, text);
     if let Some(supported) = supported {
-put_levels(body, Advertisement { supported, levels: Levels::LOWEST });
-}
-if let Some(store) = store {
+        put_levels(body, Advertisement { supported, levels: Levels::LOWEST });
+    }
+    if let Some(store) = store {
         body.put_u8(STORE);
         body.put_u64_le(store);
     }

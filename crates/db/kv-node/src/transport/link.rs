@@ -403,7 +403,7 @@ impl Dialler {
         writer.flush().await?;
         let mut reader = ItemReader::new(reader);
         let (kind, body) = reader.next().await?;
-let expected = Some(self.link.peer);
+        let expected = Some(self.link.peer);
         let check = move |transport: &Transport| transport.check_hello(kind, body, expected);
         self.transport.off_thread(check).await?;
         Ok((reader, writer, socket))

@@ -85,8 +85,8 @@ pub(crate) trait Owner: Send + Sync {
     /// A peer is unreachable.
     fn unreachable(&self, peer: NodeId);
     /// Stops the node, which cannot continue for this reason.
-fn fail(&self, reason: &str);
-/// Whether the node is shutting down, perhaps together with all others.
+    fn fail(&self, reason: &str);
+    /// Whether the node is shutting down, perhaps together with all others.
     fn is_ending(&self) -> bool;
     /// Serves a dedicated connection, on which a peer asks for a group's snapshot or changes.
     fn serve_stream(
@@ -585,8 +585,8 @@ impl Transport {
         self.inner.mesh.lock().liveness.heard(clock::now(), from);
         self.merge_book(&book);
         if let Some(clocks) = clocks {
-self.owner().on_clocks(from, clocks);
-}
+            self.owner().on_clocks(from, clocks);
+        }
         if let Some(section) = take_report(body)? {
             self.owner().on_report(from, section)?;
         }

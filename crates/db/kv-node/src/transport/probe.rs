@@ -43,7 +43,7 @@ pub(super) async fn run(transport: Transport, peer: NodeId) -> Infallible {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-connection = probe_and_record(&transport, peer, connection).await;
+        connection = probe_and_record(&transport, peer, connection).await;
         routes.probed.send_if_modified(|peers| peers.insert(peer));
     }
 }
@@ -150,8 +150,8 @@ async fn answer(
         let address = routes.resp_address.get().map_or("", |it| it);
         match routes.sentinel_port.get() {
             Some(port) => put_text(item.body(), &format!("{address} {port}")),
-None => put_text(item.body(), address),
-}
+            None => put_text(item.body(), address),
+        }
         for (node, age) in routes.ages(clock::now(), &probe) {
             item.body().put_u64_le(node.get());
             item.body().put_u64_le(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));

@@ -45,11 +45,11 @@ impl Responder {
                 Ok(replies)
                     if replies.iter().map(encoded_bytes_max).sum::<usize>() > WHOLE_BYTES_MAX =>
                 {
-                        let replies = fit(replies, OUTCOME_BYTES_MAX, ReplyError::Undecided);
-                        if !connection.push_fragments(Fragments::new(id, &replies)) {
-                            connection.push_outcome(id, &Err(ExecuteError::Unknown));
-                        }
+                    let replies = fit(replies, OUTCOME_BYTES_MAX, ReplyError::Undecided);
+                    if !connection.push_fragments(Fragments::new(id, &replies)) {
+                        connection.push_outcome(id, &Err(ExecuteError::Unknown));
                     }
+                }
                 outcome => connection.push_outcome(id, &outcome),
             },
         }

@@ -248,7 +248,8 @@ impl Wait {
     async fn until_woken(&mut self) -> Option<Outcome> {
         let frontend = Arc::clone(&self.frontend);
         let mut outages = Outages(frontend.handle.database()).watch();
-        let (may_end, backoff) = (self.in_doubt.is_none(), self.failure.as_ref().map(|it| it.backoff));
+        let (may_end, backoff) =
+            (self.in_doubt.is_none(), self.failure.as_ref().map(|it| it.backoff));
         let check_at = if self.has_timed_out { self.end() } else { self.deadline };
         if may_end {
             self.waiting.take_invitations();

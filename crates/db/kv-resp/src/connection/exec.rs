@@ -68,7 +68,7 @@ pub(super) struct Plan {
     pub(super) copies: Copies,
     /// See [`Copies::include_a_large_one`].
     has_large_copy: bool,
-    }
+}
 
 /// The requests of a large transaction that are encoded again while they are staged.
 #[derive(Clone)]
@@ -227,8 +227,7 @@ impl Plan {
                 Part::Listing(command, listing)
             }
             Handler::Local => {
-                self.database = selected_by(command.spec, request)
-                    .unwrap_or(self.database);
+                self.database = selected_by(command.spec, request).unwrap_or(self.database);
                 self.excludes_view |= !command.spec.flags.has(Flags::UNDER_VIEW);
                 Part::Local(command)
             }
@@ -282,7 +281,7 @@ impl Connection {
         let mut reply = run(self, queue, &mut plan, watched, terms).await?;
         let is_cut = !writes && plan.is_cut(reply.as_ref());
         // The log cannot pin unnamed keys, and their read may have been cut for its duration.
-        if is_cut && !plan.reads_unnamed_keys  {
+        if is_cut && !plan.reads_unnamed_keys {
             plan = make_plan(&frontend, self.client.database(), queue).await;
             plan.is_logged = true;
             reply = Box::pin(run(self, queue, &mut plan, watched, terms)).await?;

@@ -31,7 +31,6 @@ impl<R> Timed<R> {
             false => Err(CommandError::ANSWER_TOO_LARGE),
         }
     }
-
 }
 
 impl<R: Records<Error = CommandError>> Records for Timed<R> {

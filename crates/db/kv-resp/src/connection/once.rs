@@ -172,7 +172,7 @@ impl Connection {
             Ok((command, shape)) => {
                 let batch = scope_tokens(self.auth.user(), batch);
                 self.batch.append(&batch);
-                self.budget.add_write(command.spec.growth, bytes);
+                self.budget.add_write();
                 self.count(command);
                 self.pending.push(Pending::Reply(command, shape));
             }

@@ -83,8 +83,7 @@ impl Connection {
             }
             let reads = || read_set(spec, request);
             guard.read(reads, |view| {
-                let records =
-                    &mut Timed::new(Applied(view), spec);
+                let records = &mut Timed::new(Applied(view), spec);
                 read.answer(spec, request, Source::Local(records), context, encoder)
             })
         });

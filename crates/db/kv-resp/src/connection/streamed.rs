@@ -135,7 +135,7 @@ impl Connection {
             self.output.end_stream(unsent.bytes);
             let parties = (&*self.frontend, &*self.client, &self.auth);
             match &streamed {
-                Streamed::Read(request)  => {
+                Streamed::Read(request) => {
                     observe::replied(parties, request, bytes);
                 }
                 Streamed::Pinned(it) if !it.is_in_transaction => {

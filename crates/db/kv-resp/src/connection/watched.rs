@@ -111,7 +111,7 @@ async fn read_states(database: &Database, keys: &[Vec<u8>]) -> Result<Vec<Reply>
         return Ok(Vec::new());
     }
     let reads: Vec<_> = keys.iter().map(|key| Compare::watch(key)).collect();
-let mut replies = query::read_all(database, &reads, Freshness::Linearizable).await?.0;
+    let mut replies = query::read_all(database, &reads, Freshness::Linearizable).await?.0;
     // Background cleanup must change a version, by which scripts validate pages. So the watch
     // begins after it; only a write can start another.
     let mut began = None;

@@ -7,8 +7,8 @@ use std::collections::hash_map::Entry;
 
 use foldhash::HashMap;
 use kv_core::Batch;
+use kv_node::api::Database;
 use kv_node::api::shards::is_shareable;
-use kv_node::api::{Database};
 use parking_lot::Mutex;
 use script_core::hash_key;
 

@@ -24,8 +24,7 @@ pub(super) fn for_each_key(frontend: &Frontend, work: &Work, visit: &mut dyn FnM
     };
     let (mut database, mut decoder) = (caller.database, Decoder::new(limits::REQUEST));
     for_each_request(frontend, segments, &mut decoder, |command, request| {
-        database =
-            selected_by(command.spec, request).unwrap_or(database);
+        database = selected_by(command.spec, request).unwrap_or(database);
         for key in command.spec.keys_of(request).take(left) {
             visit(&qualify(database, key));
             left -= 1;

@@ -339,8 +339,7 @@ impl Rounds {
             requests,
             &mut Decoder::new(limits::REQUEST),
             |command, request| {
-                caller.database = selected_by(command.spec, request)
-                    .unwrap_or(caller.database);
+                caller.database = selected_by(command.spec, request).unwrap_or(caller.database);
                 let reply = match command.spec.handler {
                     // Libraries are not changed by the commit, and a retry would change them twice.
                     Handler::Control(Control::Script) if !super::functions::changes(command) => {

@@ -5,8 +5,8 @@ use std::io::Read;
 use kv_core::{Batch, Command, Reply, Restore, RestoreStep};
 use tokio::task::spawn_blocking;
 
-use crate::node::Handle;
 use crate::store::{Backend, Store, StoreError};
+use kv_node::node::Handle;
 
 impl Store {
     /// Opens a snapshot stream of an embedded store, with every write that was acknowledged before.

@@ -14,13 +14,12 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
-use crate::api::{Freshness, ReadSet};
-use crate::config::{Cluster, Config, OnFatal};
-use crate::grpc;
 use crate::lock::{Lock, LockOptions};
-use crate::node::{ExecuteError, Handle, Node, ReadError};
 use crate::store::remote::refused;
 use crate::store::{Conflict, Done, Expected, Found, List, StoreError, Txn, txn};
+use kv_node::api::{Freshness, ReadSet};
+use kv_node::config::{Cluster, Config, OnFatal};
+use kv_node::node::{ExecuteError, Handle, Node, ReadError};
 
 /// The timeout of an operation's retries, and the bounds of their backoff.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -139,9 +138,9 @@ impl Embedded {
             }
             _ => &txn.request,
         };
-        grpc::txn::encode(request, &mut batch).map_err(refused)?;
+        kv_grpc::txn::encode(request, &mut batch).map_err(refused)?;
         let reply = self.run(batch).await?;
-        txn::done(grpc::txn::decode(request, vec![reply]).map_err(refused)?)
+        txn::done(kv_grpc::txn::decode(request, vec![reply]).map_err(refused)?)
     }
 
     pub(super) async fn lock(

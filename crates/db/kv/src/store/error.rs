@@ -5,7 +5,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use crate::client::{AddressError, EnvironmentError};
-use crate::node::StartError;
+use kv_node::node::StartError;
 
 /// An error from a store.
 ///

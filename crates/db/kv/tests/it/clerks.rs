@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kv::client::{Client, Consistency, Expected, Expiry, Options, Swap};
-use kv_node::node::Handle;
 use kv_core::{AppendReturning, Batch, Command, Reply, RequestName};
+use kv_node::node::Handle;
 use parking_lot::Mutex;
 use sim::linear::{Call, History, Operation, Outcome, Verdict};
 use stdx::Prng;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use kv_node::node::{ASTRAY_MS, Handle};
 use kv_core::machine::SWEEP_RECORDS_MIN;
 use kv_core::{Batch, Command, Deadline, Expiry, Put, Reply};
+use kv_node::node::{ASTRAY_MS, Handle};
 use stdx::NodeId;
 
 use crate::cluster::{TestCluster, n, within, write};

@@ -4,19 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kv::client::{RestoreOutcome, RestoreStep};
-use kv_node::config::Config;
-use kv_node::node::{Handle};
-use kv_resp::Options;
 use kv_core::collections::{Call, Op, Token, tokens};
 use kv_core::{Batch, Command, ListQuery, Reply, SlotSet, hash_slot};
+use kv_node::config::Config;
+use kv_node::node::Handle;
 use stdx::ByteSize;
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpStream;
 
 use crate::cluster::{TestCluster, n, within};
 use crate::shard_backups::{Served, back_up, step};
 use crate::shards::{change, group, run, set};
-use crate::topology::listen;
 
 const KEY: &[u8] = b"large";
 

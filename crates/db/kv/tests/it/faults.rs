@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use kv_node::node::{ExecuteError, Handle};
 use kv_core::Reply;
+use kv_node::node::{ExecuteError, Handle};
 use stdx::{ByteSize, NodeId};
 use wal::disk::{CrashPlan, MemoryDisk};
 

@@ -1,12 +1,12 @@
 //! A node with all its frontends open.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 
-use kv_grpc::{GrpcMetrics};
+use kv_grpc::GrpcMetrics;
 use kv_http::{HttpServer, Sources};
-use kv_line::{LineServer};
+use kv_line::LineServer;
 use kv_node::node::Handle;
 use kv_resp::{Options, RespServer};
 use listen::Reach;
@@ -95,9 +95,7 @@ impl Frontends {
 
 /// Opens a node's line frontend on a free port.
 pub(crate) fn open_line(handle: &Handle) -> LineServer {
-    let options = kv_line::Options {
-        listen: "127.0.0.1:0".to_owned(),
-        ..kv_line::Options::default()
-    };
+    let options =
+        kv_line::Options { listen: "127.0.0.1:0".to_owned(), ..kv_line::Options::default() };
     LineServer::start(handle.clone(), &options).unwrap()
 }

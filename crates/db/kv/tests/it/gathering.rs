@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use kv_node::config::Config;
 use kv_core::Reply;
+use kv_node::config::Config;
 use stdx::{LogIndex, NodeId};
 
 use crate::cluster::{TestCluster, n, put, within};

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use kv_node::config::Config;
-use kv_node::node::{AdminError, NodeStatus};
+use kv_node::node::NodeStatus;
 use stdx::NodeId;
 use testkit::DEADLINE;
 use testkit::clock::eventually;
 use tokio::task::JoinSet;
 
-use crate::cluster::{TestCluster, free_address, n, read, write};
+use crate::cluster::{TestCluster, n, read, write};
 use crate::members::{joining, started};
 
 fn voters(status: &NodeStatus) -> BTreeSet<NodeId> {

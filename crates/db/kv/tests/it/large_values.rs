@@ -1,13 +1,13 @@
 //! Large replies, strings and databases behave as in Redis, on one group and on three.
 
 use bytes::BytesMut;
-use kv_node::api::{Freshness, ReplyStream};
-use kv_resp::Options;
-use kv_node::shards::Order;
 use kv_core::collections::{Call, Op, Token, tokens};
 use kv_core::limits::VALUE_BYTES_MAX;
 use kv_core::streamed::Piece;
 use kv_core::{Command, Reply, hash_slot};
+use kv_node::api::{Freshness, ReplyStream};
+use kv_node::shards::Order;
+use kv_resp::Options;
 use resp::{Value, encode_request};
 use stdx::Prng;
 use testkit::Redis;

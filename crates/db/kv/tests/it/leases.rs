@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use kv_node::node::{BoundedClock, Handle, Role, Scope};
 use kv_core::Reply;
+use kv_node::node::{BoundedClock, Handle, Role, Scope};
 use raft::{Lease, LeaseClock, LeasePolicy, TrueTime};
 use stdx::NodeId;
 
@@ -24,7 +24,10 @@ const fn log(millis: u64) -> LeasePolicy {
 }
 
 /// Starts three nodes with a lease policy. Also returns the leader.
-async fn under(policy: LeasePolicy, tune: fn(&mut kv_node::config::Config)) -> (TestCluster, NodeId) {
+async fn under(
+    policy: LeasePolicy,
+    tune: fn(&mut kv_node::config::Config),
+) -> (TestCluster, NodeId) {
     let mut cluster = TestCluster::new(3);
     cluster.tune = tune;
     for id in 1..=3 {
@@ -208,7 +211,8 @@ impl BoundedClock for TestClock {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clock_that_is_no_longer_sure_of_the_time_costs_the_lease_and_nothing_else() {
     let policy = LeasePolicy::Log(lease(1_000), LeaseClock::Interval);
-    let tune: fn(&mut kv_node::config::Config) = |config| config.bounded_clock = Arc::new(TestClock);
+    let tune: fn(&mut kv_node::config::Config) =
+        |config| config.bounded_clock = Arc::new(TestClock);
     let (cluster, leader) = under(policy, tune).await;
     for sure in [true, false, true] {
         SURE.store(sure, Ordering::Relaxed);

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use kv_node::node::Handle;
 use kv_core::{Batch, Command, ListQuery, Put, Reply, Transaction};
+use kv_node::node::Handle;
 
 use crate::cluster::{TestCluster, n, within};
 use crate::shards::{change, group, run, set};

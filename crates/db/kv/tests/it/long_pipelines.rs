@@ -3,8 +3,8 @@
 use std::io::{ErrorKind, Write as _};
 
 use bytes::BytesMut;
-use kv_resp::Options;
 use kv_core::hash_slot;
+use kv_resp::Options;
 use resp::{Value, encode_request};
 
 use crate::cluster::{TestCluster, n};

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use kv::client::{Client, Expiry, Options};
-use kv_node::shards::Health;
 use kv_core::{Batch, Command};
+use kv_node::shards::Health;
 use kv_proto::kv::v1 as pb;
 use stdx::{ByteSize, Prng};
 use testkit::DEADLINE;

@@ -5,9 +5,9 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::thread;
 
-use kv_resp::Options;
-use kv_node::shards::Order;
 use kv_core::hash_slot;
+use kv_node::shards::Order;
+use kv_resp::Options;
 use resp::Value;
 
 use crate::cluster::n;

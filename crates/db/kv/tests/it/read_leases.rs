@@ -6,9 +6,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use kv::client::{Client, Consistency, LeaseMode};
+use kv_core::{Batch, Command, Deadline, Expiry, Put, Reply};
 use kv_node::config::Config;
 use kv_node::node::{AdminError, Handle, NodeStatus, Scope};
-use kv_core::{Batch, Command, Deadline, Expiry, Put, Reply};
 use raft::{Lease, LeaseClock, LeasePolicy};
 use stdx::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use kv_resp::{Options, RespServer};
 use kv_core::hash_slot;
+use kv_resp::{Options, RespServer};
 use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, Value};
 

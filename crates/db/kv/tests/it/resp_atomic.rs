@@ -5,10 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use bytes::BytesMut;
-use kv::client::{self, Listing, Options};
 use resp::{Value, encode_request};
 
-use crate::cluster::{TestCluster, n};
 use crate::frontends::{Client, Frontends, show};
 
 /// Sends all requests at once, then reads all replies.

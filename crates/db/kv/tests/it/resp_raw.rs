@@ -4,8 +4,8 @@
 use std::io::Write as _;
 
 use bytes::BytesMut;
-use kv_resp::Options;
 use kv_core::limits::VALUE_BYTES_MAX;
+use kv_resp::Options;
 use resp::{Value, encode_request};
 
 use crate::frontends::{Frontends, show};

@@ -2,14 +2,13 @@
 
 use std::num::NonZeroUsize;
 
-use kv_resp::{Options, RespServer};
 use kv_core::limits::KEY_BYTES_MAX;
+use kv_resp::{Options, RespServer};
 use resp::Value;
 use tokio::task::spawn_blocking;
 
 use crate::cluster::{TestCluster, n};
 use crate::frontends::{Client, show};
-use crate::shards::{change, group};
 use crate::topology::{listen, three_groups};
 
 /// Runs a blocking client against node 1.

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use kv::client::{Credentials, Options as ClientOptions};
 use kv::lock::LockOptions;
+use kv_core::{Claimant, hash_slot};
 use kv_node::node::Handle;
 use kv_resp::{Options, RespServer};
-use kv_core::{Claimant, hash_slot};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tonic::Code;

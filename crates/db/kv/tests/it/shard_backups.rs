@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use engine::SnapshotReader;
 use kv::client::{Client, Expiry, Options, RestoreAbandon, RestoreOutcome, RestoreStep};
-use kv_node::node::Handle;
 use kv_core::layout::{split_value, take_record};
 use kv_core::{Command, Kind, Reply, Transaction};
+use kv_node::node::Handle;
 use stdx::Prng;
 use tokio::task::JoinSet;
 

@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 
 use engine::Bookmark;
-use kv_node::node::{ExecuteError, Handle};
 use kv_core::layout::take_record;
 use kv_core::once::name_in;
 use kv_core::shards::{Decision, Part, PartStep};
 use kv_core::{
     AppendReturning, Batch, Command, Put, Reply, ReplyError, SlotSet, Transaction, hash_slot,
 };
+use kv_node::node::{ExecuteError, Handle};
 use tokio::task::{JoinHandle, JoinSet, spawn};
 
 use crate::cluster::{TestCluster, n, within};

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use kv_core::{Command, Reply};
 use kv_node::node::{AdminError, Handle};
 use kv_node::shards::CONTROLLER;
-use kv_core::{Command, Reply};
 use stdx::NodeId;
 
 use crate::cluster::{TestCluster, n, within};

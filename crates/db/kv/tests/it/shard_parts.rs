@@ -1,9 +1,9 @@
 //! Cross-shard transactions that are retried, or whose coordinator fails.
 
-use kv_node::node::Handle;
-use kv_node::shards::Configuration;
 use kv_core::shards::{Decision, Part, PartStep, StagedStep, staged_id};
 use kv_core::{Command, Once, Reply, RequestName, Transaction, hash_slot};
+use kv_node::node::Handle;
+use kv_node::shards::Configuration;
 use stdx::ByteSize;
 
 use crate::cluster::{TestCluster, n};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use kv_core::hash_slot;
 use kv_node::node::Handle;
 use kv_resp::{Options, RespServer};
-use kv_core::hash_slot;
 use redis::aio::MultiplexedConnection;
 use stdx::GroupId;
 use tokio::time::sleep;

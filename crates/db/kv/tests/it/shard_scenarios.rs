@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use kv_node::node::Handle;
 use kv_core::{Batch, Command, Reply, hash_slot};
+use kv_node::node::Handle;
 use stdx::NodeId;
 use testkit::DEADLINE;
 use tokio::task::JoinSet;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use kv_core::{Batch, Command};
 use kv_node::node::{Handle, NodeStatus};
 use kv_node::shards::{Configuration, Sizing};
-use kv_core::{Batch, Command};
 use shard_core::NodeZones;
 use tokio::task::JoinSet;
 

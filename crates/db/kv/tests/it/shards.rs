@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use kv_node::node::Handle;
-use kv_node::shards::Configuration;
 use kv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_core::{
     Batch, Claimant, Command, Compare, Deadline, Expiry, Fence, Fenced, LockCommand, Put, Reply,
     ReplyError, Transaction, hash_slot,
 };
+use kv_node::node::Handle;
+use kv_node::shards::Configuration;
 use stdx::{GroupId, NodeId, Prng};
 use tokio::task::JoinSet;
 

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use kv_node::config::{Cluster, Config, LogFormat};
-use kv_node::node::{ExecuteError, Node, Role, StartError};
 use kv_core::limits::{BATCH_BYTES_MAX, COMMAND_KEYS_MAX, KEY_BYTES_MAX};
 use kv_core::{Batch, Command, Deadline, Expiry, Put, Reply};
+use kv_node::config::{Cluster, Config, LogFormat};
+use kv_node::node::{ExecuteError, Node, Role, StartError};
 use stdx::ByteSize;
 
 use crate::cluster::{TestCluster, contents, n, put, read, within, write};

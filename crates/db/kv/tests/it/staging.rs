@@ -3,11 +3,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use engine::SnapshotReader;
-use kv_node::api::Staging;
-use kv_resp::Options;
 use kv_core::layout::take_record;
 use kv_core::shards::{Decision, PartStep, StagedStep, staged_id};
 use kv_core::{Batch, Command, Part, Put, SlotSet, Transaction};
+use kv_node::api::Staging;
+use kv_resp::Options;
 use tokio::task::spawn_blocking;
 
 use crate::cluster::{TestCluster, n};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_grpc::{GrpcMetrics};
 use kv::store::{Answer, Conflict, Expected, Found, Location, Store, StoreError, Txn};
 use kv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use kv_grpc::GrpcMetrics;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use kv_core::Reply;
 use kv_node::config::Cluster;
 use kv_node::node::{ExecuteError, Handle, Role};
-use kv_core::Reply;
 use stdx::{ByteSize, NodeId};
 use tokio::task::JoinSet;
 

@@ -29,12 +29,12 @@ mod table;
 use std::env;
 use std::ops::Range;
 
+use kv_core::{Batch, Command, Compare, SlotSet, Transaction, hash_slot};
 use kv_node::api::ReplyStream;
 use kv_node::node::Handle;
-use kv_resp::{Options, RespServer};
 use kv_node::shards::Order;
-use kv_core::{Batch, Command, Compare, SlotSet, Transaction, hash_slot};
 use kv_proto::kv::v1::operation::Operation;
+use kv_resp::{Options, RespServer};
 use stdx::Prng;
 use tokio::runtime::Builder;
 use tokio::sync::watch;

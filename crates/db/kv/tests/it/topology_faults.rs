@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use kv_node::node::Handle;
-use kv_resp::Options;
-use kv_node::shards::{Configuration, Order};
 use kv_core::{Batch, Command, ListQuery, Reply, Transaction, hash_slot};
+use kv_node::node::Handle;
+use kv_node::shards::{Configuration, Order};
+use kv_resp::Options;
 use resp::Value;
 
 use crate::cluster::{TestCluster, n, within};

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use kv_core::{Command, Reply};
 use kv_node::config::{Cluster, Config};
 use kv_node::node::{Feature, Node, StartError};
-use kv_core::{Command, Reply};
 use stdx::NodeId;
 
 use crate::cluster::{TestCluster, n, within};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kv::client::{
     Change, Client, Consistency, Expiry, Listing, Options, Outcome, UserScope, Watch, change,
 };
-use kv_grpc::{GrpcMetrics};
+use kv_grpc::GrpcMetrics;
 use kv_node::node::Node;
 use kv_proto::kv::v1 as pb;
 use kv_proto::kv::v1::kv_client::KvClient;
@@ -124,7 +124,8 @@ pub(crate) fn open(node: &mut Node) -> JoinSet<()> {
     let (handle, incoming) = (node.handle(), node.grpc_incoming().unwrap());
     let mut frontend = JoinSet::new();
     frontend.spawn(async move {
-        let served = kv_grpc::serve(handle, incoming, GrpcMetrics::default(), std::future::pending());
+        let served =
+            kv_grpc::serve(handle, incoming, GrpcMetrics::default(), std::future::pending());
         served.await.unwrap();
     });
     frontend

@@ -1,7 +1,7 @@
 //! `WATCH` of a missing key that is created and removed, for every way in which `EXEC` runs.
 
-use kv_resp::Options;
 use kv_core::{SlotSet, hash_slot};
+use kv_resp::Options;
 
 use crate::cluster::{TestCluster, n};
 use crate::frontends::Client;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use kv_core::hash_slot;
 use kv_node::config::{Config, Zone};
 use kv_node::node::{NodeStatus, Role};
-use kv_core::hash_slot;
 use stdx::ByteSize;
 
 use crate::cluster::{TestCluster, n, read, within, write};

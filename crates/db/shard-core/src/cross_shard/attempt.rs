@@ -335,8 +335,9 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         }
         self.free_replies(&replies);
         let transaction = &self.request.transaction;
-        let reply = merge_replies(transaction, &self.shares, replies).map(|done| self.request.shape.reply(done));
-self.clean_up(reply.as_ref()).await;
+        let reply = merge_replies(transaction, &self.shares, replies)
+            .map(|done| self.request.shape.reply(done));
+        self.clean_up(reply.as_ref()).await;
         reply
     }
 

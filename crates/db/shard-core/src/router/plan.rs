@@ -59,7 +59,7 @@ pub(super) fn place(
     router: &impl Router,
 ) -> Route {
     if command.is_keyspace_wide() || command.foreseen().is_some() {
-return Route::Across;
+        return Route::Across;
     }
     if let Command::Scan { cursor, .. } = command {
         return Route::Barrier(configuration.holder(router.slot_of_cursor(*cursor)));
@@ -94,7 +94,7 @@ pub(super) fn group_of_single_key(
     }
     match place(command, configuration, router) {
         Route::Group(group) => Some(group),
-        Route::Barrier(_) | Route::Across  => None,
+        Route::Barrier(_) | Route::Across => None,
     }
 }
 

@@ -25,7 +25,7 @@ pub async fn copy_if_large<C: Coordinator>(
     batch: &Batch,
 ) -> Option<Result<Reply, C::Error>> {
     let limits = coordinator.staging_limits();
-let (command, _) = batch.each().next().filter(|_| batch.len() == 1)?;
+    let (command, _) = batch.each().next().filter(|_| batch.len() == 1)?;
     let (terms, command) = Terms::of(&command, false);
     let transfer = Transfer::of(coordinator, limits, command)?;
     transfer.is_large().await?.then_some(())?;

@@ -1,11 +1,10 @@
 //! One attempt at a staged transaction: its parts, their chunks, and the decision.
 
-use core::sync::atomic::{AtomicUsize, Ordering};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use kv_core::limits::{ANSWER_KEPT_BYTES_MAX, BATCH_COMMANDS_MAX, LOGGED_REPLY_BYTES_MAX};
+use kv_core::limits::{ANSWER_KEPT_BYTES_MAX, BATCH_COMMANDS_MAX};
 use kv_core::overlay::Overlay;
 use kv_core::pinned::Handle;
 use kv_core::shards::{Decision, PartStep, StagedStep, staged_id};
@@ -295,10 +294,9 @@ impl<'a, C: Coordinator> Session<'a, C> {
         reply: &Reply,
     ) -> Result<BTreeMap<GroupId, Vec<Reply>>, Abort<C>> {
         self.decide(reply).await?;
-        let bytes = AtomicUsize::new(0);
         let mut running = Vec::new();
         for group in self.parts.keys() {
-            running.push(self.run(*group, &bytes));
+            running.push(self.run(*group));
         }
         let results: Option<_> = join_all(running).await.into_iter().collect();
         // A group that has not finished still needs the decision.
@@ -352,8 +350,8 @@ impl<'a, C: Coordinator> Session<'a, C> {
         self.coordinator.tell_later(slot, batch_of(&self.id, PartStep::Forget { slot }));
     }
 
-    /// Runs a committed part. `bytes` counts the replies of all parts.
-    async fn run(&self, group: GroupId, bytes: &AtomicUsize) -> Option<(GroupId, Vec<Reply>)> {
+    /// Runs a committed part.
+    async fn run(&self, group: GroupId) -> Option<(GroupId, Vec<Reply>)> {
         let mut replies = Vec::new();
         for number in 0..self.parts[&group].chunks {
             let run = self.step(StagedStep::Run { number });
@@ -362,7 +360,7 @@ impl<'a, C: Coordinator> Session<'a, C> {
                 break;
             };
             replies.extend(done.replies);
-}
+        }
         self.finish(group, Decision::Then).await.then_some((group, replies))
     }
 

@@ -101,17 +101,16 @@ impl Coordinator for Two {
     }
 
     fn parallel_parts_max(&self) -> usize {
-if self.state().is_parallel { 2 } else { 0 }
-}
+        if self.state().is_parallel { 2 } else { 0 }
+    }
 
-fn unique(&self) -> [u8; 16] {
+    fn unique(&self) -> [u8; 16] {
         (self.state().asked as u128).to_le_bytes()
     }
 
     fn date_ms(&self) -> u64 {
         1_000 + self.state().groups[0].2
     }
-
 }
 
 pub(crate) fn now<T>(future: impl Future<Output = T>) -> T {

@@ -81,7 +81,6 @@ impl Router for Cluster {
     }
 
     fn observe(&self, _: &Command<'_>) {}
-
 }
 
 /// Commands with these names and keys. Their other arguments are their position, so that all differ.

@@ -91,7 +91,6 @@ impl Router for Cluster {
     }
 
     fn observe(&self, _: &Command<'_>) {}
-
 }
 
 #[test]

@@ -106,7 +106,6 @@ impl Router for Cluster {
     fn observe(&self, _: &Command<'_>) {
         self.observed.fetch_add(1, Ordering::Relaxed);
     }
-
 }
 
 fn in_order() -> Vec<Reply> {

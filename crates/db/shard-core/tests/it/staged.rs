@@ -69,7 +69,7 @@ impl Coordinator for One {
     }
 
     fn staging_limits(&self) -> StagingLimits {
-StagingLimits::SCALED_DOWN
+        StagingLimits::SCALED_DOWN
     }
 }
 

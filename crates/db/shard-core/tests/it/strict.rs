@@ -79,7 +79,6 @@ impl Coordinator for Cluster {
     fn known(&self) -> Option<Arc<Known>> {
         Some(Arc::clone(&self.known))
     }
-
 }
 
 impl Router for Cluster {
@@ -93,7 +92,6 @@ impl Router for Cluster {
         let outcome = self.ask(GroupId::new(SHARED), writes.clone()).await;
         Some(if self.fault == Some(Fault::Unknown) { Err(Failure::Unknown) } else { outcome })
     }
-
 }
 
 fn run(commands: &[Command<'_>], fault: Option<Fault>) -> (Vec<Reply>, Vec<(u64, usize)>) {

@@ -239,7 +239,6 @@ impl Coordinator for Router {
     fn known(&self) -> Option<Arc<Known>> {
         Some(Arc::clone(&self.network.lock().known))
     }
-
 }
 
 impl shard_core::Router for Router {
@@ -248,5 +247,4 @@ impl shard_core::Router for Router {
     }
 
     fn observe(&self, _: &Command<'_>) {}
-
 }

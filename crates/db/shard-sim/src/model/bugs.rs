@@ -1,7 +1,7 @@
 //! Planted bugs in the request path. Each is a fault that the database once had.
 
 use kv_core::{Batch, Command, Reply, ReplyError, hash_slot};
-use shard_core::{Coordinator as _, Order, Router as _, is_moving};
+use shard_core::{Coordinator as _, Order, is_moving};
 
 use crate::Lost;
 use crate::coordinator::Router;

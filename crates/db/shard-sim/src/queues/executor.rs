@@ -8,7 +8,6 @@ use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use kv_core::batch::Rules;
 use kv_core::overlay::{Interrupt, Overlay, Source};
 use kv_core::{Batch, Command, Reply, ReplyError, hash_slot};
 use script_core::{

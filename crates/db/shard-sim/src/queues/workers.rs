@@ -3,7 +3,9 @@
 use core::time::Duration;
 
 use kv_core::{Command, Reply};
-use push_core::{BlockingCommand, OVERTIME_MAX, Overtime, PopSession, Ticket, Wanted, cancellation, is_cancelled};
+use push_core::{
+    BlockingCommand, OVERTIME_MAX, Overtime, PopSession, Ticket, Wanted, cancellation, is_cancelled,
+};
 
 use super::containers::{STREAM, batch_of, elements, op, require_success, take};
 use super::{QueueBug, Queues};
@@ -130,11 +132,11 @@ impl Queues {
         }
         let mut pop = self.wrap(session, blocking.take(chosen));
         let mut cancels = false;
-let reply = loop {
-let request = if cancels { cancellation(&pop) } else { pop.clone() };
-if let Some(reply) = self.send(&request).await {
-break reply;
-}
+        let reply = loop {
+            let request = if cancels { cancellation(&pop) } else { pop.clone() };
+            if let Some(reply) = self.send(&request).await {
+                break reply;
+            }
             if self.draw(|it| it.chance(1, 10)) {
                 let mut ledger = self.ledger();
                 ledger.summary.deaths += 1;
@@ -145,7 +147,7 @@ break reply;
                 session.restart();
             }
             cancels = blocking.removes_elements() && self.bug != Some(QueueBug::PopRepeated);
-if self.bug == Some(QueueBug::PopRepeated) {
+            if self.bug == Some(QueueBug::PopRepeated) {
                 pop = self.wrap(session, blocking.take(chosen));
             }
         };

@@ -178,6 +178,10 @@ fn frames_sample() -> Vec<u8> {
 }
 
 /// Seed inputs for [`endpoint_v2`].
+///
+/// # Panics
+///
+/// If one of the fixed samples is invalid.
 #[must_use]
 pub fn endpoint_v2_samples() -> Vec<Vec<u8>> {
     let mut stream = Vec::new();

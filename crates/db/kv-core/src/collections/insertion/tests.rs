@@ -8,6 +8,7 @@ use super::*;
 use crate::allowance::Allowance;
 use crate::collections::Call;
 use crate::database::MAGIC;
+use crate::rules::Rules;
 use crate::{ClusterTime, MapTable};
 
 /// Adds 2,000 elements to a collection, copies it to `key`, and adds 2,000 more there. Returns the

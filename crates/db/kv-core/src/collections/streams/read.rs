@@ -119,8 +119,7 @@ impl Sections {
 pub(super) fn xread(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     let request = Request::parse(args)?;
     let mut sections = Sections::default();
-    let knows_last =
-        keyspace.rules().knows_last_stream_id();
+    let knows_last = keyspace.rules().knows_last_stream_id();
     for (key, id) in request.streams(args) {
         let stream = Stream::open(keyspace, key)?;
         let id = match id {

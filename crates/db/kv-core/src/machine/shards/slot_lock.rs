@@ -17,7 +17,6 @@ use crate::machine::StateMachine;
 use crate::once::name_in;
 use crate::reply::{Reply, ReplyError};
 use crate::reply_pins::ReplyPins;
-use crate::rules::Rules;
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::table::{KeyRange, Patch, Record, Table, Uncached};

@@ -1,6 +1,6 @@
 //! The commands on whole databases.
 
-/// A command on one or two [databases](crate::database). 
+/// A command on one or two [databases](crate::database).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum DatabaseCommand {

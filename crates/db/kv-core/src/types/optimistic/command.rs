@@ -41,15 +41,20 @@ pub enum OptimisticCommand<'a> {
     /// As `Store`, for an existing string that is padded to `length` and written at some offsets.
     /// `record` has no value.
     Patch {
+        /// The key.
         key: &'a [u8],
+        /// The record's metadata.
         record: Option<Box<Stored<'a>>>,
+        /// The string's new length.
         length: u64,
+        /// The bytes to write, each with its offset.
         parts: Vec<(u64, &'a [u8])>,
     },
     /// As `Store`, for a key's existing record and pages, each given as a [delta](crate::delta).
     /// Reply: `Ok`, or `Nil` if a delta cannot be applied here and all values stay as they are. The
     /// key gets its new version in either case.
     Edit {
+        /// The key.
         key: &'a [u8],
         /// Its value is a delta. `None` leaves the key's own record as it is.
         record: Option<Box<Stored<'a>>>,

@@ -90,7 +90,9 @@ impl Wait {
         let popping = client.popping.lock().await;
         let replies = match take {
             Take::Alone(_) | Take::InDoubt => frontend.execute_alone(batch).await,
-            Take::Leading(_, round) => Ok(vec![round.lead(frontend.handle.database(), batch).await]),
+            Take::Leading(_, round) => {
+                Ok(vec![round.lead(frontend.handle.database(), batch).await])
+            }
             Take::Invited(_, invitation) => Ok(vec![invitation.accept(batch).await]),
         };
         let reply = reply_of(&frontend, replies).await;

@@ -82,10 +82,7 @@ impl Wait {
     }
 
     /// Returns the replies, and whether they are from one instant.
-    async fn read(
-        &self,
-        reads: Vec<Command<'_>>,
-    ) -> Result<(Vec<Reply>, bool), CommandError> {
+    async fn read(&self, reads: Vec<Command<'_>>) -> Result<(Vec<Reply>, bool), CommandError> {
         let database = self.frontend.handle.database();
         let (replies, is_atomic) =
             query::read_all(database, &reads, Freshness::Linearizable).await?;

@@ -3,10 +3,10 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use kv_core::{Batch, Command, Put, Reply};
 use kv_node::config::Config;
 use kv_node::node::{ExecuteError, ReadError};
 use kv_resp::{Options, RespServer};
-use kv_core::{Batch, Command, Put, Reply};
 use stdx::ByteSize;
 
 use super::{Ledger, fill_up, on_memory_disks};

@@ -7,7 +7,7 @@ use tokio::io::AsyncWriteExt as _;
 
 use super::Site;
 use super::blocking::blocked;
-use crate::cluster::{TestCluster, n};
+use crate::cluster::n;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn info_counts_each_database_without_hidden_records() {

@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 
 use bytes::{Bytes, BytesMut};
-use kv_node::config::{Config, Demand, Tls};
 use kv_grpc::GrpcMetrics;
-use kv_line::{LineServer};
-use kv_resp::{Options, RespServer};
+use kv_line::LineServer;
+use kv_node::config::{Config, Demand, Tls};
 use kv_node::shards::Order;
+use kv_resp::{Options, RespServer};
 use listen::grpc::Connector;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use resp::{Value, ValueDecoder, encode_request};
