@@ -9,7 +9,6 @@ use core::time::Duration;
 
 use stdx::{NodeId, Prng};
 
-pub use crate::compat::Who;
 use crate::network::NetworkOptions;
 use crate::process::Process;
 use crate::replay::Topic;
