@@ -19,8 +19,8 @@ use kmeans::output::{Destination, Results, Score};
 use kmeans::remote::{Context, Setup, WorkerConfig};
 use kmeans::{Checkpoint, Dataset, Event, Init, InputError, Model, Options, Outcome};
 use kv::service::ServiceArgs;
-use launch::{Fleet, LaunchArgs};
-use listen::{Demand, Tls};
+use launch::{Credentials, Fleet, LaunchArgs};
+use listen::{Demand, Protocol, Tls, probe};
 
 mod clusters;
 mod in_process;
@@ -174,6 +174,9 @@ struct WorkerArgs {
     /// Encrypt when fetching from other workers [default: --tls-dir].
     #[arg(long, hide = true, value_name = "DIR")]
     fetch_tls_dir: Option<PathBuf>,
+    /// Fetch from other workers without TLS.
+    #[arg(long, hide = true, conflicts_with = "fetch_tls_dir")]
+    fetch_plaintext: bool,
     /// Threads per input partition.
     #[arg(long, default_value_t = 1, value_name = "N")]
     threads: usize,
@@ -239,8 +242,22 @@ fn inspected(dataset: Result<Dataset, InputError>) -> Result<Dataset> {
     Ok(dataset)
 }
 
+/// TLS for the workers that were started by hand: `--tls-dir`, or else this system user's
+/// certificate, unless they have opted out of it.
+async fn tls_of_others(args: &RunArgs) -> Result<Option<Tls>> {
+    for address in args.mapper_at.iter().chain(&args.reducer_at) {
+        if args.tls_dir.is_some() {
+            return certificates(args.tls_dir.as_ref());
+        }
+        if probe(address).await == Some(Protocol::Encrypted) {
+            return Ok(Some(launch::user_certificate()?));
+        }
+    }
+    Ok(None)
+}
+
 /// The options and processes that the arguments ask for.
-fn plan(args: &RunArgs) -> Result<(Options, Setup)> {
+async fn plan(args: &RunArgs, credentials: &Credentials) -> Result<(Options, Setup)> {
     let by_hand = args.mapper_at.len();
     let mappers = args.mappers.unwrap_or_else(|| if by_hand > 0 { by_hand } else { cpus() });
     let options = Options {
@@ -258,12 +275,16 @@ fn plan(args: &RunArgs) -> Result<(Options, Setup)> {
         let options = Options { k, ..options.clone() };
         options.validate().map_err(|what| anyhow!("--{what}"))?;
     }
-    let calls_others = by_hand + args.reducer_at.len() > 0;
+    let tls = tls_of_others(args).await?;
+    // The user's own reducers could not fetch from mappers that require the job's certificate.
+    let own_tls =
+        tls.clone().filter(launch::is_automatic).unwrap_or_else(|| credentials.tls().clone());
     let setup = Setup {
         program: std::env::current_exe().context("cannot find this binary to start workers")?,
         mapper_addresses: args.mapper_at.clone(),
         reducer_addresses: args.reducer_at.clone(),
-        tls: calls_others.then(|| certificates(args.tls_dir.as_ref())).transpose()?.flatten(),
+        tls,
+        own_tls,
         threads: args.threads.unwrap_or_else(|| (cpus() / mappers).max(1)),
         lease: Duration::from_secs(args.worker_timeout.max(1)),
         isa: isa_of(&args.hooks)?,
@@ -279,7 +300,8 @@ async fn job(mut args: RunArgs) -> Result<ExitCode> {
     if args.launch.is_scheduled() {
         scheduled::adapt(&mut args)?;
     }
-    let (options, setup) = plan(&args)?;
+    let credentials = Credentials::create("kontiki kmeans run")?;
+    let (options, setup) = plan(&args, &credentials).await?;
     kmeans::output::check_run_output(&args.input, &args.output, args.k.clone())?;
     let (reading, preprocessing) =
         (args.reading.reading()?, args.model.preprocessing(&args.reading));
@@ -300,8 +322,8 @@ async fn job(mut args: RunArgs) -> Result<ExitCode> {
     let context = Context::default();
     tokio::select! {
         biased;
-        // Returning, unlike dying of the signal, removes the temporary copies of piped input.
-        code = interrupted(), if dataset.has_copies() => code,
+        // Returning, unlike dying of the signal, removes the certificate and copies of piped input.
+        code = interrupted() => code,
         done = work(&setup, &context) => done.map(|()| ExitCode::SUCCESS),
     }
 }
@@ -499,10 +521,12 @@ fn predict(args: &PredictArgs) -> Result<ExitCode> {
 }
 
 async fn worker(args: WorkerArgs) -> Result<ExitCode> {
-    let listener = args.listener.door().await?;
+    let mut listener = args.listener.door().await?;
+    launch::restrict_to_owner(&mut listener, None)?;
+    let fetch_tls = certificates(args.fetch_tls_dir.as_ref())?.or_else(|| listener.tls.clone());
     let config = WorkerConfig {
         listen: args.listen,
-        tls: certificates(args.fetch_tls_dir.as_ref())?.or_else(|| listener.tls.clone()),
+        tls: fetch_tls.filter(|_| !args.fetch_plaintext),
         door: listener,
         threads: args.threads.max(1),
         isa: isa_of(&args.hooks)?,

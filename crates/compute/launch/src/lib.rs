@@ -1,4 +1,5 @@
-//! Internal: runs the workers of one job on Slurm or Kubernetes.
+//! Internal: runs the workers of one job on Slurm or Kubernetes, and issues the certificates that
+//! keep other system users away from a job's processes, also on a single machine.
 //!
 //! The coordinator stays on the machine where the command was typed. A [`Fleet`] creates a CA for
 //! the job, submits the workers through the scheduler's own command-line client, replaces those
@@ -13,7 +14,9 @@ mod slurm;
 mod tool;
 
 pub use args::LaunchArgs;
-pub use credentials::{RequireCertificate, server_name};
+pub use credentials::{
+    Credentials, RequireCertificate, is_automatic, restrict_to_owner, server_name, user_certificate,
+};
 pub use fleet::{Fleet, Workers};
 
 /// The exit code of a worker that was asked to stop. The scheduler starts a replacement.

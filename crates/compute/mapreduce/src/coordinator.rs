@@ -107,7 +107,7 @@ pub(crate) async fn run_with_http(
     let server = CoordinatorServer::new(service)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
-    let server = InterceptedService::new(server, RequireCertificate::new(config.door.tls.as_ref()));
+    let server = InterceptedService::new(server, RequireCertificate::new(&config.door));
     let settings =
         Server::builder().http2_keepalive_interval(Some(std::time::Duration::from_secs(5)));
     let (routes, never) = (Routes::new(server), core::future::pending());

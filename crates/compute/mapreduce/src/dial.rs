@@ -32,15 +32,31 @@ impl Unreachable {
 }
 
 impl Dialer {
-    /// Connects to a coordinator, whose TLS configuration may differ from this process's.
+    /// Connects to a coordinator, whose TLS configuration may differ from this process's. A client
+    /// without certificates presents that of its system user to a coordinator that speaks TLS.
     pub(crate) async fn to_coordinator(&self, address: &str) -> Result<Signed, Unreachable> {
-        // Otherwise the TLS mismatch would show only as a failed RPC.
-        if self.0.is_none() && probe(address).await == Some(Protocol::Encrypted) {
-            let error = Error::new(format!("{address} speaks TLS only"))
-                .hint("pass --tls-dir with a directory that contains its CA certificate, ca.crt");
-            return Err(Unreachable::Ever(error));
+        let tls = match &self.0 {
+            Some(tls) => tls.clone(),
+            None if probe(address).await != Some(Protocol::Encrypted) => {
+                return self.to(address).await;
+            }
+            None => launch::user_certificate()
+                .map_err(|error| Unreachable::Ever(needs_certificate(address).because(error)))?,
+        };
+        let is_automatic = launch::is_automatic(&tls);
+        match Self(Some(tls)).to(address).await {
+            Err(Unreachable::Ever(error)) if is_automatic => {
+                Err(Unreachable::Ever(match probe(address).await {
+                    Some(Protocol::Encrypted) => needs_certificate(address),
+                    Some(Protocol::Grpc) => Error::new(format!(
+                        "{address} speaks plaintext, so any system user could be running it: \
+                         start this worker with --insecure-listen to trust it"
+                    )),
+                    _ => error,
+                }))
+            }
+            connected => connected,
         }
-        self.to(address).await
     }
 
     /// Connects to a server with the same TLS configuration as this process.
@@ -76,4 +92,9 @@ impl Dialer {
             }
         })
     }
+}
+
+fn needs_certificate(address: &str) -> Error {
+    Error::new(format!("{address} speaks TLS only, and not with this system user's certificate"))
+        .hint("run this command as the user who started it, or pass --tls-dir with its CA's ca.crt")
 }

@@ -99,7 +99,7 @@ pub(crate) async fn run_with_http(
     };
     let _serving = port.map(|port| port.spawn(Arc::new(pages)));
     let service = ShuffleServer::new(shuffle::Service::new(Arc::clone(&worker.outputs)));
-    let service = InterceptedService::new(service, RequireCertificate::new(access.tls.as_ref()));
+    let service = InterceptedService::new(service, RequireCertificate::new(&access));
     let (routes, never) = (Routes::new(service), core::future::pending());
     let server = listen::grpc::serve(Server::builder(), &access, routes, arrivals, never);
     let server = tokio::spawn(server);

@@ -32,7 +32,7 @@ pub struct Dataset {
     notes: Vec<Note>,
     scale_hint: Option<String>,
     /// The copies of piped inputs, removed with the last clone.
-    copies: Arc<[TempDir]>,
+    _copies: Arc<[TempDir]>,
 }
 
 /// A format decision that applies to some files.
@@ -169,12 +169,6 @@ impl Dataset {
         !self.files.iter().any(text)
     }
 
-    /// Whether an input was a pipe, so that it now has a temporary copy.
-    #[must_use]
-    pub fn has_copies(&self) -> bool {
-        !self.copies.is_empty()
-    }
-
     pub(crate) const fn transform(&self) -> &Transform {
         &self.transform
     }
@@ -236,7 +230,7 @@ impl Dataset {
             names: Vec::new(),
             notes: Vec::new(),
             scale_hint: None,
-            copies: copies.into(),
+            _copies: copies.into(),
         };
         if let Some((segments, facts)) = table::inspect(&locations, &files, &reading)? {
             dataset.add(&inputs.join(", "), segments, facts, (ids, weight))?;

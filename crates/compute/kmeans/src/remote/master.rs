@@ -27,8 +27,10 @@ pub struct Setup {
     pub mapper_addresses: Vec<String>,
     /// Reducers that were started by hand; if there are any, none is started.
     pub reducer_addresses: Vec<String>,
-    /// TLS for connections to those mappers.
+    /// TLS for connections to the workers that were started by hand or by a scheduler.
     pub tls: Option<Tls>,
+    /// The certificate that the workers which this process starts present and require.
+    pub own_tls: Tls,
     /// Threads of a mapper.
     pub threads: usize,
     /// A worker that is silent for longer counts as lost.
@@ -464,16 +466,21 @@ impl Setup {
             "worker".to_owned(),
             "--listen=127.0.0.1:0".to_owned(),
             "--exit-with-stdin".to_owned(),
+            format!("--tls-dir={}", self.own_tls.dir().display()),
             format!("--threads={}", self.threads),
             format!("--isa={}", self.isa),
             format!("--fail-probability={}", self.fail_probability),
             format!("--delay-ms={}", self.delay.as_millis()),
         ];
         // Reducers fetch from mappers that were started by hand.
-        let tls = self.tls.as_ref().map(Tls::dir);
-        words.extend(tls.map(|dir| format!("--fetch-tls-dir={}", dir.display())));
+        if !self.mapper_addresses.is_empty() {
+            words.push(self.tls.as_ref().map_or_else(
+                || "--fetch-plaintext".to_owned(),
+                |tls| format!("--fetch-tls-dir={}", tls.dir().display()),
+            ));
+        }
         words.extend(self.die_at_fetch.map(|fetch| format!("--die-at-fetch={fetch}")));
-        Launch { program: self.program.clone(), arguments: words }
+        Launch { program: self.program.clone(), arguments: words, tls: self.own_tls.clone() }
     }
 }
 

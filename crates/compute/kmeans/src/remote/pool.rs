@@ -31,6 +31,7 @@ const UNREACHABLE_MAX: usize = 10;
 pub(crate) struct Launch {
     pub(crate) program: PathBuf,
     pub(crate) arguments: Vec<String>,
+    pub(crate) tls: Tls,
 }
 
 /// Workers of one kind.
@@ -281,7 +282,7 @@ impl Pool {
         if !line.ends_with('\n') {
             return Ok(None);
         }
-        let Ok(client) = connect(&address, None).await else {
+        let Ok(client) = connect(&address, Some(&launch.tls)).await else {
             return Ok(None);
         };
         tracing::debug!(role = self.role, %address, "started a worker");
@@ -300,7 +301,15 @@ impl Pool {
         match connect(&address, self.tls.as_ref()).await {
             Ok(client) => Some(Worker { client, address, child: None }),
             Err(status) => {
-                tracing::warn!(role = self.role, %address, reason = status.message(), "cannot reach a worker");
+                let reason = match self.tls.as_ref().is_some_and(launch::is_automatic)
+                    && probe(&address).await == Some(Protocol::Encrypted)
+                {
+                    true => {
+                        "it speaks TLS only, and not with this system user's certificate: pass --tls-dir"
+                    }
+                    false => status.message(),
+                };
+                tracing::warn!(role = self.role, %address, reason, "cannot reach a worker");
                 slot.gone = true;
                 None
             }

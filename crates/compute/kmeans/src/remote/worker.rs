@@ -68,7 +68,7 @@ pub async fn serve(
     shutdown: impl Future<Output = ()>,
 ) -> std::io::Result<()> {
     let listener = config.door.clone();
-    let guard = RequireCertificate::new(listener.tls.as_ref());
+    let guard = RequireCertificate::new(&listener);
     let arrivals = listener.open(&config.listen.to_string());
     let arrivals = arrivals.map_err(std::io::Error::other)?;
     let local = arrivals.local_addr();

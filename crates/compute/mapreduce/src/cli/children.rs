@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use launch::Fleet;
+use listen::Tls;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::watch;
@@ -44,13 +45,15 @@ impl Supervised {
 }
 
 /// A command that runs this executable.
-fn command(program: &Program, words: &[String]) -> Result<Command, Error> {
+fn command(program: &Program, tls: &Tls, words: &[String]) -> Result<Command, Error> {
     let exe = std::env::current_exe().context("cannot find the running binary")?;
     let mut command = Command::new(exe);
     command
         .args(&program.prefix)
         .args(words)
-        .args(["--as-child", "--log-level", &program.log_level])
+        .arg("--as-child")
+        .arg(tls.dir())
+        .args(["--log-level", &program.log_level])
         .stdin(Stdio::piped())
         // Only the parent receives Ctrl-C, so that children have a single shutdown path.
         .process_group(0)
@@ -68,6 +71,7 @@ fn command(program: &Program, words: &[String]) -> Result<Command, Error> {
 /// Starts a coordinator; returns its address as soon as it listens.
 pub(crate) async fn coordinator(
     program: &Program,
+    tls: &Tls,
     store: &Path,
     fleet: Option<&Fleet>,
     http_listen: Option<&str>,
@@ -80,7 +84,7 @@ pub(crate) async fn coordinator(
         words.into_iter().chain(tls).chain(http).collect()
     };
     let listen = fleet.map_or_else(|| "127.0.0.1:0".to_owned(), |fleet| fleet.listen().to_string());
-    let mut first = command(program, &words(&listen))?;
+    let mut first = command(program, tls, &words(&listen))?;
     let mut child = first.stdout(Stdio::piped()).spawn().context("cannot start the coordinator")?;
     let output = child.stdout.take().ok_or_else(|| Error::new("no output"))?;
     let mut lines = BufReader::new(output).lines();
@@ -97,9 +101,9 @@ pub(crate) async fn coordinator(
     }
     // Restart on the same address, so that workers can reconnect.
     let again = words(&address);
-    let program = program.clone();
+    let (program, tls) = (program.clone(), tls.clone());
     let start = move || {
-        let mut command = command(&program, &again)?;
+        let mut command = command(&program, &tls, &again)?;
         command.stdout(Stdio::null());
         command.spawn().context("cannot restart the coordinator")
     };
@@ -111,6 +115,7 @@ pub(crate) async fn coordinator(
 /// Starts a worker.
 pub(crate) fn worker(
     program: &Program,
+    tls: &Tls,
     number: u32,
     slots: u32,
     coordinator: &str,
@@ -128,9 +133,9 @@ pub(crate) fn worker(
         "--dir".to_owned(),
         dir.to_string_lossy().into_owned(),
     ];
-    let program = program.clone();
+    let (program, tls) = (program.clone(), tls.clone());
     let start = move || {
-        let mut command = command(&program, &words)?;
+        let mut command = command(&program, &tls, &words)?;
         // Otherwise the `kontiki` binary's allocator returns each task's memory to the OS, which
         // zeroes it for the next task: a tenth of a sort's time.
         command.env("MIMALLOC_PURGE_DELAY", "-1");

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use launch::{Fleet, LaunchArgs, Workers};
+use launch::{Credentials, Fleet, LaunchArgs, Workers};
 use mapreduce_core::{Failure, JobError, Outcome};
 use mapreduce_data::FunctionSpec;
 use mapreduce_data::storage;
@@ -235,8 +235,14 @@ impl Processes<'_> {
     ) -> Result<(Status, &'s JobRequest), Error> {
         let Self { program, args, scratch, .. } = *self;
         let http = args.http_listen.as_deref();
+        let credentials =
+            fleet.is_none().then(|| Credentials::create("kontiki mr run")).transpose();
+        let credentials = credentials.context("cannot keep other system users out")?;
+        let tls =
+            credentials.as_ref().map(Credentials::tls).or_else(|| fleet.as_ref().map(Fleet::tls));
+        let tls = tls.expect("the job or its fleet has a certificate").clone();
         let (coordinator, address) =
-            children::coordinator(program, &scratch.state, fleet.as_ref(), http).await?;
+            children::coordinator(program, &tls, &scratch.state, fleet.as_ref(), http).await?;
         tracing::info!(address, "the coordinator listens");
         let mut local: SocketAddr =
             address.parse().context("the coordinator's address is invalid")?;
@@ -250,6 +256,7 @@ impl Processes<'_> {
         for number in (1..=self.workers).filter(|_| fleet.is_none()) {
             supervised.push(children::worker(
                 program,
+                &tls,
                 number,
                 args.slots,
                 &address,
@@ -257,9 +264,8 @@ impl Processes<'_> {
                 devices.next(),
             )?);
         }
-        let tls = fleet.as_ref().map(|fleet| fleet.tls().clone());
         let mut client =
-            Client::new(vec![local.to_string()], Duration::from_secs(30)).with_tls(tls);
+            Client::new(vec![local.to_string()], Duration::from_secs(30)).with_tls(Some(tls));
         let accepted = Notify::new();
         let scheduled = async {
             let Some(fleet) = &mut fleet else {

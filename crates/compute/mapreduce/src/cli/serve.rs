@@ -2,7 +2,7 @@
 
 use std::io::Read as _;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -36,9 +36,10 @@ pub(crate) struct CoordinatorArgs {
     /// Listen address for the console, metrics and health checks [default: off]
     #[arg(long, value_name = "ADDR")]
     http_listen: Option<String>,
-    /// Stop when standard input closes
-    #[arg(long, hide = true)]
-    as_child: bool,
+    /// Run as a child of `run`: use the job's certificate in this directory, and stop when standard
+    /// input closes
+    #[arg(long, hide = true, value_name = "DIR")]
+    as_child: Option<PathBuf>,
 }
 
 /// Arguments of `worker`.
@@ -73,9 +74,10 @@ pub(crate) struct WorkerArgs {
     /// Exit with a code that makes a scheduler start a replacement
     #[arg(long, hide = true)]
     scheduled: bool,
-    /// Stop when standard input closes
-    #[arg(long, hide = true)]
-    as_child: bool,
+    /// Run as a child of `run`: use the job's certificate in this directory, and stop when standard
+    /// input closes
+    #[arg(long, hide = true, value_name = "DIR")]
+    as_child: Option<PathBuf>,
 }
 
 impl CoordinatorArgs {
@@ -112,19 +114,24 @@ fn bind_http(address: Option<&str>, access: &ServiceListener) -> Result<Option<P
     Ok(port.transpose()?)
 }
 
+/// Call this after [`bind_http`]: a browser does not have the owner's certificate.
+fn restrict_to_owner(access: &mut ServiceListener, job: Option<&Path>) -> Result<(), Error> {
+    launch::restrict_to_owner(access, job).context("cannot keep other system users out")
+}
+
 pub(crate) async fn coordinator(
     args: CoordinatorArgs,
     program: Program,
 ) -> Result<ExitCode, Error> {
     let store = args.store()?;
-    let config = CoordinatorConfig {
+    let mut config = CoordinatorConfig {
         listen: args.listen,
         door: args.listener.door().await?,
         store,
         registry: program.registry,
     };
     let mut signals = monitor::StopSignals::install().context("cannot watch for signals")?;
-    let gone = parent_gone(args.as_child);
+    let gone = parent_gone(args.as_child.is_some());
     let stop = async move {
         tokio::select! {
             _ = signals.next() => {}
@@ -132,6 +139,7 @@ pub(crate) async fn coordinator(
         }
     };
     let port = bind_http(args.http_listen.as_deref(), &config.door)?;
+    restrict_to_owner(&mut config.door, args.as_child.as_deref())?;
     let url = port.as_ref().map(Port::url);
     let ready = |address| {
         announce(&format!("{READY} {address}"));
@@ -139,7 +147,7 @@ pub(crate) async fn coordinator(
             announce(&format!("The console is at {url}"));
         }
     };
-    let on_full_disk = match args.as_child {
+    let on_full_disk = match args.as_child.is_some() {
         true => coordinator::OnFullDisk::Fail,
         false => coordinator::OnFullDisk::Wait,
     };
@@ -149,13 +157,13 @@ pub(crate) async fn coordinator(
 
 pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCode, Error> {
     let slots = args.slots.unwrap_or_else(cpus);
-    let config = WorkerConfig {
+    let mut config = WorkerConfig {
         coordinators: args.at.coordinator,
         slots,
         listen: args.listen,
         door: args.listener.door().await?,
         advertise: args.advertise,
-        dir: args.dir.unwrap_or_else(|| std::env::temp_dir().join("kontiki-mr")),
+        dir: args.dir.unwrap_or_else(std::env::temp_dir),
         name: args.name.unwrap_or_else(|| format!("worker {}", std::process::id())),
         patience: Duration::from_secs(args.reconnect_seconds),
         registry: program.registry,
@@ -165,11 +173,19 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
         signals.next().await;
     };
     let port = bind_http(args.http_listen.as_deref(), &config.door)?;
+    restrict_to_owner(&mut config.door, args.as_child.as_deref())?;
     if let Some(port) = &port {
         announce(&format!("Metrics are at {}metrics", port.url()));
     }
     // Without the parent, no job needs the map outputs.
-    worker::run_with_http(config, port, args.scheduled, leave, parent_gone(args.as_child)).await?;
+    worker::run_with_http(
+        config,
+        port,
+        args.scheduled,
+        leave,
+        parent_gone(args.as_child.is_some()),
+    )
+    .await?;
     Ok(ExitCode::from(if args.scheduled { launch::PREEMPTED_EXIT_CODE } else { 0 }))
 }
 
