@@ -86,10 +86,8 @@ async fn read_table(args: &ImportArgs, office: &OfficeClient<Channel>) -> Result
         bytes = std::fs::read(&args.file).with_context(|| name.clone())?;
     }
     check_file_type(&bytes).with_context(|| name.clone())?;
-    let (text, guessed) = io_formats::encoding::decode(&bytes);
-    if let Some(page) = guessed {
-        note!("note: {name} is read as {page}: if characters are wrong, save it as UTF-8");
-    }
+    let text = io_formats::encoding::decode(&bytes, io_formats::encoding::Encoding::Auto);
+    let text = text.with_context(|| name.clone())?;
     let categories = office.clone().categories(CategoriesRequest {}).await;
     let categories = categories.map_err(|status| explained(status, &args.office))?;
     let options = Options {

@@ -1,13 +1,13 @@
-//! Detecting a text encoding from a file's first bytes, and converting to UTF-8.
+//! Converting text to UTF-8.
 //!
-//! Unrecognised bytes pass through unchanged.
+//! Text is UTF-8 unless a byte order mark or the user says otherwise. Nothing is guessed.
 
 use core::fmt;
-use std::io::{self, Read};
+use std::io::Read;
 use std::str::FromStr;
 
-use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
-use encoding_rs::{Decoder, Encoding as Table, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding as Table, UTF_8};
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use serde::{Deserialize, Serialize};
 
 /// The text encoding of a file.
@@ -17,7 +17,7 @@ pub enum Encoding {
     /// No detection: the bytes are used as they are, decompressed according to the file's name.
     #[default]
     Bytes,
-    /// The compression and the encoding are detected from the first bytes.
+    /// UTF-8, unless a byte order mark says otherwise; the compression is detected.
     Auto,
     /// This encoding; the compression is detected.
     Named(CodePage),
@@ -34,6 +34,13 @@ pub struct CodePage(&'static Table);
      encoding label, or bytes for data that must stay as it is"
 )]
 pub struct UnknownEncoding(String);
+
+/// Bytes that are not text in their encoding.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[error(
+    "the text is not {0}: name its encoding, as in --encoding windows-1252 or --encoding utf-16le"
+)]
+pub struct NotText(CodePage);
 
 impl fmt::Display for CodePage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -86,27 +93,63 @@ impl Encoding {
     pub fn is_bytes(&self) -> bool {
         *self == Self::Bytes
     }
-}
 
-/// Decodes a whole text to UTF-8, with the detection of [`Encoding::Auto`]. Also returns the code
-/// page if it was guessed.
-#[must_use]
-pub fn decode(bytes: &[u8]) -> (String, Option<CodePage>) {
-    let look = Look::at(bytes, true, Encoding::Auto);
-    let bytes = &bytes[look.mark..];
-    match look.writing {
-        Writing::Plain => (String::from_utf8_lossy(bytes).into_owned(), None),
-        Writing::Narrow(page) | Writing::Wide(page) => {
-            let (text, _) = page.0.decode_with_bom_removal(bytes);
-            (text.into_owned(), look.is_guessed.then_some(page))
+    /// The encoding for input that must be valid text, such as a table.
+    #[must_use]
+    pub fn or_utf8(self) -> Self {
+        if self == Self::Auto { Self::Named(CodePage(UTF_8)) } else { self }
+    }
+
+    /// The conversion for a file that starts with `head`, and the length of a byte order mark that
+    /// the caller must skip first.
+    #[must_use]
+    pub fn writing(self, head: &[u8]) -> (Writing, usize) {
+        match self.page(head) {
+            _ if self.is_bytes() => (Writing::Plain, 0),
+            (page, mark) if page.0 == UTF_8 => (Writing::Plain, mark),
+            (page, _) => (page.writing(), 0),
         }
     }
+
+    /// Checks that some lines are valid, if they are said to be UTF-8.
+    ///
+    /// # Errors
+    ///
+    /// The offset of the first invalid byte, and the message.
+    #[inline]
+    pub fn check(self, lines: &[u8]) -> Result<(), (usize, NotText)> {
+        if self != Self::Named(CodePage(UTF_8)) {
+            return Ok(());
+        }
+        let valid = Table::utf8_valid_up_to(lines);
+        if valid == lines.len() { Ok(()) } else { Err((valid, NotText(CodePage(UTF_8)))) }
+    }
+
+    /// The code page of a file that starts with `head`, and the length of its byte order mark. A
+    /// mark chooses only among the encodings of Unicode: elsewhere its bytes are characters.
+    fn page(self, head: &[u8]) -> (CodePage, usize) {
+        let stated = if let Self::Named(CodePage(table)) = self { table } else { UTF_8 };
+        let marked = Table::for_bom(head).filter(|_| stated.output_encoding() == UTF_8);
+        let (table, mark) = marked.unwrap_or((stated, 0));
+        (CodePage(table), mark)
+    }
+}
+
+/// Decodes a whole text, without its byte order mark.
+///
+/// # Errors
+///
+/// If it is not valid in its encoding, or has a null character, as UTF-16 read as UTF-8 does.
+pub fn decode(bytes: &[u8], encoding: Encoding) -> Result<String, NotText> {
+    let (page, mark) = encoding.page(bytes);
+    let text = page.0.decode_without_bom_handling_and_without_replacement(&bytes[mark..]);
+    text.filter(|text| !text.contains('\0')).map(String::from).ok_or(NotText(page))
 }
 
 /// The conversion that turns a file into UTF-8.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Writing {
-    /// No conversion: the file is UTF-8, or its encoding is unknown.
+    /// No conversion: the file is UTF-8, or its bytes stay as they are.
     Plain,
     /// Each byte is a character, so lines can be found first and converted afterwards.
     Narrow(CodePage),
@@ -134,151 +177,7 @@ impl CodePage {
     /// Wraps a source in a reader that converts it to UTF-8.
     #[must_use]
     pub fn reader(self, source: Box<dyn Read>) -> Box<dyn Read> {
-        Box::new(Converted {
-            source,
-            decoder: self.0.new_decoder_with_bom_removal(),
-            bytes: vec![0; CONVERTED_BYTES],
-            text: Vec::new(),
-            at: 0,
-            state: State::Reading,
-        })
-    }
-}
-
-/// The encoding that a file's first bytes indicate.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Look {
-    /// The conversion to apply.
-    pub writing: Writing,
-    /// The length of the byte order mark that the caller must skip.
-    pub mark: usize,
-    /// Whether the encoding is a statistical guess.
-    pub is_guessed: bool,
-}
-
-impl Look {
-    const fn known(writing: Writing, mark: usize) -> Self {
-        Self { writing, mark, is_guessed: false }
-    }
-
-    const fn guessed(writing: Writing) -> Self {
-        Self { writing, mark: 0, is_guessed: true }
-    }
-
-    /// Inspects the start of a file, which may be all of it.
-    #[must_use]
-    pub fn at(head: &[u8], is_whole: bool, encoding: Encoding) -> Self {
-        let mark = if head.starts_with(b"\xef\xbb\xbf") { 3 } else { 0 };
-        match encoding {
-            Encoding::Bytes => Self::known(Writing::Plain, 0),
-            Encoding::Named(CodePage(table)) if table == UTF_8 => Self::known(Writing::Plain, mark),
-            // The label `utf-16` means little-endian, unless a byte order mark says otherwise.
-            Encoding::Named(CodePage(table))
-                if table == UTF_16LE && head.starts_with(b"\xfe\xff") =>
-            {
-                Self::known(Writing::Wide(CodePage(UTF_16BE)), 0)
-            }
-            Encoding::Named(page) => Self::known(page.writing(), 0),
-            Encoding::Auto if mark > 0 => Self::known(Writing::Plain, mark),
-            // The decoder strips these byte order marks itself.
-            Encoding::Auto => match head {
-                [0xff, 0xfe, ..] => Self::known(Writing::Wide(CodePage(UTF_16LE)), 0),
-                [0xfe, 0xff, ..] => Self::known(Writing::Wide(CodePage(UTF_16BE)), 0),
-                _ => guess(head, is_whole),
-            },
-        }
-    }
-}
-
-/// Guesses the encoding of a text without a byte order mark.
-fn guess(head: &[u8], is_whole: bool) -> Look {
-    if head.is_ascii() && !head.contains(&0) {
-        return Look::known(Writing::Plain, 0);
-    }
-    if let Some(table) = wide(head) {
-        return Look::guessed(Writing::Wide(CodePage(table)));
-    }
-    let is_control = |byte: &u8| *byte < b'\t' || (0x0e..0x1a).contains(byte);
-    let (mut wide, mut wrong) = (0, 0);
-    let mut chunks = head.utf8_chunks().peekable();
-    while let Some(chunk) = chunks.next() {
-        wide += chunk.valid().chars().filter(|c| !c.is_ascii()).count();
-        // The sample may end in the middle of a character.
-        let is_cut = chunks.peek().is_none() && !is_whole;
-        wrong += usize::from(!chunk.invalid().is_empty() && !is_cut);
-    }
-    // Binary data, or slightly damaged UTF-8: leave it unchanged.
-    if wrong <= wide || head.iter().any(is_control) {
-        return Look::known(Writing::Plain, 0);
-    }
-    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-    detector.feed(head, is_whole);
-    let found = CodePage(detector.guess(None, Utf8Detection::Deny));
-    Look::guessed(found.writing())
-}
-
-/// Detects UTF-16 without a byte order mark, in which every other byte is zero.
-fn wide(head: &[u8]) -> Option<&'static Table> {
-    const PAIRS_MAX: usize = 4_096;
-    let (pairs, _) = head.as_chunks::<2>();
-    let pairs = &pairs[..pairs.len().min(PAIRS_MAX)];
-    let zeros = |side: usize| pairs.iter().filter(|pair| pair[side] == 0).count();
-    let mostly = |count: usize| pairs.len() > 1 && count * 4 > pairs.len() * 3;
-    match (zeros(0), zeros(1)) {
-        (0, low) if mostly(low) => Some(UTF_16LE),
-        (high, 0) if mostly(high) => Some(UTF_16BE),
-        _ => None,
-    }
-}
-
-/// The size of the conversion buffer.
-const CONVERTED_BYTES: usize = 64 << 10;
-
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum State {
-    Reading,
-    Done,
-}
-
-/// A reader that converts its source to UTF-8.
-struct Converted {
-    source: Box<dyn Read>,
-    decoder: Decoder,
-    bytes: Vec<u8>,
-    text: Vec<u8>,
-    /// The first unread byte of `text`.
-    at: usize,
-    state: State,
-}
-
-impl Converted {
-    fn convert_more(&mut self) -> io::Result<()> {
-        let count = self.source.read(&mut self.bytes)?;
-        let room = self.decoder.max_utf8_buffer_length(count);
-        let room = room.ok_or_else(|| io::Error::from(io::ErrorKind::OutOfMemory))?;
-        self.text.resize(room, 0);
-        let bytes = &self.bytes[..count];
-        // The buffer fits the whole output, and invalid bytes become U+FFFD.
-        let (_, _, written, _) = self.decoder.decode_to_utf8(bytes, &mut self.text, count == 0);
-        self.text.truncate(written);
-        self.at = 0;
-        if count == 0 {
-            self.state = State::Done;
-        }
-        Ok(())
-    }
-}
-
-impl Read for Converted {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.at == self.text.len() && self.state == State::Reading {
-            self.convert_more()?;
-        }
-        let text = &self.text[self.at..];
-        let count = text.len().min(into.len());
-        into[..count].copy_from_slice(&text[..count]);
-        self.at += count;
-        Ok(count)
+        Box::new(DecodeReaderBytesBuilder::new().encoding(Some(self.0)).build(source))
     }
 }
 
@@ -286,62 +185,54 @@ impl Read for Converted {
 mod tests {
     use super::*;
 
-    fn text_of(bytes: &[u8], encoding: Encoding) -> String {
-        let look = Look::at(bytes, true, encoding);
-        let rest = bytes[look.mark..].to_vec();
-        let bytes = match look.writing {
+    const TEXT: &str = "Gr\u{f6}\u{df}e, H\u{f6}he\n1,2\n";
+    const LATIN: &[u8] = b"Gr\xf6\xdfe, H\xf6he\n1,2\n";
+
+    fn utf16(order: fn(u16) -> [u8; 2], text: &str) -> Vec<u8> {
+        text.encode_utf16().flat_map(order).collect()
+    }
+
+    fn streamed(bytes: &[u8], encoding: Encoding) -> Vec<u8> {
+        let (writing, mark) = encoding.writing(bytes);
+        let rest = bytes[mark..].to_vec();
+        match writing {
             Writing::Plain => rest,
             Writing::Narrow(page) => page.convert(&rest).unwrap_or(rest),
             Writing::Wide(page) => {
                 let mut text = Vec::new();
-                let mut reader = page.reader(Box::new(io::Cursor::new(rest)));
-                let mut piece = [0; 5];
-                while let Ok(count @ 1..) = reader.read(&mut piece) {
-                    text.extend_from_slice(&piece[..count]);
-                }
+                page.reader(Box::new(std::io::Cursor::new(rest))).read_to_end(&mut text).unwrap();
                 text
             }
-        };
-        String::from_utf8_lossy(&bytes).into_owned()
+        }
     }
 
     #[test]
-    fn a_byte_order_mark_settles_the_order_of_utf_16() {
-        let named = Encoding::Named(CodePage(UTF_16LE));
-        assert_eq!(text_of(b"\xfe\xff\0a\0\n", named), "a\n");
-    }
-
-    #[test]
-    fn text_is_recognised_as_people_save_it() {
-        let text = "Gr\u{f6}\u{df}e, H\u{f6}he\n1,2\n";
-        let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-        let marked = |mark: &[u8], text: &[u8]| [mark, text].concat();
-        let latin = b"Gr\xf6\xdfe, H\xf6he\n1,2\n";
-        for bytes in [
-            text.as_bytes().to_vec(),
-            marked(b"\xef\xbb\xbf", text.as_bytes()),
-            marked(b"\xff\xfe", &little),
-            marked(b"\xfe\xff", &big),
-            little,
-            big,
-            latin.to_vec(),
+    fn a_byte_order_mark_or_the_user_names_the_encoding() {
+        let marked = format!("\u{feff}{TEXT}");
+        for (bytes, name) in [
+            (TEXT.as_bytes().to_vec(), "auto"),
+            (marked.as_bytes().to_vec(), "auto"),
+            (utf16(u16::to_le_bytes, &marked), "auto"),
+            (utf16(u16::to_be_bytes, &marked), "auto"),
+            (utf16(u16::to_be_bytes, &marked), "utf-16"),
+            (utf16(u16::to_le_bytes, TEXT), "utf-16le"),
+            (LATIN.to_vec(), "windows-1252"),
         ] {
-            assert_eq!(text_of(&bytes, Encoding::Auto), text, "{bytes:?}");
-            assert_eq!(decode(&bytes).0, text, "{bytes:?}");
+            let encoding = name.parse().unwrap();
+            assert_eq!(streamed(&bytes, encoding), TEXT.as_bytes(), "{bytes:?}");
+            assert_eq!(decode(&bytes, encoding).unwrap(), TEXT, "{bytes:?}");
         }
-        assert_eq!(text_of(b"\x80 1\n", "windows-1252".parse().unwrap()), "\u{20ac} 1\n");
     }
 
     #[test]
-    fn data_that_is_no_text_stays_as_it_is() {
-        for bytes in [&b"\xff\0\x01\x02"[..], b"\xc3\xa9 \xe9", b"a\x80\x01", b""] {
-            assert_eq!(Look::at(bytes, true, Encoding::Auto).writing, Writing::Plain);
+    fn other_text_is_refused_and_never_guessed() {
+        for bytes in [LATIN.to_vec(), utf16(u16::to_le_bytes, "a,b\n")] {
+            let error = decode(&bytes, Encoding::Auto).unwrap_err();
+            assert!(error.to_string().contains("--encoding"), "{error}");
+            assert_eq!(streamed(&bytes, Encoding::Auto), bytes);
         }
-        // A character that is truncated by the end of the sample.
-        let cut = "\u{20ac}".repeat(3);
-        let look = Look::at(&cut.as_bytes()[..7], false, Encoding::Auto);
-        assert_eq!(look.writing, Writing::Plain);
+        assert_eq!(Encoding::Auto.check(LATIN), Ok(()));
+        assert_eq!(Encoding::Auto.or_utf8().check(LATIN).unwrap_err().0, 2);
     }
 
     #[test]

@@ -31,7 +31,8 @@ pub(super) struct ReadingArgs {
     /// Decimal separator [default: detected].
     #[arg(long, value_name = "MARK")]
     decimal: Option<Decimal>,
-    /// Text encoding, such as utf-16le or windows-1252 [default: detected].
+    /// Text encoding, such as utf-16le or windows-1252 [default: UTF-8, or what a byte order mark
+    /// says].
     #[arg(long, default_value = "auto", hide_default_value = true, value_name = "NAME")]
     encoding: Encoding,
 }

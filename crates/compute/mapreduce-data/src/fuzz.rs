@@ -261,7 +261,6 @@ pub fn inputs(bytes: &[u8]) {
     if !first.is_cuttable() {
         return;
     }
-    let page = first.page();
     let mut cut = len * u64::from(*cut) / 256;
     if is_csv {
         let rest = &text[usize::try_from(cut).expect("it is within the text")..];
@@ -273,7 +272,6 @@ pub fn inputs(bytes: &[u8]) {
     let mut parts = records(text, &part(0, cut)).expect("it was just read");
     let mut rest = reader(text, &part(cut, len)).expect("it was just read");
     if cut > 0 {
-        rest.convert_from(page);
         while let Some(block) = rest.next_block().expect("it was just read") {
             parts.extend(block.records().map(|(at, record)| (at, record.to_vec())));
         }

@@ -18,7 +18,7 @@ mod source;
 use io_formats::{compression as packing, encoding};
 
 pub use blocks::{Block, Reader};
-pub use encoding::{CodePage, Encoding, UnknownEncoding, decode};
+pub use encoding::Encoding;
 pub(crate) use hive::partitions;
 pub use mark::input_mark;
 pub use numbers::{NextList, NumberGroup, NumberTable, Table, TableColumn, VisitTexts};

@@ -49,7 +49,7 @@ pub struct Program {
 
 /// Run MapReduce jobs, on this machine or on a cluster of workers
 ///
-///   kontiki mr run wordcount --input '/usr/share/doc/**' --output counts
+///   kontiki mr run wordcount --input /usr/share/common-licenses --output counts
 ///   kontiki mr run --map 'python3 m.py' --reduce 'python3 r.py' --input logs --output out
 ///
 /// On several machines: `run --on slurm`, `run --on kubernetes`, or one `coordinator`, a `worker`

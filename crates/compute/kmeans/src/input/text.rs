@@ -60,6 +60,12 @@ pub(crate) fn inspect(
     let (is_cuttable, is_plain) = (reader.is_cuttable(), reader.is_plain());
     let said: Vec<String> = reader.notes().iter().map(|note| format!("is {note}")).collect();
     let lines = first_lines(&mut reader)?;
+    for line in &lines {
+        let checked = reading.encoding.or_utf8().check(&line.text);
+        checked.map_err(|(_, error)| {
+            at_line(&segment(&text), &text, line.offset, error.to_string())
+        })?;
+    }
     let detected =
         detect::detect(&lines, reading).map_err(|RecordError { offset, what }| match offset {
             Some(offset) => at_line(&segment(&text), &text, offset, what),

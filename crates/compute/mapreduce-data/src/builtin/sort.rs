@@ -10,7 +10,7 @@ use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{
     Emit, InputPlan, Job, Mapper, Output, Partitioner, Record, Reducer, TaskContext, Values,
 };
-use crate::input::{Encoding, Reader};
+use crate::input::Reader;
 use crate::progress::Cancel;
 use crate::run::prefix;
 use crate::spec::Args;
@@ -126,15 +126,13 @@ fn sample(
         }
         let share = places_in(split.len);
         let is_small = split.len < share * PLACE_BYTES;
-        let (packed, encoding) = match split.compression {
+        let packed = match split.compression {
             Compression::None if !is_small && split.start == 0 => {
-                let reader = Reader::open(split)?;
-                let encoding = reader.page().map_or(split.encoding, Encoding::Named);
-                (!reader.is_cuttable(), encoding)
+                !Reader::open(split)?.is_cuttable()
             }
-            Compression::None => (is_small, split.encoding),
+            Compression::None => is_small,
             // A compressed file can only be read from its start.
-            _ => (true, split.encoding),
+            _ => true,
         };
         let mut key_of = open(split)?;
         for place in 0..if packed { 1 } else { share } {
@@ -144,7 +142,6 @@ fn sample(
                 part.start += split.len / share * place;
                 part.len = PLACE_BYTES;
                 if place > 0 {
-                    part.encoding = encoding;
                     // The sample may start inside quotes; lines sample as well as records.
                     part.format = line_format(&split.format);
                 }

@@ -8,7 +8,7 @@ use memchr::{memchr, memchr_iter, memrchr};
 
 use crate::digest::{Digest, StreamDigest};
 use crate::error::InputError;
-use crate::input::encoding::{CodePage, Encoding, Writing};
+use crate::input::encoding::{Encoding, Writing};
 use crate::input::records::{self, End};
 use crate::input::{opening, source};
 use crate::limits;
@@ -126,8 +126,8 @@ pub struct Reader {
     header: bool,
     state: State,
     digest: StreamDigest,
-    /// The code page that lines are converted from.
-    page: Option<CodePage>,
+    /// The encoding of what `source` yields.
+    encoding: Encoding,
     /// The lines of the last block, if they were converted.
     converted: Vec<u8>,
     found: Found,
@@ -164,11 +164,7 @@ impl Reader {
         if split.start > 0 || split.encoding.is_bytes() {
             // The preceding byte tells whether a record starts at the split's start.
             let start = split.start.saturating_sub(1);
-            let mut reader = Self::over(source::open(split, start)?, split, start);
-            if let Encoding::Named(page) = split.encoding {
-                reader.convert_from(Some(page));
-            }
-            return Ok(reader);
+            return Ok(Self::over(source::open(split, start)?, split, start));
         }
         Self::from_start(source::open_stored(split, 0)?, split)
     }
@@ -183,18 +179,13 @@ impl Reader {
             true => reader.end.max(opened.before + 1),
             false => u64::MAX,
         };
-        reader.page = opened.narrow;
+        reader.encoding = if opened.is_converted { Encoding::Bytes } else { split.encoding };
         reader.found = Found {
             is_cuttable: opened.is_cuttable,
             is_plain: opened.is_plain,
             notes: opened.notes,
         };
         Ok(reader)
-    }
-
-    /// Sets the code page to convert from. Only single-byte code pages take effect.
-    pub(crate) fn convert_from(&mut self, page: Option<CodePage>) {
-        self.page = page.filter(|page| matches!(page.writing(), Writing::Narrow(_)));
     }
 
     /// Whether the file is splittable at any line. Compressed and UTF-16 files are not. Known only
@@ -214,12 +205,6 @@ impl Reader {
     #[must_use]
     pub const fn is_plain(&self) -> bool {
         self.found.is_plain
-    }
-
-    /// The single-byte code page that lines are converted from, if any.
-    #[must_use]
-    pub const fn page(&self) -> Option<CodePage> {
-        self.page
     }
 
     /// Decisions about the file, to report to the user.
@@ -251,7 +236,7 @@ impl Reader {
             header: header && split.start == 0,
             state: if split.len == 0 { State::Done } else { State::Reading },
             digest: StreamDigest::new(),
-            page: None,
+            encoding: split.encoding,
             converted: Vec::new(),
             found: Found { is_cuttable: !packed, is_plain: true, notes: Vec::new() },
         }
@@ -293,7 +278,14 @@ impl Reader {
             if end - start > limits::RECORD_BYTES_MAX {
                 self.check_lengths(&block)?;
             }
-            if let Some(text) = self.page.and_then(|page| page.convert(bytes)) {
+            self.encoding.check(bytes).map_err(|(at, error)| InputError::Malformed {
+                location: self.location.clone(),
+                offset: block.position + at as u64,
+                reason: error.to_string(),
+            })?;
+            if let (Writing::Narrow(page), _) = self.encoding.writing(&[])
+                && let Some(text) = page.convert(bytes)
+            {
                 self.converted = text;
                 self.digest.update(&self.converted);
                 return Ok(Some(Block { bytes: &self.converted, narrow: true, ..block }));

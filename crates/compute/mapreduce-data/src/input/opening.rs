@@ -1,9 +1,9 @@
-//! Opening text: detects compression and encoding at the start of a file and yields UTF-8.
+//! Opening text: undoes the compression, and converts a known encoding to UTF-8.
 
 use std::io::{self, Cursor, Read};
 
 use crate::error::InputError;
-use crate::input::encoding::{CodePage, Encoding, Look, Writing};
+use crate::input::encoding::{Encoding, Writing};
 use crate::input::packing;
 use crate::split::Compression;
 
@@ -15,8 +15,8 @@ pub(super) struct Opened {
     pub(super) source: Box<dyn Read>,
     /// Bytes of the file before `source`.
     pub(super) before: u64,
-    /// The single-byte code page from which lines must still be converted.
-    pub(super) narrow: Option<CodePage>,
+    /// Whether `source` converts its text. A single-byte code page is left to the reader of lines.
+    pub(super) is_converted: bool,
     /// Whether the bytes are read as stored, so that the file is splittable.
     pub(super) is_cuttable: bool,
     /// Whether it matches its extension and is UTF-8 without a byte order mark, so it needs no
@@ -26,7 +26,7 @@ pub(super) struct Opened {
     pub(super) notes: Vec<String>,
 }
 
-/// Detects a file's compression and encoding, and opens it as text.
+/// Detects a file's compression and byte order mark, and opens it as text.
 pub(super) fn open(
     location: &str,
     file: Box<dyn Read>,
@@ -45,30 +45,30 @@ pub(super) fn open(
     if let Some(reason) = packing::unsupported(&head, location) {
         return Err(unsupported(reason.to_owned()));
     }
-    let look = Look::at(&head, (head.len() as u64) < HEAD_BYTES, encoding);
-    io::copy(&mut source.by_ref().take(look.mark as u64), &mut io::sink()).map_err(failed)?;
+    let (writing, mark) = encoding.writing(&head);
+    if encoding == Encoding::Auto && writing == Writing::Plain && head.contains(&0) {
+        return Err(unsupported(
+            "it has null bytes, so it is not text: leave it out of the input, pass --encoding \
+             utf-16le if it is UTF-16, or pass --encoding bytes to read its lines as they are"
+                .to_owned(),
+        ));
+    }
+    io::copy(&mut source.by_ref().take(mark as u64), &mut io::sink()).map_err(failed)?;
     let mut opened = Opened {
         source,
-        before: look.mark as u64,
-        narrow: None,
+        before: mark as u64,
+        is_converted: matches!(writing, Writing::Wide(_)),
         is_cuttable: compression == Compression::None,
-        is_plain: compression == named && look.writing == Writing::Plain && look.mark == 0,
+        is_plain: compression == named && writing == Writing::Plain && mark == 0,
         notes: Vec::new(),
     };
-    opened.notes.extend(match look.writing {
+    opened.notes.extend(match writing {
         Writing::Plain => None,
-        Writing::Narrow(page) | Writing::Wide(page) if look.is_guessed => {
-            Some(format!("taken for {page} (else say --encoding)"))
-        }
         Writing::Narrow(page) | Writing::Wide(page) => Some(format!("written in {page}")),
     });
-    match look.writing {
-        Writing::Plain => {}
-        Writing::Narrow(page) => opened.narrow = Some(page),
-        Writing::Wide(page) => {
-            opened.source = page.reader(opened.source);
-            opened.is_cuttable = false;
-        }
+    if let Writing::Wide(page) = writing {
+        opened.source = page.reader(opened.source);
+        opened.is_cuttable = false;
     }
     if has_old_ends(&head) {
         opened.source = Box::new(OldEnds(opened.source));

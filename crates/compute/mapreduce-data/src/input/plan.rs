@@ -376,13 +376,10 @@ pub(crate) fn cut_text(
     count: u64,
     splits: &mut Vec<Split>,
 ) -> Result<(), InputError> {
-    let reader = Reader::open(whole)?;
-    if !reader.is_cuttable() {
+    if !Reader::open(whole)?.is_cuttable() {
         splits.push(whole.clone());
         return Ok(());
     }
-    // Only the first part can detect the file's encoding by itself.
-    let encoding = reader.page().map_or(whole.encoding, Encoding::Named);
     // Equal parts, so that the last one is not tiny.
     let part = |index: u64| {
         let at = u128::from(whole.len) * u128::from(index) / u128::from(count);
@@ -397,12 +394,7 @@ pub(crate) fn cut_text(
     let ends = starts.iter().copied().chain([whole.len]);
     for (start, end) in core::iter::once(0).chain(starts.iter().copied()).zip(ends) {
         if start < end {
-            splits.push(Split {
-                start,
-                len: end - start,
-                encoding: if start > 0 { encoding } else { whole.encoding },
-                ..whole.clone()
-            });
+            splits.push(Split { start, len: end - start, ..whole.clone() });
         }
     }
     Ok(())

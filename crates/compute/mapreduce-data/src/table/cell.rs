@@ -197,8 +197,8 @@ fn is_nested(text: &[u8]) -> bool {
         && serde_json::from_slice::<IgnoredAny>(text).is_ok()
 }
 
-/// An encoding is detected from the start of a file, so later text may be in another one. Replacing
-/// its bytes with U+FFFD would make distinct values equal.
+/// With `--encoding bytes`, text may be invalid. Replacing its bytes with U+FFFD would make distinct
+/// values equal.
 #[inline]
 pub(super) fn check_utf8(text: &[u8]) -> Result<(), String> {
     if text.is_ascii() || str::from_utf8(text).is_ok() {

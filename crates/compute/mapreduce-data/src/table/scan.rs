@@ -234,6 +234,9 @@ impl<'a> Scan<'a> {
         for file in &self.files {
             sample::reformat(file.splits, &file.format, &mut splits)?;
         }
+        for split in splits.iter_mut().filter(|split| split.format != Format::Parquet) {
+            split.encoding = split.encoding.or_utf8();
+        }
         Ok((self.schema(), splits))
     }
 
@@ -423,6 +426,15 @@ impl<'a> File<'a> {
             return Ok(file);
         }
         let records = sample::records(split, &split.format, sample::ROWS_MAX)?;
+        for (position, record) in &records {
+            split.encoding.or_utf8().check(record).map_err(|(at, error)| {
+                InputError::Malformed {
+                    location: split.location.clone(),
+                    offset: position + at as u64,
+                    reason: error.to_string(),
+                }
+            })?;
+        }
         let is_object = |(_, record): &Record| json::members(record).is_some();
         let may_be_json = split.format == Format::Text && !options.is_format_chosen;
         if split.format == Format::JsonLines

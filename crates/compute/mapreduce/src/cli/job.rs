@@ -56,8 +56,8 @@ pub(crate) struct JobArgs {
     /// Input format [default: by extension: .csv, .tsv, .jsonl, .parquet, otherwise text]
     #[arg(long, value_name = "FORMAT")]
     format: Option<FormatName>,
-    /// Text encoding, such as utf-16le or windows-1252; `bytes` disables conversion [default:
-    /// detected]
+    /// Text encoding, such as utf-16le or windows-1252; `bytes` reads any file as it is
+    /// [default: UTF-8, or what a byte order mark says]
     #[arg(long, default_value = "auto", hide_default_value = true, value_name = "NAME")]
     encoding: Encoding,
     /// Input size of one map task [default: 64 MiB; 512 MiB for groupby, top and --batches]
