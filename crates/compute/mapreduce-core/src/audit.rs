@@ -24,7 +24,7 @@ pub(crate) fn choose(count: u32, permille: u32, prng: &mut Prng) -> Vec<Audit> {
 }
 
 impl Job {
-    /// Whether a running attempt is an audit, which must not reuse a stored result. Internal.
+    /// Whether a running attempt is an audit, which must not reuse a stored result.
     #[must_use]
     pub fn is_audit(&self, attempt: AttemptId) -> bool {
         self.tasks.attempts.get(&attempt).is_some_and(|it| it.purpose == Purpose::Audit)

@@ -149,7 +149,7 @@ impl Report {
 }
 
 impl Job {
-    /// The digest of each finished map's input, in order. Internal.
+    /// The digest of each finished map's input, in order.
     pub fn map_inputs(&self) -> impl Iterator<Item = Digest> {
         self.tasks.maps.iter().filter_map(|task| {
             match &task.winner.as_ref().or(task.lost.as_ref())?.report {

@@ -35,7 +35,7 @@ impl Digest {
     /// The digest of one record whose key and value are contiguous.
     #[inline]
     #[must_use]
-    pub fn of_joined(record: &[u8], key_len: usize) -> Self {
+    pub(crate) fn of_joined(record: &[u8], key_len: usize) -> Self {
         Self(xxh3_128_with_seed(record, key_len as u64))
     }
 

@@ -384,7 +384,7 @@ pub trait Job: Debug + Send + Sync {
         None
     }
 
-    /// How the mappers write output files themselves, if they do. Internal.
+    /// How the mappers write output files themselves, if they do.
     fn result_format(&self) -> Option<crate::result_files::ResultFormat> {
         None
     }

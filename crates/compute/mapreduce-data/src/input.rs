@@ -29,7 +29,6 @@ pub(crate) use records::start as record_start;
 pub(crate) use small_files::position_of;
 pub use small_files::{
     Contents, Place, find_record, group_splits, group_splits_into, input_digest, read_columns_like,
-    read_contents, read_contents_like,
 };
 pub(crate) use source::{local_row_groups, parquet_columns};
 pub use source::{open_range, parquet_metadata, parquet_size};

@@ -39,7 +39,7 @@ impl FunctionSpec {
         }
     }
 
-    /// A job that can replace this one and write less, if only `next` reads its output. Internal.
+    /// A job that can replace this one and write less, if only `next` reads its output.
     #[must_use]
     pub fn narrowed_for(&self, next: &Self) -> Option<Self> {
         let (Self::Builtin { name, .. }, Self::Builtin { name: reader, args }) = (self, next)
@@ -52,7 +52,7 @@ impl FunctionSpec {
     }
 
     /// If a job failed with this message because a key that began with numbers has codes: the
-    /// key's name, and the unplanned job that reads it as text. Internal.
+    /// key's name, and the unplanned job that reads it as text.
     #[must_use]
     pub fn with_text_key<'a>(&self, message: &'a str) -> Option<(&'a str, Self)> {
         let name = table::KeyCheck::refused_key(message)?;

@@ -1,7 +1,5 @@
 //! Result files: output files that the map tasks of a job without a reducer write themselves.
 //!
-//! Internal: not part of the API.
-//!
 //! Only a descriptor of such a file is shuffled. The reduce task that gets it names the file in its
 //! [`LIST`], and does not read it. A result that is too small for a file of its own is shuffled, so
 //! that the reduce task can join it with its neighbors.

@@ -117,7 +117,7 @@ impl FunctionSpec {
         self.has_batches() || (self.is_convert() && self.setting("output") == Some("parquet"))
     }
 
-    /// Whether this is a streaming job whose programs exchange batches. Internal.
+    /// Whether this is a streaming job whose programs exchange batches.
     #[must_use]
     pub fn has_batches(&self) -> bool {
         matches!(self, Self::Streaming(spec) if spec.env.contains_key(settings::BATCHES))
@@ -134,33 +134,8 @@ impl FunctionSpec {
 
     /// Whether the job has any of the [`settings`].
     #[must_use]
-    pub fn has_settings(&self) -> bool {
+    pub(crate) fn has_settings(&self) -> bool {
         settings::ALL.iter().any(|name| self.setting(name).is_some())
-    }
-
-    /// Whether the job has, or asks for, a table's schema. Internal: not part of the API.
-    #[must_use]
-    pub fn has_schema(&self) -> bool {
-        let names = [
-            settings::PLAN,
-            settings::SCHEMA,
-            settings::DECIMAL,
-            settings::BATCHES,
-            settings::NEXT_GROUPBY,
-        ];
-        names.iter().any(|name| self.setting(name).is_some())
-    }
-
-    /// Whether the job has a resident program, large side files, a null marker or result files, or
-    /// has checkpoints although it is not a streaming job. Internal.
-    #[must_use]
-    pub fn has_program_settings(&self) -> bool {
-        if let Self::Builtin { args, .. } | Self::Native { args, .. } = self {
-            return args.keys().any(|name| name.starts_with(settings::CHECKPOINT_PREFIX));
-        }
-        let names =
-            [settings::RESIDENT, settings::LARGE_FILES, settings::NULL, settings::RESULT_BYTES_MIN];
-        names.iter().any(|name| self.setting(name).is_some())
     }
 
     /// The same job with one of the [`settings`].

@@ -45,7 +45,7 @@ pub enum Format {
 
 /// How CSV is read.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(from = "WrittenCsv", into = "WrittenCsv")]
+#[serde(from = "StoredCsv")]
 pub struct CsvOptions {
     /// The field delimiter.
     pub delimiter: u8,
@@ -61,36 +61,21 @@ impl Default for CsvOptions {
     }
 }
 
-/// The serialized form of the CSV options.
-#[derive(Deserialize, Serialize)]
-struct WrittenCsv {
+/// The CSV options as any release has stored them. Job formats up to 5 may have `quoted_ends` in
+/// place of `multiline`.
+#[derive(Deserialize)]
+struct StoredCsv {
     delimiter: u8,
     header: bool,
-    /// Read but never written: releases that know only this field lose the lines after a lone quote
-    /// (`5" pipe`) if it is set. Without it, such a worker reads line by line.
     multiline: bool,
     #[serde(default)]
     quoted_ends: bool,
 }
 
-impl From<WrittenCsv> for CsvOptions {
-    fn from(written: WrittenCsv) -> Self {
-        Self {
-            delimiter: written.delimiter,
-            header: written.header,
-            multiline: written.multiline || written.quoted_ends,
-        }
-    }
-}
-
-impl From<CsvOptions> for WrittenCsv {
-    fn from(csv: CsvOptions) -> Self {
-        Self {
-            delimiter: csv.delimiter,
-            header: csv.header,
-            multiline: false,
-            quoted_ends: csv.multiline,
-        }
+impl From<StoredCsv> for CsvOptions {
+    fn from(stored: StoredCsv) -> Self {
+        let multiline = stored.multiline || stored.quoted_ends;
+        Self { delimiter: stored.delimiter, header: stored.header, multiline }
     }
 }
 
@@ -120,10 +105,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_releases_read_csv_by_lines() {
+    fn the_csv_options_of_every_release_are_read() {
         let csv = CsvOptions::default();
         let json = serde_json::to_string(&csv).unwrap();
-        assert_eq!(json, r#"{"delimiter":44,"header":false,"multiline":false,"quoted_ends":true}"#);
+        let earlier = r#"{"delimiter":44,"header":false,"multiline":false,"quoted_ends":true}"#;
+        assert_eq!(serde_json::from_str::<CsvOptions>(earlier).unwrap(), csv);
         assert_eq!(serde_json::from_str::<CsvOptions>(&json).unwrap(), csv);
         let before = |multiline: bool| {
             let json = format!(r#"{{"delimiter":44,"header":false,"multiline":{multiline}}}"#);

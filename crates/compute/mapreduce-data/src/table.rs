@@ -82,7 +82,7 @@ pub enum Kind {
 impl Kind {
     /// The type of a column that has values of both types.
     #[must_use]
-    pub fn unify(self, other: Self) -> Self {
+    pub(crate) fn unify(self, other: Self) -> Self {
         match (self, other) {
             (Self::Null, kind) | (kind, Self::Null) => kind,
             _ if self == other => self,

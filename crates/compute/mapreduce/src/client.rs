@@ -9,13 +9,13 @@ use tonic::Code;
 
 use crate::dial::{Dialer, Unreachable};
 use crate::error::{Context as _, Error};
-use crate::limits;
 use crate::spec::{JobRequest, State, Status, Summary};
 use crate::wire::v1::coordinator_client::CoordinatorClient;
 use crate::wire::v1::{
     KillRequest, ListRequest, LogsRequest, SideFile, SubmitRequest, WatchRequest,
 };
 use crate::wire::{decode, encode};
+use crate::{formats, limits};
 
 /// A client. It discovers the leading coordinator among several addresses, also after a failover.
 #[derive(Clone, Debug)]
@@ -56,18 +56,7 @@ impl Client {
         request: &JobRequest,
         files: Vec<SideFile>,
     ) -> Result<String, Error> {
-        let is_plain = files.is_empty() && request.reduces > 0 && !request.function.has_settings();
-        let format = if is_plain { limits::FORMAT } else { limits::FORMAT_SETTINGS };
-        let format = if request.function.has_schema() { limits::FORMAT_TYPES } else { format };
-        let message = SubmitRequest {
-            files,
-            format: if request.function.has_program_settings() {
-                limits::FORMAT_PROGRAMS
-            } else {
-                format
-            },
-            request: encode(request)?,
-        };
+        let message = SubmitRequest { files, format: formats::JOB, request: encode(request)? };
         let mut client = self.connected().await?;
         let mut first_loss = None;
         loop {

@@ -42,15 +42,15 @@ use leader::Leader;
 
 /// Coordinator configuration.
 #[derive(Clone, Debug)]
-pub struct CoordinatorConfig {
+pub(crate) struct CoordinatorConfig {
     /// The listen address for workers and clients.
-    pub listen: SocketAddr,
+    pub(crate) listen: SocketAddr,
     /// Access control and TLS.
-    pub door: ServiceListener,
+    pub(crate) door: ServiceListener,
     /// The location of the store.
-    pub store: Location,
+    pub(crate) store: Location,
     /// The native jobs of this binary.
-    pub registry: Registry,
+    pub(crate) registry: Registry,
 }
 
 /// What a coordinator does when its own directory refuses writes.
@@ -62,22 +62,9 @@ pub(crate) enum OnFullDisk {
     Wait,
 }
 
-/// Runs a coordinator until `stop` is done. `ready` is called with its address as soon as it
-/// listens; it accepts work when the store is open.
-///
-/// # Errors
-///
-/// When it can't listen or the store can't be used.
-pub async fn run(
-    config: CoordinatorConfig,
-    ready: impl FnOnce(SocketAddr),
-    stop: impl Future<Output = ()>,
-) -> Result<(), Error> {
-    run_with_http(config, None, OnFullDisk::Fail, ready, stop).await
-}
-
-/// As [`run`], with metrics, health checks and the console on a port.
-pub(crate) async fn run_with_http(
+/// Runs a coordinator until `stop` is done, with metrics, health checks and the console on `port`.
+/// `ready` is called with its address as soon as it listens; it accepts work when the store is open.
+pub(crate) async fn run(
     config: CoordinatorConfig,
     port: Option<Port>,
     on_full_disk: OnFullDisk,

@@ -208,7 +208,7 @@ fn hello(attempt: mapreduce_core::AttemptId) -> Vec<u8> {
     let held = Held { attempt, task: TaskId::map(0), state: HeldState::Running };
     let held = HashMap::from([("j1".to_owned(), vec![held])]);
     let hello = Hello {
-        format: crate::limits::FORMAT,
+        format: crate::formats::JOB,
         worker: 5,
         slots: 2,
         address: "127.0.0.1:1".to_owned(),

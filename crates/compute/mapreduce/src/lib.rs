@@ -14,35 +14,31 @@
 mod checkpoint;
 pub mod cli;
 pub mod client;
-mod compat;
-pub mod coordinator;
+mod coordinator;
 mod dial;
 mod error;
 mod file_lists;
+mod formats;
 #[doc(hidden)]
 pub mod fuzz;
 mod http;
-pub mod limits;
+mod limits;
 mod marks;
 mod side_files;
 mod spec;
 mod timeline;
 mod transfer;
-pub mod verify;
+mod verify;
 mod widening;
 mod wire;
-pub mod worker;
+mod worker;
 
-#[doc(hidden)]
-#[expect(deprecated, reason = "the old path must keep working")]
-pub use compat::ServiceDoor;
 pub use error::Error;
-pub use kv::service::ServiceListener;
-pub use listen::{Reach, Tls};
+pub use listen::Tls;
 pub use mapreduce_core as core;
 pub use mapreduce_data as data;
 pub use mapreduce_data::Registry;
-pub use spec::{JobRequest, JobSpec, MapInput, State, Status, Summary, TaskOptions};
+pub use spec::{JobRequest, State, Status, Summary, TaskOptions};
 
 /// The main function of a binary with jobs in Rust: coordinator, worker and client at once.
 ///

@@ -3,98 +3,81 @@
 
 use std::time::Duration;
 
-#[doc(hidden)]
-#[expect(deprecated, reason = "the old paths must keep working")]
-pub use crate::compat::{FETCH_PATIENCE, LEADER_PATIENCE, PUBLISH_PATIENCE};
-
-/// The version of the JSON in messages and in the store.
-pub const FORMAT: u32 = 1;
-/// The format of a job, or of its input list, in which a map reads several files.
-pub const FORMAT_TOGETHER: u32 = 2;
-/// The format of a job with engine settings (tables, headers, side files, map-only), which older
-/// programs would ignore.
-pub const FORMAT_SETTINGS: u32 = 3;
-/// The format of a job with a table's schema, whose types older programs would ignore.
-pub(crate) const FORMAT_TYPES: u32 = 4;
-/// The format of a job with a resident program, large side files, a null marker or result files,
-/// or of a built-in or Rust job with checkpoints.
-pub(crate) const FORMAT_PROGRAMS: u32 = 5;
-/// The format of a list of inputs whose Parquet digests cover only some columns.
-pub const FORMAT_COLUMNS: u32 = 3;
 /// Capacity of the queue to one worker. Further messages are dropped, and retransmitted later.
-pub const TO_WORKER_MAX: usize = 4_096;
+pub(crate) const TO_WORKER_MAX: usize = 4_096;
 /// Capacity of the coordinator's input queue.
-pub const INPUTS_MAX: usize = 4_096;
+pub(crate) const INPUTS_MAX: usize = 4_096;
 /// Capacity of a worker's queue of attempt results.
-pub const RESULTS_MAX: usize = 1_024;
+pub(crate) const RESULTS_MAX: usize = 1_024;
 /// The largest message between processes: the report of a reduce names every map.
-pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// The most side files of a job.
-pub const SIDE_FILES_MAX: usize = 256;
+pub(crate) const SIDE_FILES_MAX: usize = 256;
 /// The total size of the side files that travel with a job. The client uploads the others.
-pub const SIDE_FILES_BYTES_MAX: usize = 32 << 20;
+pub(crate) const SIDE_FILES_BYTES_MAX: usize = 32 << 20;
 /// The interval between a worker's heartbeats.
-pub const HEARTBEAT: Duration = Duration::from_millis(200);
+pub(crate) const HEARTBEAT: Duration = Duration::from_millis(200);
 /// A report that is unacknowledged for this long is sent again.
-pub const REPORT_AGAIN: Duration = Duration::from_secs(1);
+pub(crate) const REPORT_AGAIN: Duration = Duration::from_secs(1);
 /// The payload size of a shuffle message.
-pub const CHUNK_BYTES: usize = 256 << 10;
+pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 /// The HTTP/2 frame size: a whole chunk, which would take sixteen frames of the usual 16 KiB.
-pub const FRAME_BYTES: u32 = 512 << 10;
+pub(crate) const FRAME_BYTES: u32 = 512 << 10;
 /// The limit on chunks in flight to one reader.
-pub const CHUNKS_MAX: usize = 4;
+pub(crate) const CHUNKS_MAX: usize = 4;
 /// An extent up to this is fetched into memory, a larger one into a file.
-pub const FETCH_MEMORY_MAX: u64 = 16 << 20;
+pub(crate) const FETCH_MEMORY_MAX: u64 = 16 << 20;
 /// From this size on, an extent of another worker on this host is read from that worker's file.
 pub(crate) const HOST_LOCAL_BYTES_MIN: u64 = 1 << 20;
 /// Extents that one reduce fetches at once.
-pub const FETCHES_MAX: usize = 3;
+pub(crate) const FETCHES_MAX: usize = 3;
 /// One message of a fetch must arrive within this.
-pub const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The initial and maximum backoff between fetches.
-pub const FETCH_BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+pub(crate) const FETCH_BACKOFF: (Duration, Duration) =
+    (Duration::from_millis(50), Duration::from_secs(1));
 /// The initial and maximum backoff between connection attempts.
-pub const CONNECT_BACKOFF: (Duration, Duration) =
+pub(crate) const CONNECT_BACKOFF: (Duration, Duration) =
     (Duration::from_millis(20), Duration::from_millis(500));
 /// How long a client waits for a coordinator that it has lost, as workers do by default.
 pub(crate) const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval between status updates to watchers.
-pub const STATUS_EVERY: Duration = Duration::from_millis(100);
+pub(crate) const STATUS_EVERY: Duration = Duration::from_millis(100);
 /// Attempts at a store write whose outcome stays unknown.
-pub const STORE_TRIES_MAX: u32 = 20;
+pub(crate) const STORE_TRIES_MAX: u32 = 20;
 /// Jobs that run concurrently.
-pub const RUNNING_MAX: usize = 8;
+pub(crate) const RUNNING_MAX: usize = 8;
 /// The limit on queued jobs.
-pub const QUEUE_MAX: usize = 1_000;
+pub(crate) const QUEUE_MAX: usize = 1_000;
 /// How long a worker waits for its last coordinator before it tries the others. If that one hangs,
 /// the worker must reach its successor before it counts as lost there.
 pub(crate) const LAST_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which the leading coordinator renews its lease.
-pub const LEADER_RENEW: Duration = Duration::from_secs(1);
+pub(crate) const LEADER_RENEW: Duration = Duration::from_secs(1);
 /// A coordinator that has not renewed for this long is replaced.
-pub const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a draining worker keeps serving its output.
-pub const DRAIN_MAX: Duration = Duration::from_secs(60);
+pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(60);
 /// The same on a scheduler. By default, Slurm and Kubernetes kill a worker 30 s after SIGTERM, and
 /// it must have removed its files by then.
-pub const SCHEDULED_DRAIN_MAX: Duration = Duration::from_secs(20);
+pub(crate) const SCHEDULED_DRAIN_MAX: Duration = Duration::from_secs(20);
 /// Slurm signals the processes of a preempted worker one by one. The result of a program is held
 /// back this long, in case the worker's own signal follows.
 pub(crate) const SIGNAL_SPREAD: Duration = Duration::from_millis(100);
 /// Restarts of one process by `run`.
-pub const RESTARTS_MAX: u32 = 200;
+pub(crate) const RESTARTS_MAX: u32 = 200;
 /// The number of consecutive coordinator errors after which `run` gives up.
-pub const COORDINATOR_ERRORS_MAX: u32 = 3;
+pub(crate) const COORDINATOR_ERRORS_MAX: u32 = 3;
 /// How long publishing is retried while an object store is unreachable.
-pub const PUBLISH_TIMEOUT: Duration = Duration::from_secs(600);
+pub(crate) const PUBLISH_TIMEOUT: Duration = Duration::from_secs(600);
 /// The delay between attempts to publish.
-pub const PUBLISH_PAUSE: Duration = Duration::from_secs(2);
+pub(crate) const PUBLISH_PAUSE: Duration = Duration::from_secs(2);
 /// The interval at which a running job's history is uploaded to an object store.
-pub const HISTORY_EVERY: Duration = Duration::from_secs(5);
+pub(crate) const HISTORY_EVERY: Duration = Duration::from_secs(5);
 /// The time that an ended job has to upload its history and clean up in an object store.
-pub const LAST_WORDS: Duration = Duration::from_secs(30);
+pub(crate) const LAST_WORDS: Duration = Duration::from_secs(30);
 /// The timeout for opening an embedded store.
-pub const STORE_OPENS: Duration = Duration::from_secs(30);
+pub(crate) const STORE_OPENS: Duration = Duration::from_secs(30);
 
 /// How long an exiting worker waits for its cancelled attempts. Its parent kills it after 2 s.
 pub(crate) const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 mod reads;
 
-pub use reads::MapInput;
+pub(crate) use reads::MapInput;
 
 /// A client's job request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,19 +53,19 @@ pub struct TaskOptions {
 
 /// A job as the coordinator stores it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct JobSpec {
+pub(crate) struct JobSpec {
     /// The version of the JSON format.
-    pub format: u32,
+    pub(crate) format: u32,
     /// Its name in commands.
-    pub id: String,
+    pub(crate) id: String,
     /// The request, with its function prepared.
-    pub request: JobRequest,
+    pub(crate) request: JobRequest,
     /// Each map's input.
-    pub splits: Vec<MapInput>,
+    pub(crate) splits: Vec<MapInput>,
     /// Its shape.
-    pub plan: Plan,
+    pub(crate) plan: Plan,
     /// The submission time, in milliseconds since 1970.
-    pub submitted_ms: u64,
+    pub(crate) submitted_ms: u64,
 }
 
 /// What a worker needs to execute an attempt, besides the assignment.

@@ -12,36 +12,36 @@ use stdx::error::describe;
 
 use crate::coordinator::publish::{self, Input, Inputs, Manifest, OutputFile};
 use crate::error::{Context as _, Error};
-use crate::{file_lists, limits};
+use crate::{file_lists, formats};
 
 /// The result of verifying an output.
 #[derive(Clone, Debug)]
-pub struct Verified {
+pub(crate) struct Verified {
     /// The job.
-    pub job: String,
+    pub(crate) job: String,
     /// The receipt's totals.
-    pub verdict: Verdict,
+    pub(crate) verdict: Verdict,
     /// The number of files that match the receipt.
-    pub files: usize,
+    pub(crate) files: usize,
     maps: Vec<Input>,
     columns: Option<Vec<String>>,
 }
 
 /// How a job's inputs compare with those that it read.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct InputsNow {
+pub(crate) struct InputsNow {
     /// The number of unchanged files and objects.
-    pub same: usize,
+    pub(crate) same: usize,
     /// The changed ones, each with the difference.
-    pub changed: Vec<String>,
+    pub(crate) changed: Vec<String>,
     /// The missing or unreadable ones, each with the reason.
-    pub unread: Vec<String>,
+    pub(crate) unread: Vec<String>,
 }
 
 impl Verified {
     /// Reads the inputs again, and compares them with what the job read.
     #[must_use]
-    pub fn read_inputs(&self) -> InputsNow {
+    pub(crate) fn read_inputs(&self) -> InputsNow {
         let (mut now, columns) = (InputsNow::default(), self.columns.as_deref());
         // The parts of one file are counted as one.
         let file = |input: &Input| input.split.single().map(|split| split.location.clone());
@@ -157,7 +157,7 @@ fn compare_parts(maps: &[Input], columns: Option<&[String]>) -> Result<Found, In
 /// # Errors
 ///
 /// When there is none, or it is damaged.
-pub fn read_receipt(output: &str) -> Result<Receipt, Error> {
+pub(crate) fn read_receipt(output: &str) -> Result<Receipt, Error> {
     read_json(&*storage::open(output)?, publish::RECEIPT)
 }
 
@@ -177,7 +177,7 @@ fn read_json<T: serde::de::DeserializeOwned>(
 /// # Errors
 ///
 /// The first inconsistency.
-pub fn verify(output: &str) -> Result<Verified, Error> {
+pub(crate) fn verify(output: &str) -> Result<Verified, Error> {
     let storage = &*storage::open(output)?;
     let manifest: Manifest = read_json(storage, publish::MANIFEST)?;
     let receipt: Receipt = read_json(storage, publish::RECEIPT)?;
@@ -208,7 +208,7 @@ pub fn verify(output: &str) -> Result<Verified, Error> {
         return Err(differ());
     }
     let inputs: Inputs = read_json(storage, publish::INPUTS)?;
-    if !(limits::FORMAT..=limits::FORMAT_COLUMNS).contains(&inputs.format) {
+    if !(1..=formats::INPUTS).contains(&inputs.format) {
         let (name, format) = (publish::INPUTS, inputs.format);
         return Err(Error::new(format!("{output}/{name} has the unknown format {format}")));
     }

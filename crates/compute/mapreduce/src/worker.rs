@@ -45,39 +45,30 @@ use session::{End, Worker};
 
 /// Worker configuration.
 #[derive(Clone, Debug)]
-pub struct WorkerConfig {
+pub(crate) struct WorkerConfig {
     /// The coordinators' addresses; the first that accepts is used.
-    pub coordinators: Vec<String>,
+    pub(crate) coordinators: Vec<String>,
     /// The number of concurrent attempts.
-    pub slots: u32,
+    pub(crate) slots: u32,
     /// The listen address of the shuffle service.
-    pub listen: SocketAddr,
+    pub(crate) listen: SocketAddr,
     /// Access control, and TLS for this and all other connections.
-    pub door: ServiceListener,
+    pub(crate) door: ServiceListener,
     /// The address advertised to other workers; by default the listen address.
-    pub advertise: Option<String>,
+    pub(crate) advertise: Option<String>,
     /// The directory for map output and spills. The worker removes its files at the end.
-    pub dir: PathBuf,
+    pub(crate) dir: PathBuf,
     /// A display name.
-    pub name: String,
+    pub(crate) name: String,
     /// The worker exits after this long without a coordinator.
-    pub patience: Duration,
+    pub(crate) patience: Duration,
     /// The native jobs of this binary.
-    pub registry: Registry,
+    pub(crate) registry: Registry,
 }
 
-/// Runs a worker until `leave` is done and none of its output is needed any more.
-///
-/// # Errors
-///
-/// When it can't listen, or finds no coordinator for too long.
-pub async fn run(config: WorkerConfig, leave: impl Future<Output = ()>) -> Result<(), Error> {
-    run_with_http(config, None, false, leave, std::future::pending()).await
-}
-
-/// As [`run`], with metrics and health checks on a port. On `abort` it stops without draining, and
-/// leaves its files to its parent.
-pub(crate) async fn run_with_http(
+/// Runs a worker until `leave` is done and none of its output is needed any more, with metrics and
+/// health checks on `port`. On `abort` it stops without draining, and leaves its files to its parent.
+pub(crate) async fn run(
     config: WorkerConfig,
     port: Option<Port>,
     is_scheduled: bool,

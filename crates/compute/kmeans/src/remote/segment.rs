@@ -1,6 +1,6 @@
 //! File ranges and preprocessing as protobuf messages.
 
-use mapreduce_data::{Compression, Encoding};
+use mapreduce_data::Compression;
 
 use crate::input::cells::Cells;
 use crate::input::npy::{Kind, Matrix, Order};
@@ -9,15 +9,10 @@ use crate::input::transform::{Transform, Weighting};
 use crate::input::{Decimal, Distance, Format, Missing, Segment, table};
 use crate::remote::proto;
 
-const TEXT: u32 = 1;
-const NPY: u32 = 2;
-const PARQUET: u32 = 3;
-const TABLE: u32 = 4;
-/// Added to a format code if the segment has fields that the first protocol version lacked.
-const MORE: u32 = 10;
-const PARQUET_LISTS: u32 = 23;
-/// Added to every format of a part with preprocessing, so that older workers refuse it.
-const PREPROCESSED: u32 = 100;
+const TEXT: u32 = 31;
+const NPY: u32 = 32;
+const PARQUET: u32 = 33;
+const TABLE: u32 = 34;
 
 /// Indexed by wire code.
 const MISSING: [Missing; 3] = [Missing::Refuse, Missing::Skip, Missing::Mean];
@@ -52,9 +47,6 @@ pub(super) fn part_to_proto(segments: &[Segment], transform: &Transform) -> prot
         ..proto::Part::default()
     };
     if !transform.is_plain() {
-        for segment in &mut part.segments {
-            segment.format += PREPROCESSED;
-        }
         part.preprocessing = Some(proto::Preprocessing {
             missing: number_of(&MISSING, &transform.missing),
             means: transform.means.clone(),
@@ -101,30 +93,19 @@ pub(super) fn to_proto(segment: &Segment) -> proto::Segment {
             table: serde_json::to_string(range).expect("a range is plain data"),
             ..bare
         },
-        Format::Npy(matrix) => {
-            let all = matrix.take.iter().copied().eq(0..matrix.width);
-            let plain = proto::Segment { format: NPY, kind: matrix.kind.name(), ..bare };
-            let data = match matrix.order {
-                Order::Rows if all => return plain,
+        Format::Npy(matrix) => proto::Segment {
+            format: NPY,
+            kind: matrix.kind.name(),
+            data: match matrix.order {
                 Order::Rows => 0,
                 Order::Columns { data } => data,
-            };
-            proto::Segment {
-                format: NPY + MORE,
-                data,
-                columns: to_numbers(&matrix.take),
-                width: u32::try_from(matrix.width).expect("it was checked"),
-                ..plain
-            }
-        }
-        Format::Parquet { group, before, width, columns, lengths } => proto::Segment {
-            format: if !lengths.is_empty() {
-                PARQUET_LISTS
-            } else if columns.iter().copied().eq(0..*width) {
-                PARQUET
-            } else {
-                PARQUET + MORE
             },
+            columns: to_numbers(&matrix.take),
+            width: u32::try_from(matrix.width).expect("it was checked"),
+            ..bare
+        },
+        Format::Parquet { group, before, width, columns, lengths } => proto::Segment {
+            format: PARQUET,
             group: *group,
             before: *before,
             columns: to_numbers(columns),
@@ -136,20 +117,13 @@ pub(super) fn to_proto(segment: &Segment) -> proto::Segment {
 }
 
 fn text_to_proto(text: &TextFormat, bare: proto::Segment) -> proto::Segment {
-    let plain = proto::Segment {
+    let mut segment = proto::Segment {
         format: TEXT,
         compression: number_of(&COMPRESSIONS, &text.compression),
         header: text.header,
-        ..bare
-    };
-    if text.encoding.is_bytes() && text.cells.is_none() && text.lines == by_name(text.compression) {
-        return plain;
-    }
-    let mut segment = proto::Segment {
-        format: TEXT + MORE,
         encoding: text.encoding.to_string(),
         lines: number_of(&LINES, &text.lines),
-        ..plain
+        ..bare
     };
     if let Some(cells) = &text.cells {
         segment.columns = to_numbers(&cells.take);
@@ -160,26 +134,7 @@ fn text_to_proto(text: &TextFormat, bare: proto::Segment) -> proto::Segment {
     segment
 }
 
-/// Where a file can be split, judging only by its compression.
-fn by_name(compression: Compression) -> Lines {
-    match compression {
-        Compression::None => Lines::Apart,
-        _ => Lines::Whole,
-    }
-}
-
 fn text_from_proto(segment: &proto::Segment) -> Option<TextFormat> {
-    let compression = *COMPRESSIONS.get(segment.compression as usize)?;
-    let plain = TextFormat {
-        compression,
-        encoding: Encoding::Bytes,
-        header: segment.header,
-        cells: None,
-        lines: by_name(compression),
-    };
-    if segment.format % PREPROCESSED == TEXT {
-        return Some(plain);
-    }
     let take = to_places(&segment.columns);
     let width = segment.width as usize;
     let delimiter = u8::try_from(segment.delimiter).ok()?;
@@ -196,17 +151,14 @@ fn text_from_proto(segment: &proto::Segment) -> Option<TextFormat> {
         encoding: segment.encoding.parse().ok()?,
         cells: (width > 0).then_some(cells),
         lines: *LINES.get(segment.lines as usize)?,
-        ..plain
+        compression: *COMPRESSIONS.get(segment.compression as usize)?,
+        header: segment.header,
     })
 }
 
 /// Decodes and validates a segment of points with this dimension.
 pub(super) fn from_proto(segment: &proto::Segment, dimension: usize) -> Option<Segment> {
-    const MORE_TEXT: u32 = TEXT + MORE;
-    const MORE_NPY: u32 = NPY + MORE;
-    const MORE_PARQUET: u32 = PARQUET + MORE;
     let columns = to_places(&segment.columns);
-    let all = || (0..dimension).collect::<Vec<usize>>();
     let lengths = to_places(&segment.lengths);
     let coordinates: usize = lengths.iter().map(|&length| length.max(1)).sum();
     let parquet = |width, columns, lengths| Format::Parquet {
@@ -216,20 +168,13 @@ pub(super) fn from_proto(segment: &proto::Segment, dimension: usize) -> Option<S
         columns,
         lengths,
     };
-    let unmarked = segment.format.checked_sub(PREPROCESSED);
-    let format = match unmarked.unwrap_or(segment.format) {
-        TEXT | MORE_TEXT => Format::Text(text_from_proto(segment)?),
+    let format = match segment.format {
+        TEXT => Format::Text(text_from_proto(segment)?),
         TABLE => {
             let range: table::Range = serde_json::from_str(&segment.table).ok()?;
             Format::Table(Box::new(range.has_dimension(dimension).then_some(range)?))
         }
-        NPY => Format::Npy(Matrix {
-            kind: Kind::from_name(&segment.kind)?,
-            order: Order::Rows,
-            width: dimension,
-            take: all(),
-        }),
-        MORE_NPY => {
+        NPY => {
             let width = segment.width as usize;
             let data = segment.data;
             let fits = columns.len() == dimension && columns.iter().all(|&at| at < width);
@@ -244,11 +189,10 @@ pub(super) fn from_proto(segment: &proto::Segment, dimension: usize) -> Option<S
                 take: columns,
             })
         }
-        PARQUET => parquet(dimension, all(), Vec::new()),
-        MORE_PARQUET if columns.len() == dimension => {
+        PARQUET if lengths.is_empty() && columns.len() == dimension => {
             parquet(segment.width as usize, columns, Vec::new())
         }
-        PARQUET_LISTS if columns.len() == lengths.len() && coordinates == dimension => {
+        PARQUET if columns.len() == lengths.len() && coordinates == dimension => {
             parquet(segment.width as usize, columns, lengths)
         }
         _ => return None,

@@ -12,7 +12,7 @@ const BLOCK_BYTES: u64 = 4 << 10;
 const BLOCKS_MAX: u64 = 15;
 
 /// A checksum of an object's version, or of samples from the first `len` bytes of a file. `None` if
-/// there is no such input. Internal.
+/// there is no such input.
 ///
 /// Appending to a file does not change it. Times and inodes would differ between machines that each
 /// have a copy. The samples include both ends, so they show any edit that moves the bytes after it.

@@ -25,7 +25,7 @@ pub fn group_splits(splits: Vec<Split>, options: &InputOptions) -> Vec<Vec<Split
     group_splits_into(splits, options, tasks)
 }
 
-/// As [`group_splits`], wherever there are more splits than `tasks`. Internal.
+/// As [`group_splits`], wherever there are more splits than `tasks`.
 #[must_use]
 pub fn group_splits_into(
     splits: Vec<Split>,
@@ -79,7 +79,7 @@ pub struct Contents {
 /// # Errors
 ///
 /// When it can't be read.
-pub fn read_contents(split: &Split) -> Result<Contents, InputError> {
+fn read_contents(split: &Split) -> Result<Contents, InputError> {
     let mut contents = Contents::default();
     let mut reader = Reader::open(split)?;
     while let Some(block) = reader.next_block()? {
@@ -90,20 +90,8 @@ pub fn read_contents(split: &Split) -> Result<Contents, InputError> {
     Ok(contents)
 }
 
-/// Reads a split as the map task did whose result `is_expected` recognizes. A table job records the
-/// stored bytes of a Parquet split; other jobs record its rows as JSON.
-///
-/// # Errors
-///
-/// When it can't be read.
-pub fn read_contents_like(
-    split: &Split,
-    is_expected: &dyn Fn(&Contents) -> bool,
-) -> Result<Contents, InputError> {
-    read_columns_like(split, None, is_expected)
-}
-
-/// Like [`read_contents_like`], for a job that may have read only these columns of Parquet files.
+/// The contents of a split, for a job that may have read only these columns of Parquet files. Their
+/// digest has several forms, of which the one that `is_expected` is returned.
 ///
 /// # Errors
 ///
@@ -115,7 +103,7 @@ pub fn read_columns_like(
 ) -> Result<Contents, InputError> {
     #[cfg(feature = "parquet")]
     if split.format == Format::Parquet {
-        // A join reads all columns, and an older worker hashes them all.
+        // A join reads all columns, and stored receipts may have the digest of all.
         for names in columns.map(Some).into_iter().chain([None]) {
             let contents = crate::input::Batches::stored_contents(split, names)?;
             if is_expected(&contents) {

@@ -83,7 +83,7 @@ pub(crate) fn parquet_columns(split: &Split) -> Result<Vec<Field>, InputError> {
     Err(no_parquet(&split.location))
 }
 
-/// The rows and the stored bytes of a Parquet split. Internal.
+/// The rows and the stored bytes of a Parquet split.
 ///
 /// # Errors
 ///
@@ -95,7 +95,7 @@ pub fn parquet_size(split: &Split) -> Result<(u64, u64), InputError> {
     Err(no_parquet(&split.location))
 }
 
-/// The key-value metadata in the footer of a Parquet file with `len` bytes. Internal.
+/// The key-value metadata in the footer of a Parquet file with `len` bytes.
 ///
 /// # Errors
 ///

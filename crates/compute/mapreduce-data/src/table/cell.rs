@@ -280,7 +280,7 @@ impl Dialect {
     /// # Errors
     ///
     /// In CSV, whose columns are fixed.
-    pub fn push_extra(
+    pub(crate) fn push_extra(
         self,
         name: &str,
         cell: &Cell<'_>,

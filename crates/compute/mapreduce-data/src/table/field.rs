@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::SpecError;
 use crate::table::{Cell, Kind, Schema, Type};
 
-/// A column with its type, as a job's manifest records it. Internal: not part of the API.
+/// A column with its type, as a job's manifest records it.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Field {
     pub(crate) name: String,

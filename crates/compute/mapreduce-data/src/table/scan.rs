@@ -180,14 +180,14 @@ impl<'a> Scan<'a> {
 
     /// A field of the first row of the first file, if that is CSV by name and may have a header.
     #[must_use]
-    pub fn possible_name(&self, position: usize) -> Option<&str> {
+    pub(crate) fn possible_name(&self, position: usize) -> Option<&str> {
         let file = self.files.first().filter(|file| file.is_undecided())?;
         let is_csv = matches!(file.splits[0].format, Format::Csv(_));
         file.names().nth(position).filter(|_| is_csv)
     }
 
     /// Treats a first row as a header if it has one of these names and nothing contradicts that.
-    pub fn suggest_names(&mut self, names: &[String]) {
+    pub(crate) fn suggest_names(&mut self, names: &[String]) {
         for file in &mut self.files {
             if self.options.header == Header::Auto
                 && file.is_undecided()

@@ -151,7 +151,7 @@ pub(crate) async fn coordinator(
         true => coordinator::OnFullDisk::Fail,
         false => coordinator::OnFullDisk::Wait,
     };
-    coordinator::run_with_http(config, port, on_full_disk, ready, stop).await?;
+    coordinator::run(config, port, on_full_disk, ready, stop).await?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -178,14 +178,7 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
         announce(&format!("Metrics are at {}metrics", port.url()));
     }
     // Without the parent, no job needs the map outputs.
-    worker::run_with_http(
-        config,
-        port,
-        args.scheduled,
-        leave,
-        parent_gone(args.as_child.is_some()),
-    )
-    .await?;
+    worker::run(config, port, args.scheduled, leave, parent_gone(args.as_child.is_some())).await?;
     Ok(ExitCode::from(if args.scheduled { launch::PREEMPTED_EXIT_CODE } else { 0 }))
 }
 

@@ -6,7 +6,6 @@ use mapreduce_core::{FromWorker, Held, Job, WorkerId};
 use stdx::Instant;
 use tokio::sync::mpsc;
 
-use crate::limits;
 use crate::wire::v1::{CoordinatorMessage, Hello, coordinator_message};
 
 /// The queue of messages to one worker.
@@ -29,20 +28,8 @@ impl Peer {
         self.hello.slots.div_ceil(u32::try_from(jobs.max(1)).unwrap_or(u32::MAX))
     }
 
-    /// Registers the worker with a job, unless it is too old to run jobs of that format.
-    pub(crate) fn register(
-        &self,
-        job: &mut Job,
-        now: Instant,
-        job_id: &str,
-        format: u32,
-        jobs: usize,
-    ) {
-        if format > self.hello.job_format.max(limits::FORMAT_TOGETHER) {
-            let worker = &self.hello.name;
-            tracing::warn!(worker, job = job_id, "the worker is too old for this job: upgrade it");
-            return;
-        }
+    /// Registers the worker with a job.
+    pub(crate) fn register(&self, job: &mut Job, now: Instant, job_id: &str, jobs: usize) {
         let held = self.held.get(job_id).cloned().unwrap_or_default();
         let (id, slots) = (WorkerId(self.hello.worker), self.share(jobs));
         let epoch = job.epoch();
@@ -84,31 +71,8 @@ pub(crate) fn unreachable(new: &Hello, other: &Hello) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use mapreduce_core::{Action, Config, Plan};
 
     use super::*;
-
-    #[test]
-    fn an_older_worker_joins_only_jobs_that_it_understands() {
-        for (job_format, format, workers) in [(0, 2, 1), (0, 3, 0), (3, 3, 1)] {
-            let now = Instant::from_nanos(1);
-            let plan = Plan { maps: 1, reduces: 1, seed: 0 };
-            let mut job = Job::open(Config::default(), plan, &[], 1, now);
-            while let Some(action) = job.poll_action() {
-                if let Action::Journal { seq, .. } = action {
-                    job.on_journaled(now, seq);
-                }
-            }
-            let peer = Peer {
-                connection: 1,
-                hello: Hello { job_format, worker: 1, slots: 1, ..Hello::default() },
-                held: HashMap::new(),
-                sender: mpsc::channel(1).0,
-            };
-            peer.register(&mut job, now, "j", format, 1);
-            assert_eq!(job.view().workers.len(), workers);
-        }
-    }
 
     #[test]
     fn a_loopback_address_is_reachable_on_its_own_host_only() {
@@ -121,7 +85,7 @@ mod tests {
         let (a, b) = (worker("a", true), worker("b", false));
         assert_eq!(unreachable(&a, &a), None);
         assert_eq!(unreachable(&worker("a", false), &b), None);
-        assert_eq!(unreachable(&a, &worker("", false)), None, "an older worker");
+        assert_eq!(unreachable(&a, &worker("", false)), None, "an unknown network");
         for (new, other) in [(&a, &b), (&b, &a)] {
             assert!(unreachable(new, other).unwrap().starts_with("`on a` serves"));
         }

@@ -14,7 +14,7 @@ use crate::coordinator::{publish, row_ranges};
 use crate::error::{Context as _, Error};
 use crate::spec::{JobRequest, JobSpec, MapInput, new_id, wall_ms};
 use crate::wire::v1::SideFile;
-use crate::{checkpoint, limits, marks, side_files};
+use crate::{checkpoint, formats, limits, marks, side_files};
 
 /// Job setting: the mapper may be slow, so its tasks should be many. The value is the least input of
 /// one, in bytes.
@@ -104,9 +104,8 @@ pub(crate) fn plan(
         }
     })?;
     let splits = marks::add(work.splits);
-    let format = format(&request.function, &splits);
     let plan = Plan { maps, reduces: request.reduces, seed: stdx::random_id() };
-    Ok(JobSpec { format, id, request, splits, plan, submitted_ms: wall_ms() })
+    Ok(JobSpec { format: formats::JOB, id, request, splits, plan, submitted_ms: wall_ms() })
 }
 
 /// Whether the map tasks of a planned job can write output files themselves.
@@ -131,21 +130,6 @@ fn map_tasks(
     let groups = groups.context("cannot plan the job")?;
     let splits: Result<Vec<MapInput>, _> = groups.into_iter().map(MapInput::try_from).collect();
     splits.context("cannot assign the inputs to map tasks")
-}
-
-/// The oldest format that can describe a job.
-fn format(function: &FunctionSpec, splits: &[MapInput]) -> u32 {
-    if function.has_program_settings() {
-        limits::FORMAT_PROGRAMS
-    } else if function.has_schema() {
-        limits::FORMAT_TYPES
-    } else if function.has_settings() {
-        limits::FORMAT_SETTINGS
-    } else if splits.iter().all(|input| input.single().is_some()) {
-        limits::FORMAT
-    } else {
-        limits::FORMAT_TOGETHER
-    }
 }
 
 /// The number of reduce tasks of a job that keeps its rows in input order.

@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Context as _, Error};
 use crate::spec::MapInput;
-use crate::{checkpoint, file_lists, limits};
+use crate::{checkpoint, file_lists, formats, limits};
 
 /// The folder for everything that isn't output.
 pub(crate) const META: &str = "_kontiki";
@@ -479,7 +479,6 @@ fn inputs_of(
 ) -> Inputs {
     let mut files = splits.iter().flat_map(MapInput::splits);
     let columns = columns.filter(|_| files.any(|split| split.format == Format::Parquet));
-    let is_plain = splits.iter().all(|input| input.single().is_some());
     let maps = splits.into_iter().zip(&mut receipt.maps);
     let input = |(split, map): (MapInput, &mut TaskReceipt<MapDone>)| Input {
         split: split.with_marks(Vec::new()),
@@ -487,13 +486,7 @@ fn inputs_of(
         marks: std::mem::take(&mut map.done.marks),
     };
     Inputs {
-        format: if columns.is_some() {
-            limits::FORMAT_COLUMNS
-        } else if is_plain {
-            limits::FORMAT
-        } else {
-            limits::FORMAT_TOGETHER
-        },
+        format: formats::INPUTS,
         job: job.to_owned(),
         columns,
         maps: maps.map(input).collect(),
@@ -532,7 +525,7 @@ fn manifest_of(job: &str, receipt: &Receipt) -> Manifest {
         digest: reduce.done.output.digest.to_string(),
     };
     Manifest {
-        format: limits::FORMAT,
+        format: formats::MANIFEST,
         job: job.to_owned(),
         table: None,
         columns: Vec::new(),

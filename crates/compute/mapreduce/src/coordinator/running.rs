@@ -32,7 +32,7 @@ impl Running {
     pub(crate) fn register(&mut self, peer: &Peer, now: Instant, jobs: usize) {
         let id = WorkerId(peer.hello.worker).to_string();
         self.history.add(EntryContent::Named(id, peer.hello.name.clone()));
-        peer.register(&mut self.job, now, &self.spec.id, self.spec.format, jobs);
+        peer.register(&mut self.job, now, &self.spec.id, jobs);
     }
 
     pub(crate) fn status(&self) -> Status {

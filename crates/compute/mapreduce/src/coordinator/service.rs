@@ -13,7 +13,6 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::coordinator::driver::Input;
 use crate::coordinator::history;
 use crate::error::Error;
-use crate::limits;
 use crate::spec::{JobRequest, State};
 use crate::wire::v1::coordinator_server::Coordinator;
 use crate::wire::v1::{
@@ -22,6 +21,7 @@ use crate::wire::v1::{
     worker_message,
 };
 use crate::wire::{decode, encode};
+use crate::{formats, limits};
 
 /// The services of a coordinator.
 #[derive(Debug)]
@@ -103,11 +103,11 @@ impl Coordinator for Service {
         let Some(worker_message::Kind::Hello(hello)) = first else {
             return Err(Status::invalid_argument("the first message is not a hello"));
         };
-        if hello.format != limits::FORMAT {
+        if hello.format != formats::JOB {
             return Err(Status::invalid_argument(format!(
                 "the worker uses format {}, and this coordinator {}: run the same version",
                 hello.format,
-                limits::FORMAT
+                formats::JOB
             )));
         }
         let connection = self.connections.fetch_add(1, Ordering::Relaxed);
@@ -131,9 +131,7 @@ impl Coordinator for Service {
         request: Request<SubmitRequest>,
     ) -> Result<Response<SubmitReply>, Status> {
         let request = request.into_inner();
-        if ![limits::FORMAT, limits::FORMAT_SETTINGS, limits::FORMAT_TYPES, limits::FORMAT_PROGRAMS]
-            .contains(&request.format)
-        {
+        if request.format != formats::JOB {
             return Err(Status::invalid_argument("unknown format: run the same version"));
         }
         let job: JobRequest =

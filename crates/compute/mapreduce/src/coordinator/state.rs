@@ -13,9 +13,9 @@ use serde::Deserialize;
 use tokio::time::{Duration, sleep};
 
 use crate::error::{Context as _, Error};
-use crate::limits;
 use crate::spec::{JobSpec, Summary};
 use crate::wire;
+use crate::{formats, limits};
 
 /// The outcome of a journal append.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -100,8 +100,8 @@ impl State {
         let found = found.ok_or_else(|| Error::new(format!("the store has no {key}")))?;
         // Decode the version alone first: the rest of another format may not parse.
         let Version { format } = wire::decode(&found.value)?;
-        let newest = limits::FORMAT_PROGRAMS;
-        if !(limits::FORMAT..=newest).contains(&format) {
+        let newest = formats::JOB;
+        if !(1..=newest).contains(&format) {
             return Err(Error::new(format!(
                 "job {id} has format {format}, but this program supports up to {newest}"
             )));

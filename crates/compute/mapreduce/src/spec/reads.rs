@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// length alone, so that a job with a million files has a specification of some megabytes.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(into = "Written", try_from = "Written")]
-pub struct MapInput {
+pub(crate) struct MapInput {
     splits: Vec<Split>,
     /// For each split, the [mark](mapreduce_data::input_mark) of its file when the job was planned.
     /// Empty if none has one.
@@ -19,13 +19,13 @@ pub struct MapInput {
 impl MapInput {
     /// The splits, in the order in which they are read: at least one.
     #[must_use]
-    pub fn splits(&self) -> &[Split] {
+    pub(crate) fn splits(&self) -> &[Split] {
         &self.splits
     }
 
     /// The split, if there is only one.
     #[must_use]
-    pub fn single(&self) -> Option<&Split> {
+    pub(crate) fn single(&self) -> Option<&Split> {
         match self.splits.as_slice() {
             [one] => Some(one),
             _ => None,

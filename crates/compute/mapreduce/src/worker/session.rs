@@ -33,7 +33,7 @@ use crate::worker::fetch::{Channels, Fetcher, Sources};
 use crate::worker::http::Load;
 use crate::worker::outputs::{Key, Outputs, attempt_dir};
 use crate::worker::threads::Threads;
-use crate::{limits, side_files};
+use crate::{formats, limits, side_files};
 
 /// Job setting: the mapper reports `mapped N rows`, so rows that are still in its pipe do not count.
 const REPORTS_ROWS: &str = "mapreduce_job_reports_rows";
@@ -261,8 +261,7 @@ impl Worker {
             }
         }
         Ok(Hello {
-            format: limits::FORMAT,
-            job_format: limits::FORMAT_PROGRAMS,
+            format: formats::JOB,
             worker: self.id.0,
             slots: self.config.slots,
             address: self.address.address.clone(),
