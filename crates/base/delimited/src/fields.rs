@@ -21,8 +21,15 @@ const TOTALS: [&str; 5] = ["total", "totals", "grand total", "subtotal", "sum"];
 /// Whether the first value of a line is a label such as `Total:`; `None` if it has no value.
 #[must_use]
 pub fn starts_with_total(line: &[u8], delimiter: u8) -> Option<bool> {
-    let mut values = split(line, delimiter).into_iter().map(unquote);
-    let first = values.find(|it| !it.trim_ascii().is_empty())?;
+    let mut rest = line;
+    let first = loop {
+        let len = field_len(rest, delimiter);
+        let value = unquote(&rest[..len]);
+        if !value.trim_ascii().is_empty() {
+            break value;
+        }
+        rest = rest.get(len + 1..)?;
+    };
     let label = first.trim_ascii();
     let label = label.strip_suffix(b":").unwrap_or(label);
     Some((TOTALS.iter()).any(|it| label.eq_ignore_ascii_case(it.as_bytes())))

@@ -22,6 +22,22 @@ pub const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The most title lines above a table that delimiter detection skips.
 const TITLES_MAX: usize = 10;
 
+/// What becomes of the rows of totals that spreadsheets add to a table.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Totals {
+    /// A table whose last row is labelled like a total is refused.
+    #[default]
+    Refuse,
+    /// Every row with such a label is left out.
+    Skip,
+    /// They are rows like any other.
+    Keep,
+}
+
+/// The message for [`Totals::Refuse`].
+pub const ENDS_WITH_TOTAL: &str = "its last row is labelled like a total: pass --totals skip to \
+                                   leave out such rows, or --totals keep if they are data";
+
 /// The delimiter in a line such as `sep=;`, which Excel writes and reads above the header.
 #[must_use]
 pub const fn stated_delimiter(line: &[u8]) -> Option<u8> {
@@ -52,6 +68,24 @@ pub fn uniform_width<'a>(lines: impl Iterator<Item = &'a [u8]>, delimiter: u8) -
     let mut widths = lines.map(|line| split_fields(line, delimiter).len());
     let first = widths.next()?;
     (first > 1 && widths.all(|width| width == first)).then_some(first)
+}
+
+/// Refuses a record whose lines are all whole rows of a table with tabs: two stray quotes have
+/// joined them. Other delimiters are common within quoted text, and their writers escape quotes.
+///
+/// # Errors
+///
+/// The message, to which the caller adds its own remedy.
+pub fn check_lines(record: &[u8], delimiter: u8, width: usize) -> Result<(), &'static str> {
+    let is_row = |line| split_fields(line, delimiter).len() == width;
+    if delimiter == b'\t'
+        && width > 1
+        && record.contains(&b'\n')
+        && record.split(|byte| *byte == b'\n').all(is_row)
+    {
+        return Err("a quote opens a field here and takes in the following rows: remove it");
+    }
+    Ok(())
 }
 
 /// The fields of a record. A quote that is never closed is an ordinary character.

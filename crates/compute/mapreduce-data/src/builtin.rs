@@ -23,7 +23,7 @@ mod wordcount;
 mod words;
 
 use arguments::Arguments;
-pub(crate) use tables::list;
+pub(crate) use tables::{delimiters, list};
 pub(crate) use words::{WordTable, Words};
 
 /// Creates a job from its arguments.
@@ -31,7 +31,7 @@ type Factory = fn(&Arguments<'_>) -> Result<Arc<dyn Job>, SpecError>;
 
 /// Each job's name, accepted arguments and factory.
 const JOBS: &[(&str, &[&str], Factory)] = &[
-    ("convert", &["delimiter", "null", "output", convert::TYPES], convert::make),
+    ("convert", &["delimiter", "null", "output", convert::TYPES, convert::METADATA], convert::make),
     ("distinct", &[], distinct::make),
     ("grep", &["pattern"], grep::make),
     ("groupby", &["agg", "by", "delimiter", "null", "output"], groupby::make),
@@ -54,9 +54,10 @@ pub(crate) fn resolve(name: &str, args: &Args) -> Result<Arc<dyn Job>, SpecError
         return Err(SpecError::Unknown { name: name.to_owned(), known: known.join(", ") });
     };
     let settings = [settings::HEADER, settings::PLAN, settings::MAP_ONLY, settings::NEXT_GROUPBY];
-    let of_tables = [settings::SCHEMA, settings::DECIMAL];
+    let of_tables = [settings::SCHEMA, settings::DECIMAL, settings::TOTALS];
     if !known.contains(&"null") && of_tables.iter().any(|name| args.contains_key(*name)) {
-        let text = format!("`{job}` reads lines, and --schema and --decimal are for tables");
+        let text =
+            format!("`{job}` reads lines, and --totals, --schema and --decimal are for tables");
         return Err(SpecError::Task(text));
     }
     let is_known = |arg: &str| [*known, &settings, &of_tables].iter().any(|it| it.contains(&arg));

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use crate::digest::key_hash;
 use crate::error::{SpecError, Stopped, TaskError, UserError};
 use crate::progress::Cancel;
-use crate::sniff::Decimal;
+use crate::sniff::{Decimal, Totals};
 use crate::spec::Args;
 use crate::split::{Format, Split};
 use crate::table::{self, Batch, Header, Type};
@@ -306,6 +306,8 @@ pub struct InputPlan<'a> {
     pub(crate) types: &'a [(String, Type)],
     /// The user's decimal separator.
     pub(crate) decimal: Option<Decimal>,
+    /// What becomes of rows of totals.
+    pub(crate) totals: Totals,
 }
 
 /// A job: the factory of its tasks' functions.
@@ -385,7 +387,7 @@ pub trait Job: Debug + Send + Sync {
     }
 
     /// How the mappers write output files themselves, if they do.
-    fn result_format(&self) -> Option<crate::result_files::ResultFormat> {
+    fn result_format(&self, _task: u32) -> Option<crate::result_files::ResultFormat> {
         None
     }
 

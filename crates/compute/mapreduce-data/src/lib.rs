@@ -66,7 +66,7 @@ pub use input::{
     parquet_size, plan_splits, plan_waves, read_columns_like,
 };
 pub use map::{run_map, run_map_of};
-pub use planning::{plan_job, prepare};
+pub use planning::{plan_inputs, plan_job, prepare};
 pub use progress::{Cancel, Progress, ProgressSnapshot};
 pub use reduce::run_reduce;
 pub use spec::{Args, FunctionSpec, JobFactory, Registry, StreamingSpec};

@@ -6,7 +6,7 @@ use crate::error::{InputError, SpecError, TaskError};
 use crate::function::{InputPlan, Job};
 use crate::progress::Cancel;
 use crate::settings;
-use crate::sniff::Decimal;
+use crate::sniff::{Decimal, Totals};
 use crate::spec::{Args, FunctionSpec, Registry};
 use crate::split::{InputOptions, Split};
 use crate::table::{self, Header, ScanOptions, parse_declarations};
@@ -96,6 +96,7 @@ impl InputPlan<'_> {
             is_format_chosen: self.is_format_chosen,
             types: self.types.to_vec(),
             decimal: self.decimal,
+            totals: self.totals,
             ..ScanOptions::default()
         }
     }
@@ -115,6 +116,22 @@ pub fn plan_job(
     partitions: u32,
     cancel: &Cancel,
 ) -> Result<(FunctionSpec, Vec<Split>), TaskError> {
+    let (spec, splits) = plan_inputs(spec, registry, splits, options, cancel)?;
+    Ok((prepare(&spec, registry, &splits, partitions, cancel)?, splits))
+}
+
+/// The first half of [`plan_job`], for a caller that chooses the number of partitions from it.
+///
+/// # Errors
+///
+/// As for [`plan_job`].
+pub fn plan_inputs(
+    spec: &FunctionSpec,
+    registry: &Registry,
+    splits: &[Split],
+    options: &InputOptions,
+    cancel: &Cancel,
+) -> Result<(FunctionSpec, Vec<Split>), TaskError> {
     let types = spec.setting(settings::SCHEMA).map(parse_declarations).transpose();
     let types = types.map_err(|reason| SpecError::Task(format!("--schema: {reason}")))?;
     let decimal = spec.setting(settings::DECIMAL).map(|text| match text {
@@ -124,7 +141,16 @@ pub fn plan_job(
             Err(SpecError::Task(format!("unknown decimal separator `{text}`: use point or comma")))
         }
     });
+    let totals = match spec.setting(settings::TOTALS) {
+        None => Totals::Refuse,
+        Some("skip") => Totals::Skip,
+        Some("keep") => Totals::Keep,
+        Some(text) => {
+            return Err(SpecError::Task(format!("--totals {text}: use skip or keep")).into());
+        }
+    };
     let plan = InputPlan {
+        totals,
         splits,
         types: types.as_deref().unwrap_or_default(),
         decimal: decimal.transpose()?,
@@ -133,8 +159,7 @@ pub fn plan_job(
         cancel,
     };
     let (splits, more) = spec.resolve(registry)?.plan_inputs(&plan)?;
-    let spec = prepare(&spec.with_args(more), registry, &splits, partitions, cancel)?;
-    Ok((spec, splits))
+    Ok((spec.with_args(more), splits))
 }
 
 /// Lets a job inspect its inputs before its first task.

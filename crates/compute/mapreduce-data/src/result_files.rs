@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::digest::{Digest, StreamDigest};
 use crate::error::{SpecError, TaskError, UserError};
 use crate::progress::{Cancel, Progress};
-use crate::settings;
+use crate::settings::{self, Rank};
 use crate::spec::Args;
 
 /// The folder in a map attempt's directory that has its result files, for the caller to store.
@@ -26,6 +26,10 @@ const PARQUET: &str = ".parquet";
 const FILE_FRAME: u64 = 1 << 63;
 /// It follows the task's number in the key of a descriptor of lines.
 const DESCRIPTOR_KEY: u8 = b'f';
+/// It follows the rank in the key that added tasks share. Their values keep the order of the tasks.
+const ADDED_KEY: u8 = b'g';
+/// Under that key, it starts a descriptor. No line contains it.
+const DESCRIPTOR_MARK: &[u8] = b"\n";
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// How a job's mappers write result files.
@@ -35,6 +39,8 @@ pub enum ResultFormat {
     Lines {
         /// The least size of a file.
         bytes_min: u64,
+        /// The place of the task's lines.
+        rank: Rank,
     },
     /// The program writes Parquet files, and announces each in a frame.
     Parquet,
@@ -90,8 +96,8 @@ impl ResultFile {
     }
 
     /// Whether a pair of a map-only job has a descriptor instead of a line.
-    pub(crate) fn is_key(key: &[u8]) -> bool {
-        key.get(size_of::<u32>()) == Some(&DESCRIPTOR_KEY)
+    pub(crate) fn is_descriptor(key: &[u8], value: &[u8]) -> bool {
+        key.get(size_of::<u32>()) == Some(&DESCRIPTOR_KEY) || value.starts_with(DESCRIPTOR_MARK)
     }
 }
 
@@ -216,17 +222,25 @@ impl<'a> Writer<'a> {
         mut self,
         mut shuffle: impl FnMut(&[u8], &[u8]) -> Result<(), TaskError>,
     ) -> Result<(), TaskError> {
-        let (ResultFormat::Lines { bytes_min }, Some((mut file, records))) =
+        let (ResultFormat::Lines { bytes_min, rank }, Some((mut file, records))) =
             (self.format, self.lines.take())
         else {
             return Ok(());
         };
-        let (path, key) = (self.lines_path(), self.task.to_be_bytes());
+        let path = self.lines_path();
+        let key = match rank {
+            Rank::Original => self.task.to_be_bytes().to_vec(),
+            Rank::After(Some(task)) => [&task.to_be_bytes()[..], &[ADDED_KEY]].concat(),
+            Rank::After(None) => Vec::new(),
+        };
         let written = file.flush().and_then(|()| file.get_ref().metadata());
         if written.map_err(|error| TaskError::disk(&path, "write", error))?.len() >= bytes_min {
             let file = self.seal(&path, records, "")?;
             let descriptor = serde_json::to_vec(&file).expect("a descriptor is plain data");
-            return shuffle(&[&key[..], &[DESCRIPTOR_KEY]].concat(), &descriptor);
+            return match rank {
+                Rank::Original => shuffle(&[&key[..], &[DESCRIPTOR_KEY]].concat(), &descriptor),
+                Rank::After(_) => shuffle(&key, &[DESCRIPTOR_MARK, &descriptor].concat()),
+            };
         }
         let failed = |error| TaskError::disk(&path, "read", error);
         let mut source = BufReader::with_capacity(BUFFER_BYTES, File::open(&path).map_err(failed)?);

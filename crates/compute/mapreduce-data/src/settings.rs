@@ -1,6 +1,10 @@
 //! Job settings that the engine interprets. As in Hadoop, they travel with the job's own arguments
 //! and appear in the environment of streaming programs. See [`crate::FunctionSpec::setting`].
 
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
 /// How the first row of CSV files is treated: a [`Header`](crate::table::Header).
 pub const HEADER: &str = "mapreduce_input_header";
 /// The [`Dialect`](crate::table::Dialect) in which a streaming mapper receives table rows.
@@ -20,6 +24,10 @@ pub const COUNT_KEYS: &str = "mapreduce_job_count_keys";
 pub const SCHEMA: &str = "mapreduce_input_schema";
 /// The decimal separator of numbers in CSV tables: `point` or `comma`.
 pub const DECIMAL: &str = "mapreduce_input_decimal";
+/// What becomes of a CSV table's rows of totals: `skip` or `keep`.
+pub const TOTALS: &str = "mapreduce_input_totals";
+/// The CSV delimiter, in a streaming job that reads a table.
+pub const DELIMITER: &str = "mapreduce_input_delimiter";
 /// Makes a streaming job exchange batches. Each line lists the columns of one table, or is `*`.
 pub const BATCHES: &str = "mapreduce_job_batches";
 /// The number of map tasks, in a job with [`BATCHES`].
@@ -34,6 +42,9 @@ pub const LARGE_FILES: &str = "mapreduce_job_large_files";
 pub(crate) const CHECKPOINT_PREFIX: &str = "mapreduce_job_checkpoint";
 /// The map tasks of a batch job that share a row group, as JSON: each first task and their number.
 pub const ROW_RANGES: &str = "mapreduce_job_row_ranges";
+/// The map tasks that a resumed job has added, as JSON: each one's number, and that of the original
+/// task which its output follows, if there is one.
+pub const RANKS: &str = "mapreduce_job_ranks";
 /// The map tasks of a job without a reducer write a result of this many bytes to a file of its own.
 pub const RESULT_BYTES_MIN: &str = "mapreduce_job_result_bytes_min";
 /// For a join, the arguments of the `groupby` that alone reads its output, as JSON.
@@ -42,7 +53,8 @@ pub(crate) const NEXT_GROUPBY: &str = "mapreduce_job_next_groupby";
 pub(crate) const PLAN: &str = "mapreduce_input_plan";
 
 /// Every setting.
-pub(crate) const ALL: [&str; 13] = [
+pub(crate) const ALL: [&str; 14] = [
+    TOTALS,
     BATCHES,
     NULL,
     NEXT_GROUPBY,
@@ -69,4 +81,20 @@ pub fn row_range(setting: Option<&str>, task: u32) -> Option<(u32, u32)> {
     let shared: Vec<(u32, u32)> = serde_json::from_str(setting?).ok()?;
     let own = |(first, count): (u32, u32)| Some((task.checked_sub(first)?, count));
     shared.into_iter().filter_map(own).find(|(index, count)| index < count)
+}
+
+/// Where the output of a map task belongs, given [`RANKS`].
+#[must_use]
+pub fn rank(setting: Option<&str>, task: u32) -> Rank {
+    let added = setting.and_then(|json| serde_json::from_str::<BTreeMap<u32, _>>(json).ok());
+    added.and_then(|mut added| added.remove(&task)).map_or(Rank::Original, Rank::After)
+}
+
+/// The place of a map task's output.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub enum Rank {
+    /// At the task's own number.
+    Original,
+    /// Behind this original task, or before all of them.
+    After(Option<u32>),
 }

@@ -79,6 +79,7 @@ pub(crate) fn resolve(spec: &StreamingSpec) -> Result<Arc<dyn Job>, SpecError> {
     }
     let mut env = spec.env.clone();
     env.remove(settings::PLAN);
+    env.retain(|name, _| !name.starts_with(settings::CHECKPOINT_PREFIX));
     Ok(Arc::new(Streaming {
         input: Arc::new(Input::parse(&spec.env)?),
         map_only: maps,
@@ -205,8 +206,9 @@ impl Job for Streaming {
         })
     }
 
-    fn result_format(&self) -> Option<ResultFormat> {
-        self.result_bytes_min.map(|bytes_min| ResultFormat::Lines { bytes_min })
+    fn result_format(&self, task: u32) -> Option<ResultFormat> {
+        let rank = settings::rank(self.env.get(settings::RANKS).map(String::as_str), task);
+        self.result_bytes_min.map(|bytes_min| ResultFormat::Lines { bytes_min, rank })
     }
 
     fn run_combiner(&self, context: &TaskContext) -> Result<Option<Box<dyn Reducer>>, UserError> {
@@ -345,6 +347,9 @@ impl Mapper for Pipe {
         let Some(input) = &self.reused else {
             return Ok(false);
         };
+        if let Some((decoder, ..)) = &self.feed.rows {
+            decoder.check_end().map_err(|reason| TaskError::user(UserError::Input(reason)))?;
+        }
         let feed = input.feed(split)?;
         // The program is given its columns only once.
         let is_alike = feed.columns == self.feed.columns && !self.feed.is_unsplit;
@@ -356,7 +361,7 @@ impl Mapper for Pipe {
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
         if let Some((decoder, ..)) = &self.feed.rows {
-            decoder.count_notes(out);
+            decoder.finish(out)?;
         }
         if self.feed.is_unsplit {
             let name = "files not split because they may have a header (see --header)";

@@ -132,9 +132,12 @@ pub struct Schema {
     /// with each number of decimals that a file gives their seconds.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     time_digits: BTreeSet<(usize, u32)>,
-    /// Whether a CSV file has numbers like `1.234` whose point may well separate thousands.
+    /// Whether rows of totals are left out of CSV files.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    has_doubtful_points: bool,
+    skips_totals: bool,
+    /// Whether a CSV file may not end with a row of totals.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    refuses_totals: bool,
     /// The columns whose type the user has declared. Only needed during planning.
     #[serde(skip)]
     declared: BTreeSet<usize>,
@@ -148,6 +151,12 @@ pub struct Schema {
 }
 
 impl Schema {
+    /// The table whose rows are the whole lines of text files.
+    pub(crate) fn of_lines() -> Self {
+        let columns = vec![Column { name: "line".to_owned(), kind: Kind::Text }];
+        Self { columns, is_named: true, types: vec![Type::Text], ..Self::default() }
+    }
+
     /// The columns, in order.
     #[must_use]
     pub fn columns(&self) -> &[Column] {

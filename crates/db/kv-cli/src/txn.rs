@@ -65,7 +65,7 @@ pub(crate) async fn run(args: TxnArgs) -> Result<ExitCode> {
 /// Decodes UTF-8, or UTF-16 as Windows saves it. No encoding is guessed: a wrong guess would be
 /// stored.
 fn text_of(bytes: &[u8]) -> Result<String> {
-    let (text, _) = io_formats::encoding::decode(bytes);
+    let text = io_formats::encoding::decode(bytes, io_formats::encoding::Encoding::Auto);
     let is_wide = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
     match str::from_utf8(bytes) {
         Err(error) if !is_wide => {
@@ -77,8 +77,9 @@ fn text_of(bytes: &[u8]) -> Result<String> {
             )))
         }
         // Lines may end in CR alone.
-        _ if !text.contains('\n') => Ok(text.replace('\r', "\n")),
-        _ => Ok(text),
+        _ => {
+            Ok(text.map(|text| if text.contains('\n') { text } else { text.replace('\r', "\n") })?)
+        }
     }
 }
 

@@ -174,7 +174,8 @@ fn filled<C: Cell>(row: &[C]) -> usize {
 }
 
 fn is_text<C: Cell>(cell: &C) -> bool {
-    !cell.is_number() && !matches!(cell.text(), b"" | b"true" | b"false")
+    let words: [&[u8]; 3] = [b"", b"true", b"false"];
+    !cell.is_number() && !words.iter().any(|word| cell.text().eq_ignore_ascii_case(word))
 }
 
 /// Whether a cell is three numbers joined by one separator, such as `2024-01-31` or `1/31/24`.

@@ -119,7 +119,7 @@ fn evidence(text: &[u8]) -> Evidence {
     if mark == Decimal::Comma { Evidence::Open } else { Evidence::LikelyPoint }
 }
 
-/// A note on the first cell like `45.000`, if no cell shows that its point is a decimal point.
+/// The refusal of the first cell like `45.000`, if no cell shows that its point is a decimal point.
 pub fn doubt_about_point<'a>(cells: impl Iterator<Item = Cow<'a, [u8]>>) -> Option<String> {
     let mut first = None;
     for cell in cells {
@@ -131,7 +131,8 @@ pub fn doubt_about_point<'a>(cells: impl Iterator<Item = Cow<'a, [u8]>>) -> Opti
     }
     let text = String::from_utf8_lossy(first.as_deref()?);
     Some(format!(
-        "is read with decimal points; if the point in `{text}` separates thousands, pass --decimal comma"
+        "the point in `{text}` may separate decimals or thousands: pass --decimal point, or \
+         --decimal comma for thousands"
     ))
 }
 

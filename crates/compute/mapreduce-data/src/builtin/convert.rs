@@ -22,6 +22,9 @@ mod writer;
 /// The argument in which [`Job::prepare`] records the Parquet type of each column.
 pub(super) const TYPES: &str = "types";
 
+/// The argument in which it records the footer's key-value metadata, as JSON.
+pub(super) const METADATA: &str = "metadata";
+
 pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
     let Some(output) = arguments.value("output") else {
         let reason = "it is missing: add --arg output=csv, tsv, jsonl or parquet";
@@ -37,6 +40,8 @@ pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError>
         table: TableArgs::parse(&Arguments { job: arguments.job, args: &args })?,
         plan: TablePlan::read(arguments)?,
         maps: map_tasks(&args)?.unwrap_or(1),
+        #[cfg(feature = "parquet")]
+        metadata: arguments.value(METADATA).unwrap_or("{}").to_owned(),
         types: is_parquet.then(|| arguments.value(TYPES).unwrap_or_default().to_owned()),
     }))
 }
@@ -48,6 +53,9 @@ struct Convert {
     maps: u32,
     /// The argument [`TYPES`], if the output is Parquet.
     types: Option<String>,
+    /// The argument [`METADATA`].
+    #[cfg(feature = "parquet")]
+    metadata: String,
 }
 
 impl Job for Convert {
@@ -74,7 +82,12 @@ impl Job for Convert {
         let plan = self.plan.as_ref().ok_or_else(unplanned)?;
         #[cfg(feature = "parquet")]
         if let Some(types) = &self.types {
-            return Ok(Box::new(writer::Writer::new(parquet::columns(&plan.schema, types)?)?));
+            let metadata = serde_json::from_str(&self.metadata)
+                .map_err(|error| UserError::Failed(format!("the metadata is invalid: {error}")))?;
+            return Ok(Box::new(writer::Writer::new(
+                parquet::columns(&plan.schema, types)?,
+                metadata,
+            )?));
         }
         let header = plan.dialect.header(plan.schema.names());
         let header = header.filter(|_| plan.schema.is_named());
@@ -103,9 +116,10 @@ impl Job for Convert {
         #[cfg(feature = "parquet")]
         if let (Some(plan), Some(_)) = (&self.plan, &self.types) {
             let (schema, types) = parquet::infer_types(&plan.schema, splits, cancel)?;
-            let dialect = plan.dialect;
+            let (dialect, metadata) = (plan.dialect, parquet::shared_metadata(&schema, splits)?);
             let mut args = crate::spec::plan_args(&TablePlan { schema, dialect });
             args.insert(TYPES.to_owned(), types);
+            args.insert(METADATA.to_owned(), serde_json::json!(metadata).to_string());
             return Ok(args);
         }
         let _ = (splits, cancel);
@@ -139,8 +153,7 @@ impl Mapper for Rows {
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        self.decoder.count_notes(out);
-        Ok(())
+        self.decoder.finish(out)
     }
 }
 

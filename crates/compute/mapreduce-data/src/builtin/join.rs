@@ -17,6 +17,7 @@ use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{Emit, InputPlan, Job, Mapper, Output, Record, Reducer, TaskContext, Values};
 use crate::progress::Cancel;
 use crate::settings;
+use crate::sniff::Totals;
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::{Format, Split};
 use crate::table::{
@@ -156,6 +157,7 @@ impl Job for Join {
             cancel,
             types: &[],
             decimal: None,
+            totals: Totals::Keep,
         };
         let delimiters = self.args.detect_delimiters(&plan)?;
         Ok(Args::from([("delimiter".to_owned(), delimiters)]))

@@ -20,6 +20,8 @@ pub(super) struct TableArgs {
     pub(super) delimiters: Option<[u8; 2]>,
     pub(super) null: Option<String>,
     pub(super) output: Option<Dialect>,
+    /// Whether the job uses no column, but writes all of them under their names.
+    copies_rows: bool,
 }
 
 /// The plan of a job that reads all its inputs as one table.
@@ -43,6 +45,7 @@ impl TableArgs {
             delimiters: arguments.value("delimiter").map(delimiter).transpose()?,
             null: arguments.value("null").map(str::to_owned),
             output: arguments.value("output").map(output).transpose()?,
+            copies_rows: arguments.job == "convert",
         })
     }
 
@@ -71,6 +74,9 @@ impl TableArgs {
         bind: impl FnOnce(&mut Schema, &[Split]) -> Result<(), TaskError>,
     ) -> Result<(Vec<Split>, Args), TaskError> {
         let mut scan = Scan::read(plan.splits, self.options(plan, 0, names), plan.cancel)?;
+        if !self.copies_rows && names.iter().all(|name| name.parse::<usize>().is_ok()) {
+            scan.check_header_is_known()?;
+        }
         scan.assume_header();
         let dialect = self.output.or_else(|| scan.dialect()).unwrap_or(Dialect::Csv(b','));
         let (mut schema, splits) = scan.finish()?;
@@ -139,7 +145,7 @@ pub(crate) fn list(text: &str) -> Vec<String> {
     items.collect()
 }
 
-fn delimiters(text: &str) -> Option<[u8; 2]> {
+pub(crate) fn delimiters(text: &str) -> Option<[u8; 2]> {
     let one = |text: &str| match text.as_bytes() {
         b"tab" | b"\\t" => Some(b'\t'),
         [byte] => Some(*byte),

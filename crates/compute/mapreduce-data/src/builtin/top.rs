@@ -222,7 +222,7 @@ impl Mapper for TopMapper {
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        self.decoder.count_notes(out);
+        self.decoder.finish(out)?;
         let Ranking { plan, column, has_text, best, .. } = &mut self.ranking;
         tables::note_text_order(&plan.schema, *column, *has_text, out);
         for (mut key, line) in best.drain() {

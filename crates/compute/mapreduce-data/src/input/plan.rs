@@ -172,7 +172,7 @@ fn find(input: u32, location: &str, found: &mut Vec<Found>) -> Result<(), InputE
         location: location.to_owned(),
         reason: format!("invalid pattern: {error}"),
     };
-    let before = found.len();
+    let (before, mut matched) = (found.len(), Vec::new());
     // At the end of a pattern, the library's `**` matches only directories.
     let files = if location.ends_with("**") { "/*" } else { "" };
     for path in glob::glob(&format!("{location}{files}")).map_err(unsupported)? {
@@ -183,10 +183,18 @@ fn find(input: u32, location: &str, found: &mut Vec<Found>) -> Result<(), InputE
         let is_named = |name| location.split('/').any(|part| part.starts_with(name));
         let is_metadata =
             METADATA.iter().any(|name| !is_named(*name) && path.iter().any(|part| part == *name));
-        if path.is_file() && !is_metadata && !is_hidden(&path, location) {
-            add(input, &path, found)?;
+        if is_metadata || is_hidden(&path, location) {
+            continue;
+        }
+        if path.is_file() {
+            add(input, &path, &mut matched)?;
+        } else if files.is_empty() && path.is_dir() && !is_set_aside(&path, location) {
+            walk(input, &path, &mut matched)?;
         }
     }
+    // With `**`, a file can match both by itself and through its directory.
+    let mut seen = BTreeSet::new();
+    found.extend(matched.into_iter().filter(|file| seen.insert(file.location.clone())));
     if found.len() == before {
         return Err(missing());
     }
@@ -206,6 +214,14 @@ pub fn absolute_input(input: &str) -> io::Result<std::path::PathBuf> {
     }
     let directory = glob::Pattern::escape(&std::env::current_dir()?.to_string_lossy());
     std::path::absolute(Path::new(&directory).join(path))
+}
+
+/// As within a directory, a matching directory whose name starts with `_` is not data, unless the
+/// pattern asks for that.
+fn is_set_aside(directory: &Path, pattern: &str) -> bool {
+    let is_marked =
+        |it: &Path| it.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"_"));
+    is_marked(directory) && !is_marked(Path::new(pattern))
 }
 
 /// As in a shell, a name that starts with a dot is matched only by a pattern that does.

@@ -56,7 +56,7 @@ impl<'a> Collector<'a> {
             table: combiner.is_some().then(|| CombineTable::new(limit)),
             combiner,
             buffer: SortBuffer::new(limit),
-            result_files: task.job.result_format().map(|format| {
+            result_files: task.job.result_format(task.task).map(|format| {
                 result_files::Writer::new(format, task.task, &task.dir, progress, &context.cancel)
             }),
             spills: Vec::new(),

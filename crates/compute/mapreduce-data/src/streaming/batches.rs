@@ -40,6 +40,7 @@ pub(super) fn resolve(spec: &StreamingSpec, tables: &str) -> Result<Arc<dyn Job>
     };
     let mut env = spec.env.clone();
     env.remove(settings::PLAN);
+    env.retain(|name, _| !name.starts_with(settings::CHECKPOINT_PREFIX));
     Ok(Arc::new(BatchJob {
         map: command_line::split(&spec.map)?,
         reduce: command_line::split(reduce)?,
@@ -87,6 +88,30 @@ impl Table {
 }
 
 impl BatchJob {
+    /// Plans one table. With `--format text` and no delimiter, its rows are whole lines.
+    fn scan(
+        &self,
+        plan: &InputPlan<'_>,
+        splits: &[Split],
+        names: &[String],
+    ) -> Result<(Schema, Vec<Split>), TaskError> {
+        let delimiter = super::input::delimiter(&self.env)?;
+        let is_text = splits.iter().all(|split| split.format == Format::Text);
+        if plan.is_format_chosen && is_text && delimiter.is_none() {
+            return Ok((Schema::of_lines(), splits.to_vec()));
+        }
+        let options = ScanOptions {
+            names: names.to_vec(),
+            are_names_required: true,
+            delimiter,
+            null: self.env.get(settings::NULL).cloned(),
+            ..plan.scan_options()
+        };
+        let mut scan = Scan::read(splits, options, plan.cancel)?;
+        scan.assume_header();
+        scan.finish()
+    }
+
     fn start(&self, command: &[String], context: &TaskContext) -> Result<Running, UserError> {
         let mut env = self.env.clone();
         env.insert("mapreduce_task_partition".to_owned(), context.task.to_string());
@@ -132,7 +157,7 @@ impl Job for BatchJob {
         Box::new(ByNumber)
     }
 
-    fn result_format(&self) -> Option<ResultFormat> {
+    fn result_format(&self, _: u32) -> Option<ResultFormat> {
         self.result_format
     }
 
@@ -152,15 +177,7 @@ impl Job for BatchJob {
         }
         let (mut tables, mut all) = (Vec::new(), Vec::new());
         for (splits, names) in inputs.into_iter().zip(&self.names) {
-            let options = ScanOptions {
-                names: names.clone(),
-                are_names_required: true,
-                null: self.env.get(settings::NULL).cloned(),
-                ..plan.scan_options()
-            };
-            let mut scan = Scan::read(splits, options, plan.cancel)?;
-            scan.assume_header();
-            let (schema, splits) = scan.finish()?;
+            let (schema, splits) = self.scan(plan, splits, names)?;
             let chosen: Result<Vec<usize>, _> =
                 names.iter().map(|name| schema.find(name)).collect();
             let chosen = Some(chosen.map_err(SpecError::Task)?).filter(|it| !it.is_empty());

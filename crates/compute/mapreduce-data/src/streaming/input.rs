@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::error::{SpecError, TaskError};
 use crate::function::InputPlan;
 use crate::settings;
+use crate::sniff::Totals;
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::{Format, Split};
 use crate::table::{self, Decoder, Dialect, Header, Scan, ScanOptions, Schema};
@@ -19,6 +20,7 @@ pub(super) struct Input {
     header: Header,
     rows: Option<Dialect>,
     null: Option<String>,
+    delimiter: Option<u8>,
     schema: Option<Arc<Schema>>,
 }
 
@@ -40,13 +42,18 @@ impl Input {
             header: env.get(settings::HEADER).map_or(Ok(Header::Auto), |text| text.parse())?,
             rows: env.get(settings::ROWS).map(|text| text.parse()).transpose()?,
             null: env.get(settings::NULL).cloned(),
+            delimiter: delimiter(env)?,
             schema: read_plan(env)?.map(Arc::new),
         })
     }
 
     pub(super) fn plan(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
         if self.rows.is_some() {
-            let options = ScanOptions { null: self.null.clone(), ..plan.scan_options() };
+            let options = ScanOptions {
+                null: self.null.clone(),
+                delimiter: self.delimiter,
+                ..plan.scan_options()
+            };
             let mut scan = Scan::read(plan.splits, options, plan.cancel)?;
             scan.assume_header();
             let (schema, splits) = scan.finish()?;
@@ -59,6 +66,10 @@ impl Input {
         }
         if self.null.is_some() {
             let text = "a null marker is for tables: add --rows csv, tsv or jsonl";
+            return Err(SpecError::Task(text.to_owned()).into());
+        }
+        if self.delimiter.is_some() || plan.totals != Totals::Refuse {
+            let text = "--totals and a delimiter are for tables: add --rows csv, tsv or jsonl";
             return Err(SpecError::Task(text.to_owned()).into());
         }
         let splits = match plan.header {
@@ -92,4 +103,13 @@ impl Input {
         }
         Ok(feed)
     }
+}
+
+/// The value of [`settings::DELIMITER`].
+pub(super) fn delimiter(env: &Args) -> Result<Option<u8>, SpecError> {
+    let parse = |text: &String| match crate::builtin::delimiters(text) {
+        Some([first, second]) if first == second => Ok(first),
+        _ => Err(SpecError::argument("--map", "delimiter", "must be one byte or `tab`")),
+    };
+    env.get(settings::DELIMITER).map(parse).transpose()
 }

@@ -57,9 +57,8 @@ impl Reducer for Joining {
         values: &mut dyn Values,
         out: &mut dyn Output,
     ) -> Result<(), UserError> {
-        let is_descriptor = ResultFile::is_key(key);
         while let Some(value) = values.next()? {
-            if is_descriptor {
+            if ResultFile::is_descriptor(key, value) {
                 let invalid = |error| UserError::Failed(format!("invalid descriptor: {error}"));
                 let file = serde_json::from_slice(value).map_err(invalid)?;
                 self.files.push((None, Content::Kept(file)));

@@ -29,6 +29,7 @@ impl Schema {
     pub(super) fn casts_for(&self, delimiter: Option<u8>) -> Vec<Cast> {
         let cast = |&column: &usize| {
             let Field { name, kind, data_type: target, .. } = self.field(column);
+            let target = if target == Type::Inferred { Type::Number } else { target };
             let is_own = |it: &&Notation| (it.column, Some(it.delimiter)) == (column, delimiter);
             let notation = self.notations.iter().find(is_own).filter(|_| kind == Kind::Number);
             let decimal = notation

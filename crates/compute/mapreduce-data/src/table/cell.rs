@@ -89,7 +89,9 @@ impl<'a> Cell<'a> {
     /// The type that a value from an untyped source looks like.
     pub(super) fn inferred(&self) -> Kind {
         match (self.kind, self.text()) {
-            (Kind::Text, b"true" | b"false") => Kind::Boolean,
+            (Kind::Text, b"true" | b"false" | b"True" | b"False" | b"TRUE" | b"FALSE") => {
+                Kind::Boolean
+            }
             (Kind::Text, text) if Number::is_inferred(text) => Kind::Number,
             (kind, _) => kind,
         }
@@ -107,6 +109,10 @@ impl<'a> Cell<'a> {
             let inferred = if is_nested { Kind::Nested } else { self.inferred() };
             if column.unify(inferred) == inferred {
                 self.kind = inferred;
+            }
+            // pandas writes `True`, and spreadsheets `TRUE`. As CSV, the field keeps its spelling.
+            if self.kind == Kind::Boolean && self.text[0].is_ascii_uppercase() {
+                self.text.to_mut().make_ascii_lowercase();
             }
         }
         self

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::de::IgnoredAny;
 
-use crate::error::InputError;
+use crate::error::{InputError, UserError};
+use crate::fields;
 use crate::function::Emit;
 use crate::input;
-use crate::sniff::Decimal;
+use crate::sniff::{self, Decimal};
 use crate::split::{Format, Split};
 use crate::table::cast::Cast;
 use crate::table::cell::check_utf8;
@@ -27,6 +29,9 @@ pub struct Decoder {
     /// In CSV, the fields of [literal](super::Field::is_literal) columns, and for each whether it
     /// was written as one.
     literals: Vec<(usize, bool)>,
+    /// Twice the position of the last row so far, plus one if it is labelled like a total. `None`
+    /// unless the split ends a file that may not end with such a row.
+    last_row: Option<AtomicU64>,
 }
 
 #[derive(Debug)]
@@ -43,6 +48,8 @@ enum Layout {
         /// Parquet decimals and NaN arrive as JSON strings.
         is_parquet: bool,
     },
+    /// Each line is the value of the only column.
+    Lines,
 }
 
 impl Decoder {
@@ -93,25 +100,62 @@ impl Decoder {
             Format::JsonLines | Format::Parquet => {
                 Layout::Json { index, is_parquet: split.format == Format::Parquet }
             }
+            Format::Text if *schema == Schema::of_lines() => Layout::Lines,
             Format::Text => return Err(unsupported("it was not planned as a table".to_owned())),
         };
         let (casts, titles) = (schema.casts_for(delimiter), titles * usize::from(split.start == 0));
-        Ok(Self { schema, layout, partitions, casts, titles, literals })
+        // A job writes no totals, but any of its files may end with the key `sum`.
+        let is_output =
+            split.location.rsplit('/').next().is_some_and(|it| it.starts_with("mr-out-"));
+        let is_checked =
+            schema.refuses_totals && split.start + split.len >= split.file_len && !is_output;
+        let last_row = is_checked.then(AtomicU64::default);
+        Ok(Self { schema, layout, partitions, casts, titles, literals, last_row })
     }
 
-    /// Tells the user what was detected about the file.
-    pub(crate) fn count_notes(&self, out: &mut dyn Emit) {
+    /// Refuses a file whose rows, which have all been decoded, end with a total.
+    ///
+    /// # Errors
+    ///
+    /// A message that names the option to set.
+    pub fn check_end(&self) -> Result<(), String> {
+        match &self.last_row {
+            Some(last) if last.load(Ordering::Relaxed) % 2 == 1 => {
+                Err(sniff::ENDS_WITH_TOTAL.to_owned())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Notes a record for [`Self::check_end`]. Returns whether no earlier one can matter.
+    pub(super) fn observe(&self, position: u64, record: &[u8]) -> bool {
+        let (Some(last), Some((delimiter, _))) = (&self.last_row, self.fields()) else {
+            return true;
+        };
+        let Some(is_total) = fields::starts_with_total(record, delimiter) else {
+            return false;
+        };
+        let is_total = is_total && !self.is_header(position);
+        last.fetch_max(2 * position + u64::from(is_total), Ordering::Relaxed);
+        true
+    }
+
+    /// Whether a CSV record is a row of totals that the user wants left out.
+    #[inline]
+    pub(super) fn is_skipped(&self, record: &[u8], delimiter: u8) -> bool {
+        self.schema.skips_totals && fields::starts_with_total(record, delimiter) == Some(true)
+    }
+
+    /// Ends a split: checks its last row, and tells the user what was detected about the file.
+    pub(crate) fn finish(&self, out: &mut dyn Emit) -> Result<(), UserError> {
+        self.check_end().map_err(UserError::Input)?;
         if self.casts.iter().any(|cast| cast.decimal == Some(Decimal::Comma)) {
             out.count("table", "splits that were read with decimal commas (see --decimal)", 1);
-        }
-        if self.schema.has_doubtful_points && self.fields().is_some() {
-            let name = "splits in which the point of numbers like 1.234 was read as a decimal point \
-                        (see --decimal)";
-            out.count("table", name, 1);
         }
         if let Ok(titles @ 1..) = i64::try_from(self.titles) {
             out.count("table", "rows above a header that were skipped as titles", titles);
         }
+        Ok(())
     }
 
     pub(super) fn schema(&self) -> &Schema {
@@ -123,7 +167,7 @@ impl Decoder {
     pub(crate) fn fields(&self) -> Option<(u8, &[usize])> {
         match &self.layout {
             Layout::Csv { delimiter, targets, .. } => Some((*delimiter, targets)),
-            Layout::Json { .. } => None,
+            Layout::Json { .. } | Layout::Lines => None,
         }
     }
 
@@ -197,9 +241,13 @@ impl Decoder {
         match &self.layout {
             Layout::Csv { delimiter, targets, .. } => {
                 let is_blank = !record.contains(delimiter) && record.trim_ascii().is_empty();
-                if is_blank || self.is_header(position) {
+                if is_blank || self.is_header(position) || self.is_skipped(record, *delimiter) {
                     return Ok(None);
                 }
+                self.observe(position, record);
+                sniff::check_lines(record, *delimiter, targets.len()).map_err(|what| {
+                    format!("{what}, or pass --format text, which makes every line a row")
+                })?;
                 let cells = self.cells(record, *delimiter, targets);
                 // Spreadsheets write empty trailing fields and empty rows of any width.
                 let last = cells.iter().rposition(|cell| cell.kind() != Kind::Null);
@@ -221,6 +269,7 @@ impl Decoder {
                     row.cells[*at] = if is_code { cell } else { cell.typed(columns[*at].kind) };
                 }
             }
+            Layout::Lines => row.cells[0] = Cell::new(Kind::Text, record),
             Layout::Json { index, is_parquet } => {
                 let Some(members) = json::members(record) else {
                     check_utf8(record)?;

@@ -9,7 +9,7 @@ use crate::fields::field_len;
 const WIDTH: usize = 16;
 
 /// Appends to `starts` the offset of each field, then the record's length plus one. Returns
-/// false if the last field has a quote that is never closed.
+/// false if the last field has a quote that is never closed, or a record with tabs has several lines.
 #[inline]
 pub(super) fn find(record: &[u8], delimiter: u8, starts: &mut Vec<usize>) -> bool {
     starts.push(0);
@@ -51,7 +51,9 @@ fn find_quoted(record: &[u8], delimiter: u8, starts: &mut Vec<usize>) -> bool {
         start += field_len(last, delimiter) + 1;
         starts.push(start);
     }
-    last.first() != Some(&b'"') || memchr::memchr_iter(b'"', last).count().is_multiple_of(2)
+    let is_closed =
+        last.first() != Some(&b'"') || memchr::memchr_iter(b'"', last).count().is_multiple_of(2);
+    is_closed && (delimiter != b'\t' || memchr::memchr(b'\n', record).is_none())
 }
 
 /// One bit for each byte that is `wanted`.

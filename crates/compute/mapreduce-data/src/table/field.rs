@@ -111,7 +111,12 @@ impl Schema {
     /// uses as keys stay text: `1,2` may as well be a list.
     pub(crate) fn read_as_numbers(&mut self, at: usize) {
         if !self.is_declared(at) && self.notations.iter().any(|it| it.column == at) {
+            let has_integers = self.may_have_codes(at);
             self.cast(at, Type::Number);
+            // Later rows may have separators, but those so far do not make it a column of fractions.
+            if has_integers {
+                self.types[at] = Type::Inferred;
+            }
         }
     }
 

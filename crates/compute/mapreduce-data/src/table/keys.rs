@@ -4,6 +4,9 @@
 //! codes. Planning reads a small table whole to find out. In a large one, the mappers report what
 //! they see to one reducer, which fails the job if a column has both text and respelled numbers.
 //! The coordinator then runs it again with the column as text.
+//!
+//! `3.10` beside `3.1` may be versions or measurements, so the job also fails if a key has a padded
+//! fraction and a shorter one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +28,8 @@ const REPORT: &[u8] = b"\xff\xffkey ";
 /// The first byte of a report's value.
 const TEXT: u8 = b'T';
 const RESPELLED: u8 = b'R';
+const PADDED: u8 = b'P';
+const SHORTEST: u8 = b'S';
 
 impl Schema {
     /// Makes key columns text that only seemed to be numbers: they have text after the sample, or
@@ -118,6 +123,15 @@ const fn is_numeric(kind: Kind) -> bool {
     matches!(kind, Kind::Number | Kind::Null)
 }
 
+/// The number of digits after the point of a number in plain notation.
+fn decimals(text: &[u8]) -> Option<usize> {
+    let point = text.iter().position(|byte| *byte == b'.')?;
+    let (whole, fraction) =
+        (text[..point].strip_prefix(b"-").unwrap_or(&text[..point]), &text[point + 1..]);
+    let is_plain = !fraction.is_empty() && whole.iter().chain(fraction).all(u8::is_ascii_digit);
+    is_plain.then_some(fraction.len())
+}
+
 fn is_word(cell: &Cell<'_>) -> bool {
     !sample::is_missing(cell) && cell.inferred() == Kind::Text
 }
@@ -129,13 +143,21 @@ pub(crate) struct KeyCheck {
     /// The first value that is no number, and the first number that is not in its usual spelling.
     text: Option<Vec<u8>>,
     respelled: Option<Vec<u8>>,
+    /// The number with the longest fraction that ends with a zero, and the one with the shortest
+    /// fraction.
+    padded: Option<Vec<u8>>,
+    shortest: Option<Vec<u8>>,
 }
 
 impl KeyCheck {
     /// For a column of a table, as the key `name` of this kind; `None` if nothing can go wrong.
     pub(crate) fn new(schema: &Schema, at: usize, name: &str, key: Kind) -> Option<Self> {
         let is_needed = schema.is_inferred(at) && is_numeric(key);
-        is_needed.then(|| Self { name: name.to_owned(), text: None, respelled: None })
+        is_needed.then(|| Self::of(name))
+    }
+
+    fn of(name: &str) -> Self {
+        Self { name: name.to_owned(), text: None, respelled: None, padded: None, shortest: None }
     }
 
     #[inline(never)]
@@ -146,12 +168,28 @@ impl KeyCheck {
         } else if self.respelled.is_none() && cell.key(Kind::Number).text() != cell.text() {
             self.respelled = Some(cell.text().to_vec());
         }
+        self.observe_fraction(cell.text());
+    }
+
+    fn observe_fraction(&mut self, text: &[u8]) {
+        let Some(digits) = decimals(text) else { return };
+        if text.ends_with(b"0") && self.padded.as_deref().and_then(decimals) < Some(digits) {
+            self.padded = Some(text.to_vec());
+        }
+        if self.shortest.as_deref().and_then(decimals).is_none_or(|least| digits < least) {
+            self.shortest = Some(text.to_vec());
+        }
     }
 
     /// Emits the report, if there is anything to report.
     pub(crate) fn emit(&self, out: &mut dyn Emit) -> Result<(), Stopped> {
         let key = [REPORT, self.name.as_bytes()].concat();
-        for (tag, text) in [(TEXT, &self.text), (RESPELLED, &self.respelled)] {
+        for (tag, text) in [
+            (TEXT, &self.text),
+            (RESPELLED, &self.respelled),
+            (PADDED, &self.padded),
+            (SHORTEST, &self.shortest),
+        ] {
             if let Some(text) = text {
                 out.emit(&key, &[&[tag], &text[..]].concat())?;
             }
@@ -178,10 +216,27 @@ impl KeyCheck {
         out: &mut dyn Output,
     ) -> Result<(), UserError> {
         let name = String::from_utf8_lossy(&key[REPORT.len()..]);
-        let (mut text, mut respelled) = (None, None);
+        let (mut text, mut respelled, mut fractions) = (None, None, Self::of(&name));
         while let Some([tag, value @ ..]) = values.next()? {
-            let seen = if *tag == TEXT { &mut text } else { &mut respelled };
+            let seen = match *tag {
+                TEXT => &mut text,
+                RESPELLED => &mut respelled,
+                _ => {
+                    fractions.observe_fraction(value);
+                    continue;
+                }
+            };
             seen.get_or_insert_with(|| String::from_utf8_lossy(value).into_owned());
+        }
+        if let (None, Some(padded), Some(shortest)) =
+            (&text, &fractions.padded, &fractions.shortest)
+            && decimals(shortest) < decimals(padded)
+        {
+            let [padded, shortest] = [padded, shortest].map(|it| String::from_utf8_lossy(it));
+            return Err(UserError::Input(format!(
+                "the key `{name}` has both `{shortest:.80}` and `{padded:.80}`, so a final zero may \
+                 matter: pass --schema '{name}:text' if it does, or else --schema '{name}:double'"
+            )));
         }
         match (text, respelled) {
             (Some(text), Some(number)) => Err(UserError::Input(format!(

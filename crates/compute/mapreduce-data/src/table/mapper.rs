@@ -4,7 +4,6 @@
 use core::ops::Range;
 
 use crate::error::UserError;
-use crate::fields;
 use crate::function::{Emit, Mapper, Record};
 use crate::table::batch::{Batch, Vector};
 use crate::table::cast::{self, Cast};
@@ -75,9 +74,7 @@ pub(crate) struct TableMapper<M> {
     /// Those of the decoder's casts that concern the mapper's columns.
     casts: Vec<Cast>,
     starts: Vec<usize>,
-    /// Whether the last CSV row so far is a spreadsheet's summary row.
-    ends_with_total: bool,
-    /// Whether it has only delimiters, as spreadsheets write below a table.
+    /// Whether the last CSV row so far has only delimiters, as spreadsheets write below a table.
     ends_empty: bool,
 }
 
@@ -103,7 +100,6 @@ impl<M: RowMapper> TableMapper<M> {
             defaults,
             casts,
             starts: Vec::new(),
-            ends_with_total: false,
             ends_empty: false,
         }
     }
@@ -116,12 +112,10 @@ impl<M: RowMapper> TableMapper<M> {
         if let Some(last) = records.iter().rfind(|record| !record.bytes.trim_ascii().is_empty()) {
             self.ends_empty = last.bytes.iter().all(|byte| *byte == delimiter);
         }
-        let is_total = |record: &Record<'_>| {
-            let is_label = fields::starts_with_total(record.bytes, delimiter)?;
-            Some(is_label && !self.decoder.is_header(record.position))
-        };
-        if let Some(is_total) = records.iter().rev().find_map(is_total) {
-            self.ends_with_total = is_total;
+        for record in records.iter().rev() {
+            if self.decoder.observe(record.position, record.bytes) {
+                break;
+            }
         }
     }
 
@@ -166,6 +160,7 @@ impl<M: RowMapper> TableMapper<M> {
             let before = self.starts.len();
             !self.decoder.is_header(record.position)
                 && !self.decoder.may_have_literals(record.bytes)
+                && !self.decoder.is_skipped(record.bytes, delimiter)
                 && delimiters::find(record.bytes, delimiter, &mut self.starts)
                 && self.starts.len() == before + width + 1
                 && (width > 1 || !record.bytes.trim_ascii().is_empty())
@@ -230,9 +225,6 @@ impl<M: RowMapper> Mapper for TableMapper<M> {
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        if self.ends_with_total {
-            out.count("table", "rows that look like totals but count as data", 1);
-        }
         if self.ends_empty {
             out.count(
                 "table",
@@ -240,7 +232,7 @@ impl<M: RowMapper> Mapper for TableMapper<M> {
                 1,
             );
         }
-        self.decoder.count_notes(out);
+        self.decoder.finish(out)?;
         self.mapper.finish(out)
     }
 }

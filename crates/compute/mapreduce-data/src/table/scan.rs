@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::error::{InputError, SpecError, TaskError};
 use crate::input;
 use crate::progress::Cancel;
-use crate::sniff::{self, Decimal};
+use crate::sniff::{self, Decimal, Totals};
 use crate::split::{CsvOptions, Format, Split};
 use crate::table::layout::Layout;
 use crate::table::manifest::{Manifest, Manifests};
@@ -37,6 +37,8 @@ pub struct ScanOptions {
     pub(crate) types: Vec<(String, Type)>,
     /// The decimal separator in CSV; detected for each file if `None`.
     pub(crate) decimal: Option<Decimal>,
+    /// What becomes of rows of totals in CSV.
+    pub totals: Totals,
 }
 
 impl ScanOptions {
@@ -79,8 +81,8 @@ struct File<'a> {
     is_recorded: bool,
     /// As [`Layout::has_quoted_decimals`].
     has_quoted_decimals: bool,
-    /// As in [`Schema`].
-    has_doubtful_points: bool,
+    /// Those of `columns` with numbers like `1.234`, whose point may well separate thousands.
+    doubtful: Vec<usize>,
 }
 
 #[derive(Debug)]
@@ -205,6 +207,20 @@ impl<'a> Scan<'a> {
         self.suggest_names(name.as_slice());
     }
 
+    /// Refuses a first row of text that may be a header or data, for a job that names no column.
+    pub(crate) fn check_header_is_known(&self) -> Result<(), InputError> {
+        let is_open = self.options.header == Header::Auto && self.possible_name(0).is_some();
+        let Some(file) = self.files.first().filter(|_| is_open) else {
+            return Ok(());
+        };
+        Err(InputError::Unsupported {
+            location: file.splits[0].location.clone(),
+            reason: "it has only text, so its first row may be a header or data: pass --header \
+                     skip if it is a header, or else --header none"
+                .to_owned(),
+        })
+    }
+
     /// The dialect of the first file that has rows or columns.
     #[must_use]
     pub fn dialect(&self) -> Option<Dialect> {
@@ -237,7 +253,9 @@ impl<'a> Scan<'a> {
         for split in splits.iter_mut().filter(|split| split.format != Format::Parquet) {
             split.encoding = split.encoding.or_utf8();
         }
-        Ok((self.schema(), splits))
+        let schema = self.schema();
+        self.check_points(&schema)?;
+        Ok((schema, splits))
     }
 
     /// A file without a header takes the names of the table's first header. Those are wrong for the
@@ -325,6 +343,8 @@ impl<'a> Scan<'a> {
             is_named: lead.is_some(),
             positional,
             null: self.options.null.clone(),
+            skips_totals: self.options.totals == Totals::Skip,
+            refuses_totals: self.options.totals == Totals::Refuse,
             gaps: gaps.into_iter().collect(),
             titles: titled.map(|file| (file.splits[0].location.clone(), file.titles)).collect(),
             ..Schema::default()
@@ -368,7 +388,7 @@ impl<'a> File<'a> {
             titles: 0,
             is_recorded: false,
             has_quoted_decimals: false,
-            has_doubtful_points: false,
+            doubtful: Vec::new(),
         }
     }
 

@@ -181,18 +181,19 @@ fn json_words_like_inf_are_numbers_only_among_numbers() {
 }
 
 #[test]
-fn a_row_of_totals_below_a_table_is_reported() {
+fn a_row_of_totals_below_a_table_is_refused() {
     let world = World::new();
-    let name = "table:rows that look like totals but count as data";
     let job = builtin("groupby", &[("agg", "sum(x)")]);
-    for (table, expected) in [
-        ("k,x\na,1\nTotal,1\n", 1),
-        ("j;k;x\r\na;b;1\r\n;\"Grand Total:\";1\r\n;;\r\n\r\n", 1),
-        ("k,x\nTotal Recall,1\n", 0),
-        ("total,x\n", 0),
-    ] {
+    for table in ["k,x\na,1\nTotal,1\n", "j;k;x\r\na;b;1\r\n;\"Grand Total:\";1\r\n;;\r\n\r\n"] {
         let input = [world.write("a.csv", table)];
-        assert_eq!(counter(&world, &job, &input, name), expected, "{table}");
+        refused(&world, &job, &input, "--totals skip");
+        assert_eq!(
+            world.lines(&job.with_setting(mapreduce_data::settings::TOTALS, "skip"), &input),
+            ["1", "sum(x)"]
+        );
+    }
+    for table in ["k,x\nTotal Recall,1\n", "k,x\nTotal,1\na,1\n", "total,x\n"] {
+        world.try_run(&job, &[world.write("a.csv", table)]).unwrap();
     }
 }
 

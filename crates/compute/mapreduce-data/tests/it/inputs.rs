@@ -186,7 +186,7 @@ fn a_pattern_matches_a_hidden_name_only_with_a_dot() {
         world.write(name, "line\n");
     }
     for (pattern, count) in
-        [("g/**/*.txt", 2), ("g/*", 1), ("g/./d/../*.txt", 1), ("g/.old/*", 1), ("g/._*", 1)]
+        [("g/**/*.txt", 2), ("g/*", 2), ("g/./d/../*.txt", 1), ("g/.old/*", 1), ("g/._*", 1)]
     {
         let splits = world.splits(&[world.path(pattern).display().to_string()]);
         assert_eq!(splits.len(), count, "{pattern}");

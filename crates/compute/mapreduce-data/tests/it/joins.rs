@@ -86,7 +86,7 @@ fn headers_above_text_are_found_by_their_names() {
     join(people, cities, &by_name, "city,name,land\noslo,ann,no\n");
     join(people, "name,pet\nann,cat\n", &plain, "name,city,pet\nann,oslo,cat\n");
     join("ann,oslo\nbob,rome\n", "cy,dog\nann,cat\n", &plain, "ann,oslo,cat\n");
-    let forced = plain.with_setting(settings::HEADER, "skip");
+    let forced = builtin("join", &[("key", "1")]).with_setting(settings::HEADER, "skip");
     join("k,2024\n1,2\n", "j,2025\n1,3\n", &forced, "k,2024,2025\n1,2,3\n");
 }
 

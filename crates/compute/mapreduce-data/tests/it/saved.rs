@@ -27,6 +27,7 @@ fn encodings_and_line_ends_do_not_matter_however_files_are_cut() {
         ("windows", text.replace('\n', "\r\n").into_bytes()),
         ("old", text.replace('\n', "\r").into_bytes()),
     ] {
+        world.input.encoding = if name == "latin" { "latin1" } else { "auto" }.parse().unwrap();
         let input = [world.write(name, bytes)];
         for split_bytes in [1 << 20, 700] {
             world.split_bytes = split_bytes;
@@ -40,19 +41,14 @@ fn encodings_and_line_ends_do_not_matter_however_files_are_cut() {
 }
 
 #[test]
-fn what_was_decided_is_counted() {
+fn a_conversion_is_counted_and_other_bytes_pass_unchanged() {
     let world = World::new();
     let input = [world.write("a", b"Gr\xf6\xdfe\n"), world.write("b", utf16("x y\n"))];
     let made = world.try_run(&builtin("wordcount", &[]), &input).unwrap();
+    assert_eq!(world.run(&builtin("wordcount", &[]), &input[..1]).concat(), b"Gr\xf6\xdfe\t1\n");
     let counters = made.maps.iter().flat_map(|map| map.counters.iter());
     let names: Vec<&str> = counters.map(|(name, _)| name).collect();
-    assert_eq!(
-        names,
-        [
-            "input:files taken for windows-1252 (else say --encoding)",
-            "input:files written in utf-16le"
-        ]
-    );
+    assert_eq!(names, ["input:files written in utf-16le"]);
 }
 
 #[test]

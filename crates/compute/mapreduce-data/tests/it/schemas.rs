@@ -37,23 +37,21 @@ fn a_directory_with_a_transaction_log_is_refused_by_name() {
 }
 
 #[test]
-fn points_between_semicolons_separate_thousands_or_are_reported() {
+fn points_between_semicolons_separate_thousands_or_are_refused() {
     let world = &mut World::new();
     let job = builtin("groupby", &[("agg", "sum(n)")]);
-    let note = "table:splits in which the point of numbers like 1.234 was read as a decimal point \
-                (see --decimal)";
-    for (rows, sum, notes) in [
-        ("a;45.000\nb;1.200\nc;800\n", "47000", 0),
-        ("a;45.000\nb;1.200\n", "46.2", 1),
-        ("a;45.000\nb;0.5\nc;800\n", "845.5", 0),
+    for (table, sum) in [
+        ("item;n\na;45.000\nb;1.200\nc;800\n", Some("47000")),
+        ("item;n\na;45.000\nb;1.200\n", None),
+        ("item;n\na;45.000\nb;0.5\nc;800\n", Some("845.5")),
+        ("item\tn\na\t45.000\nb\t800\n", None),
+        ("item\tn\na\t45.000\nb\t1.200\n", Some("46.2")),
     ] {
-        let input = [world.write("a.csv", format!("item;n\n{rows}"))];
-        check(world, &job, &input, &format!("sum(n)\n{sum}\n"));
-        assert_eq!(counter(world, &job, &input, note), notes, "{rows}");
-    }
-    for (rows, notes) in [("a\t45.000\nb\t800\n", 1), ("a\t45.000\nb\t1.200\n", 0)] {
-        let input = [world.write("a.tsv", format!("item\tn\n{rows}"))];
-        assert_eq!(counter(world, &job, &input, note), notes, "{rows}");
+        let input = [world.write("a.csv", table)];
+        match sum {
+            Some(sum) => check(world, &job, &input, &format!("sum(n)\n{sum}\n")),
+            None => refused(world, &job, &input, "--decimal point"),
+        }
     }
 }
 
@@ -114,8 +112,7 @@ fn versions_stay_apart_in_quotes_or_as_text() {
         .map(|(name, rows)| [world.write(name, rows)]);
     check(world, &builtin("groupby", &args), &quoted, expected);
     check(world, &typed("groupby", &args, "python:text"), &bare, expected);
-    let note = "table:`python` was compared as numbers, not by spelling (see --schema)";
-    assert_eq!(counter(world, &builtin("groupby", &args), &bare, note), 1);
+    refused(world, &builtin("groupby", &args), &bare, "--schema 'python:text'");
 }
 
 #[test]

@@ -133,7 +133,8 @@ fn a_header_is_not_counted_as_a_row() {
     let world = &mut World::new();
     let count = builtin("groupby", &[]);
     let input = [world.write("a.csv", "name,city\nann,oslo\n")];
-    check(world, &count, &input, "count\n1\n");
+    refused(world, &count, &input, "--header skip");
+    check(world, &count.with_setting(settings::HEADER, "skip"), &input, "count\n1\n");
     check(world, &count.with_setting(settings::HEADER, "none"), &input, "count\n2\n");
     let parts = [world.write("mr-out-0", "name,n\n"), world.write("mr-out-1", "ann,1\n")];
     check(world, &count, &parts, "count\n1\n");
@@ -170,7 +171,7 @@ fn text_in_another_encoding_after_the_sample_is_not_replaced() {
     let late = world.write("a.csv", [ascii.as_bytes(), b"M\xfcller,2\n"].concat());
     let inputs = [late, world.write("b.csv", "k,w\nM\u{fc}ller,5\n")];
     let json = ("output", "jsonl");
-    let cause = format!("at byte {}: `M\\xfcller` is not UTF-8", ascii.len());
+    let cause = format!("at byte {}: the text is not utf-8", ascii.len() + 1);
     let groupby = builtin("groupby", &[("by", "k"), json]);
     for job in [
         &groupby,
@@ -183,6 +184,9 @@ fn text_in_another_encoding_after_the_sample_is_not_replaced() {
         refused(&world, job, &inputs[..1], &cause);
     }
     refused(&world, &builtin("join", &[json]), &inputs, &cause);
+    refused(&world, &builtin("join", &[]), &inputs, &cause);
+    world.input.encoding = mapreduce_data::Encoding::Bytes;
+    refused(&world, &groupby, &inputs[..1], "`M\\xfcller` is not UTF-8");
     let name = "join:keys without a match that are not UTF-8 (see --encoding)";
     assert_eq!(counter(&world, &builtin("join", &[]), &inputs, name), 1);
     world.input.encoding = "windows-1252".parse().unwrap();
@@ -197,7 +201,12 @@ fn a_row_of_one_blank_value_is_not_a_blank_line() {
     let csv = output(world, &builtin("convert", &[("output", "csv")]), &input);
     assert_eq!(csv, "k\n\"\"\na\n\"  \"\n");
     let input = [world.write("a.csv", csv)];
-    check(world, &builtin("groupby", &[]), &input, "count\n3\n");
+    check(
+        world,
+        &builtin("groupby", &[]).with_setting(settings::HEADER, "skip"),
+        &input,
+        "count\n3\n",
+    );
     let input = [world.write("b.csv", "k,v\n1,\n")];
     check(world, &builtin("groupby", &[("agg", "max(v)")]), &input, "max(v)\n\"\"\n");
 }

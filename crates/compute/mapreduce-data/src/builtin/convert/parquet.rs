@@ -12,7 +12,7 @@ use std::thread;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{SpecError, TaskError, UserError};
-use crate::input::Reader;
+use crate::input::{self, Reader};
 use crate::progress::Cancel;
 use crate::split::{Format, Split};
 use crate::table::number::Number;
@@ -20,6 +20,8 @@ use crate::table::{Cell, DECIMAL_DIGITS_MAX, Decoder, Field, Kind, Schema, Type,
 
 /// The most JSON keys that become columns although no sample has them.
 const LATE_KEYS_MAX: usize = 4_096;
+/// The metadata that describes columns: those of Arrow, pandas and `GeoParquet`.
+const METADATA_KEYS: [&str; 3] = ["ARROW:schema", "pandas", "geo"];
 /// The most digits of a declared decimal, as in Arrow.
 const DECIMAL256_DIGITS_MAX: u32 = 76;
 
@@ -83,6 +85,27 @@ pub(super) fn columns(schema: &Schema, types: &str) -> Result<Vec<(String, Type)
         (field.name, data_type)
     };
     Ok(schema.fields().into_iter().zip(types).map(column).collect())
+}
+
+/// The footer metadata on which all inputs agree, if the output has exactly their columns. Parquet
+/// itself has no time zones, durations or categories: Arrow's readers restore them from there.
+pub(super) fn shared_metadata(
+    schema: &Schema,
+    splits: &[Split],
+) -> Result<BTreeMap<String, String>, TaskError> {
+    let (fields, mut shared) = (schema.fields(), None::<BTreeMap<String, String>>);
+    for file in splits.iter().filter(|split| split.start == 0) {
+        if file.format != Format::Parquet || input::parquet_columns(file)? != fields {
+            return Ok(BTreeMap::new());
+        }
+        let mut own = input::parquet_metadata(&file.location, file.file_len)?;
+        own.retain(|key, value| {
+            METADATA_KEYS.contains(&key.as_str())
+                && shared.as_ref().is_none_or(|shared| shared.get(key) == Some(value))
+        });
+        shared = Some(own);
+    }
+    Ok(shared.unwrap_or_default())
 }
 
 /// Whether a column can be written in the type that the schema has for it.

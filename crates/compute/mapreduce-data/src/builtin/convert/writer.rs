@@ -3,6 +3,7 @@
 //! Nested values arrive as JSON, and are taken apart into one column of values with definition and
 //! repetition levels for each leaf of their type (Dremel's record shredding).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -11,6 +12,7 @@ use parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Phy
 use parquet::column::writer::ColumnWriter;
 use parquet::data_type::ByteArray;
 use parquet::errors::ParquetError;
+use parquet::file::metadata::KeyValue;
 use parquet::file::properties::WriterProperties;
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::Type as Node;
@@ -56,10 +58,18 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(columns: Vec<(String, Type)>) -> Result<Self, UserError> {
+    pub(super) fn new(
+        columns: Vec<(String, Type)>,
+        metadata: BTreeMap<String, String>,
+    ) -> Result<Self, UserError> {
         let root =
             Node::group_type_builder("schema").with_fields(members(&columns).map_err(failed)?);
-        let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
+        let metadata: Vec<_> =
+            metadata.into_iter().map(|(key, value)| KeyValue::new(key, value)).collect();
+        let properties = WriterProperties::builder()
+            .set_compression(Compression::SNAPPY)
+            .set_key_value_metadata(Some(metadata).filter(|it| !it.is_empty()))
+            .build();
         let file = SerializedFileWriter::new(
             Vec::new(),
             Arc::new(root.build().map_err(failed)?),

@@ -191,6 +191,17 @@ impl JoinArgs {
         // By default, the second input's column with the name of the first input's first column.
         let first = schemas[0].names().next().filter(|_| schemas[0].is_named());
         let same = first.filter(|first| schemas[1].names().any(|name| name == *first));
+        if let (None, Some(first), None, Some(other)) =
+            (&self.keys, first, same, schemas[1].names().next())
+            && schemas[1].is_named()
+            && !other.eq_ignore_ascii_case(first)
+        {
+            let reason = format!(
+                "must be given, because the second input has no column `{first}`: write \
+                 --arg on={first}=COLUMN"
+            );
+            return Err(SpecError::argument("join", "on", &reason));
+        }
         let default = [vec![first.unwrap_or("1").to_owned()], vec![same.unwrap_or("1").to_owned()]];
         let find = |side: usize, input: &str| {
             let names = self.keys.as_ref().unwrap_or(&default)[side].iter();

@@ -215,7 +215,7 @@ impl Mapper for RowKeys {
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        self.decoder.count_notes(out);
+        self.decoder.finish(out)?;
         for at in &self.late_texts {
             tables::note_text_order(&self.plan.schema, *at, true, out);
         }

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use crate::error::InputError;
 use crate::input;
 use crate::sniff::{self, Decimal};
 use crate::split::Format;
@@ -42,15 +43,17 @@ impl File<'_> {
                 || (fits(at, Decimal::Point) && texts(at).flatten().any(is_separator))
         };
         let has_text = |at: &usize| self.columns[*at].kind == Kind::Text;
-        let mut numbers =
-            (0..self.columns.len()).filter(|at| self.columns[*at].kind == Kind::Number);
+        let numbers = (0..self.columns.len()).filter(|at| self.columns[*at].kind == Kind::Number);
         let cells = numbers.clone().flat_map(texts).map(Cow::Borrowed);
         let is_doubtful = chosen.is_none() && sniff::doubt_about_point(cells).is_some();
-        let is_grouped = is_doubtful && numbers.any(|at| sniff::has_thousands_points(texts(at)));
+        let is_grouped =
+            is_doubtful && numbers.clone().any(|at| sniff::has_thousands_points(texts(at)));
         // Semicolons are typical where a point separates thousands. Both signs together decide, and
-        // one alone is reported.
+        // one alone is refused.
         let has_thousands = is_grouped && delimiter == b';';
-        self.has_doubtful_points = is_doubtful && is_grouped != (delimiter == b';');
+        let is_refused = is_doubtful && is_grouped != (delimiter == b';');
+        let has_point = |at: &usize| is_refused && texts(*at).any(|text| text.contains(&b'.'));
+        self.doubtful = numbers.filter(has_point).collect();
         if chosen.is_none()
             && !has_thousands
             && !(0..self.columns.len()).filter(has_text).any(is_formatted)
@@ -69,7 +72,7 @@ impl File<'_> {
         let detected = detect(&numeric);
         let cells = numeric.iter().flat_map(|at| texts(*at)).map(Cow::Borrowed);
         let is_open = sniff::doubt_about_point(cells).is_some() && detected == Some(Decimal::Point);
-        self.has_doubtful_points &= is_open;
+        self.doubtful.retain(|_| is_open);
         let common =
             if has_thousands && is_open { Some(Decimal::Comma) } else { chosen.or(detected) };
         let notation = |&at: &usize| {
@@ -124,6 +127,27 @@ impl Scan<'_> {
         self.files.iter().all(|file| file.is_recorded) && shapes.all(|it| Some(it) == first)
     }
 
+    /// Refuses numbers that have two readings, unless their column is declared as text.
+    pub(super) fn check_points(&self, schema: &Schema) -> Result<(), InputError> {
+        for file in self.files.iter().filter(|file| !file.is_recorded) {
+            for &at in &file.doubtful {
+                let named = schema.names().position(|name| name == file.columns[at].name);
+                let field = schema.field(named.filter(|_| file.is_named()).unwrap_or(at));
+                if field.data_type != Type::Text {
+                    return Err(InputError::Unsupported {
+                        location: file.splits[0].location.clone(),
+                        reason: format!(
+                            "in `{}`, the point of a number like 1.234 may separate decimals or \
+                             thousands: pass --decimal point, or --decimal comma for thousands",
+                            field.name
+                        ),
+                    });
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Completes a schema that has its columns and their kinds.
     pub(super) fn add_types(&self, schema: &mut Schema) {
         let index: BTreeMap<&str, usize> = schema.names().zip(0..).collect();
@@ -167,8 +191,6 @@ impl Scan<'_> {
                 }
             }
         }
-        schema.has_doubtful_points =
-            self.files.iter().any(|file| file.has_doubtful_points && !file.is_recorded);
         schema.declare(&self.options.types);
         for at in 0..schema.columns.len() {
             let is_number = schema.columns[at].kind == Kind::Number && schema.is_inferred(at);
