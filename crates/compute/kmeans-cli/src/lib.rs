@@ -151,6 +151,9 @@ struct PredictArgs {
     /// distance.
     #[arg(long, default_value = "kmeans-out/centroids.csv", value_name = "FILE")]
     centroids: String,
+    /// Use centroids that have no .model.json file, because they need no scaling or distance.
+    #[arg(long)]
+    no_model: bool,
     /// Points, as for `run`. Columns are matched to those of the centroids by name.
     #[arg(long, required = true, num_args = 1.., value_name = "PATH")]
     input: Vec<String>,
@@ -495,7 +498,8 @@ impl Progress {
 fn predict(args: &PredictArgs) -> Result<ExitCode> {
     let targets: Vec<PathBuf> = args.output.iter().chain(&args.by_id).cloned().collect();
     kmeans::output::check_prediction_output(&args.input, &args.centroids, &targets)?;
-    let model = Model::read(&args.centroids).context(Hint::new(
+    let read = if args.no_model { Model::read_plain } else { Model::read };
+    let model = read(&args.centroids).context(Hint::new(
         "cannot use the centroids",
         "pass the centroids.csv that `kontiki kmeans run` wrote with --centroids",
     ))?;

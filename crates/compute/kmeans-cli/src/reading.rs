@@ -31,6 +31,9 @@ pub(super) struct ReadingArgs {
     /// Decimal separator [default: detected].
     #[arg(long, value_name = "MARK")]
     decimal: Option<Decimal>,
+    /// Rows that are labelled `Total` or `Sum` [default: refuse a file that ends with one].
+    #[arg(long, value_name = "WHAT")]
+    totals: Option<Totals>,
     /// Text encoding, such as utf-16le or windows-1252 [default: UTF-8, or what a byte order mark
     /// says].
     #[arg(long, default_value = "auto", hide_default_value = true, value_name = "NAME")]
@@ -51,6 +54,14 @@ enum Decimal {
     Point,
     /// 1,5
     Comma,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Totals {
+    /// Leave them out; they get no assignment.
+    Skip,
+    /// They are points.
+    Keep,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -150,6 +161,11 @@ impl ReadingArgs {
                 Decimal::Comma => kmeans::Decimal::Comma,
             }),
             encoding: self.encoding,
+            totals: match self.totals {
+                None => kmeans::Totals::Refuse,
+                Some(Totals::Skip) => kmeans::Totals::Skip,
+                Some(Totals::Keep) => kmeans::Totals::Keep,
+            },
         })
     }
 }

@@ -39,6 +39,7 @@ pub mod sparse;
 mod threads;
 
 pub use kmeans_kernels::Isa;
+pub use mapreduce_data::sniff::Totals;
 
 pub use input::{
     Dataset, Decimal, Distance, Header, InputError, Missing, Preprocessing, Reading, Scaling,

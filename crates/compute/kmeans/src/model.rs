@@ -41,12 +41,9 @@ impl Saved {
     }
 
     fn read(location: &str, dimension: usize) -> Result<Option<Self>, InputError> {
-        let Some(length) = mapreduce_data::len_now(location)? else {
+        let Some(bytes) = read_file(location)? else {
             return Ok(None);
         };
-        let mut bytes = Vec::new();
-        let mut reader = mapreduce_data::open_range(location, 0..length)?;
-        reader.read_to_end(&mut bytes).map_err(InputError::io(location))?;
         let wrong = |what: String| InputError::file(location, what);
         let saved: Self = serde_json::from_slice(&bytes)
             .map_err(|error| wrong(format!("is not a k-means model: {error}")))?;
@@ -77,16 +74,43 @@ pub struct Model {
 }
 
 impl Model {
-    /// Reads a file of centroids, and the `.model.json` file beside it if there is one.
+    /// Reads a file of centroids, and the `.model.json` file beside it. That may be missing only if
+    /// the job's `summary.json` is there instead, and does not ask for it.
     ///
     /// # Errors
     ///
-    /// If either cannot be read, or they do not belong together.
+    /// If they cannot be read, do not belong together, or may lack their preprocessing.
     pub fn read(centroids: &str) -> Result<Self, InputError> {
-        let (names, centers) = read_named(centroids)?;
+        #[derive(Deserialize)]
+        struct Summary {
+            #[serde(default)]
+            needs_model: bool,
+        }
+        let plain = Self::read_plain(centroids)?;
         let path = Saved::path(Path::new(centroids));
-        let saved = Saved::read(&path.to_string_lossy(), names.len())?;
-        Ok(Self { names, centers, saved })
+        let path = path.to_string_lossy();
+        if let Some(saved) = Saved::read(&path, plain.names.len())? {
+            return Ok(Self { saved: Some(saved), ..plain });
+        }
+        let summary = Path::new(centroids).with_file_name(crate::output::names::SUMMARY);
+        let summary = read_file(&summary.to_string_lossy())?;
+        let summary = summary.and_then(|json| serde_json::from_slice::<Summary>(&json).ok());
+        if summary.is_some_and(|summary| !summary.needs_model) {
+            return Ok(plain);
+        }
+        let what = "is missing, so any scaling of the centroids is unknown: copy it beside them, or \
+                    pass --no-model if they were fitted without --scale and --distance";
+        Err(InputError::file(&path, what))
+    }
+
+    /// Reads centroids that the caller knows to need no preprocessing.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read.
+    pub fn read_plain(centroids: &str) -> Result<Self, InputError> {
+        let (names, centers) = read_named(centroids)?;
+        Ok(Self { names, centers, saved: None })
     }
 
     /// The dimension and the coordinates, as [`predict`](crate::predict()) takes them.
@@ -94,4 +118,14 @@ impl Model {
     pub fn centroids(&self) -> (usize, &[f64]) {
         (self.names.len(), &self.centers)
     }
+}
+
+fn read_file(location: &str) -> Result<Option<Vec<u8>>, InputError> {
+    let Some(length) = mapreduce_data::len_now(location)? else {
+        return Ok(None);
+    };
+    let mut bytes = Vec::new();
+    let mut reader = mapreduce_data::open_range(location, 0..length)?;
+    reader.read_to_end(&mut bytes).map_err(InputError::io(location))?;
+    Ok(Some(bytes))
 }

@@ -18,7 +18,7 @@ use crate::options::Options;
 mod colours;
 mod destination;
 mod ids;
-mod names;
+pub(crate) mod names;
 mod overlap;
 mod picture;
 mod plane;
@@ -59,6 +59,8 @@ pub struct Results {
 struct Summary<'a> {
     rows: u64,
     skipped_rows: u64,
+    /// Whether the centroids are incomplete without their `.model.json`.
+    needs_model: bool,
     dimension: usize,
     k: usize,
     inertia: f64,
@@ -170,7 +172,7 @@ impl Results {
         let files = [
             (names::CENTROIDS, centroids),
             (names::ITERATIONS, iterations_csv(outcome)),
-            (names::SUMMARY, summary(outcome, options, self.skipped)),
+            (names::SUMMARY, summary(outcome, options, self.skipped, self.model.is_some())),
             (names::CLUSTERS, plot.scatter()),
             (names::CONVERGENCE, plot.convergence()),
         ];
@@ -285,7 +287,7 @@ fn iterations_csv(outcome: &Outcome) -> String {
     text
 }
 
-fn summary(outcome: &Outcome, options: &Options, skipped_rows: u64) -> String {
+fn summary(outcome: &Outcome, options: &Options, skipped_rows: u64, needs_model: bool) -> String {
     let mut reseeded: Vec<u32> =
         outcome.iterations.iter().flat_map(|it| it.reseeded.clone()).collect();
     reseeded.sort_unstable();
@@ -294,6 +296,7 @@ fn summary(outcome: &Outcome, options: &Options, skipped_rows: u64) -> String {
     let summary = Summary {
         rows: outcome.rows,
         skipped_rows,
+        needs_model,
         dimension: outcome.dimension,
         k: outcome.counts.len(),
         inertia: outcome.inertia,

@@ -18,6 +18,8 @@ pub(crate) struct Cells {
     pub(crate) width: usize,
     /// The column indexes of the coordinates, in order.
     pub(crate) take: Vec<usize>,
+    /// Whether rows that are labelled like a total are left out.
+    pub(crate) skips_totals: bool,
 }
 
 /// The error values of spreadsheet formulas.
@@ -84,7 +86,7 @@ pub(crate) enum Row {
     Point,
     /// Only empty cells: missing values, or the padding that spreadsheets write below a table.
     Empty,
-    /// A blank line or a comment.
+    /// A blank line, a comment, or a total that is left out.
     Ignored,
 }
 
@@ -111,6 +113,11 @@ impl Cells {
         if cells.iter().all(|cell| text(cell).is_empty()) {
             return Ok(Row::Empty);
         }
+        let delimiter = self.delimiter.unwrap_or(b' ');
+        if self.skips_totals && fields::starts_with_total(line, delimiter) == Some(true) {
+            return Ok(Row::Ignored);
+        }
+        sniff::check_lines(line, delimiter, self.width)?;
         if cells.len() != self.width {
             if let Some(open) = cells.last().filter(|cell| is_open(cell)) {
                 let shown = String::from_utf8_lossy(&open[..open.len().min(20)]);
@@ -192,8 +199,13 @@ mod tests {
 
     #[test]
     fn lines_are_read_by_their_cells() {
-        let cells =
-            Cells { delimiter: Some(b';'), decimal: Decimal::Comma, width: 3, take: vec![2, 0] };
+        let cells = Cells {
+            delimiter: Some(b';'),
+            decimal: Decimal::Comma,
+            width: 3,
+            take: vec![2, 0],
+            skips_totals: false,
+        };
         let mut row = Vec::new();
         let mut parse =
             |line: &str| cells.parse(line.as_bytes(), false, &mut row).map(|_| row.clone());

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use mapreduce_data::Encoding;
+use mapreduce_data::sniff::Totals;
 
 use crate::input::cells::{self, Decimal, integer, is_missing, is_number};
 
@@ -40,6 +41,8 @@ pub struct Reading {
     pub decimal: Option<Decimal>,
     /// The text encoding.
     pub encoding: Encoding,
+    /// What becomes of rows of totals.
+    pub totals: Totals,
 }
 
 impl Default for Reading {
@@ -52,6 +55,7 @@ impl Default for Reading {
             delimiter: None,
             decimal: None,
             encoding: Encoding::Auto,
+            totals: Totals::Refuse,
         }
     }
 }

@@ -16,6 +16,10 @@ use crate::model::Model;
 
 /// A column whose standard deviation is this many times the typical one dominates all distances.
 const DOMINANT: f64 = 100.0;
+/// A column that counts up from 0 or 1 through the first rows numbers them. So many are needed, and
+/// so many are read.
+const COUNTED_ROWS_MIN: usize = 5;
+const COUNTED_ROWS_MAX: usize = 200;
 
 /// The files of a job, their columns, and how their rows are preprocessed.
 #[derive(Clone, Debug)]
@@ -80,6 +84,9 @@ impl Dataset {
         let mut dataset = Self::find(inputs, reading, preprocessing)?;
         dataset.transform.missing = preprocessing.missing;
         dataset.transform.distance = preprocessing.distance;
+        if reading.columns.is_empty() {
+            dataset.refuse_ids()?;
+        }
         if preprocessing.missing == Missing::Mean
             || preprocessing.scaling != Scaling::None
             || preprocessing.weight_column.is_some()
@@ -343,6 +350,40 @@ impl Dataset {
             Some(note) => note.more += 1,
             None => self.notes.push(Note { text, first: location.to_owned(), more: 0 }),
         }
+    }
+
+    /// Refuses a coordinate that is named `id` or numbers the rows. A `.npy` matrix is taken as it is.
+    fn refuse_ids(&self) -> Result<(), InputError> {
+        let (file, dimension) = (&self.files[0], self.dimension());
+        if dimension < 2 || matches!(file.format, Format::Npy(_)) {
+            return Ok(());
+        }
+        // For each coordinate, the next number of a column that has counted up so far.
+        let (mut next, mut rows) = (Vec::new(), 0);
+        read_segment(file, self.transform.width(), self.transform.missing, |row| {
+            if rows == 0 {
+                let first = |value: &f64| Some(*value).filter(|it| [0.0, 1.0].contains(it));
+                next = row[..dimension].iter().map(first).collect();
+            }
+            for (next, value) in next.iter_mut().zip(row) {
+                *next = (*next == Some(*value)).then_some(value + 1.0);
+            }
+            rows += 1;
+            rows < COUNTED_ROWS_MAX && next.iter().any(Option::is_some)
+        })?;
+        let is_id = |at: &usize| {
+            self.names.get(*at).is_some_and(|name| name.eq_ignore_ascii_case("id"))
+                || rows >= COUNTED_ROWS_MIN && next[*at].is_some()
+        };
+        let Some(at) = (0..dimension).find(is_id) else {
+            return Ok(());
+        };
+        let what = format!(
+            "{} seems to identify the rows: name it with --id-column or --drop, or list it in \
+             --columns if it is a coordinate",
+            self.label(at)
+        );
+        Err(InputError::file(&file.location, what))
     }
 
     /// Reads all rows, in order, for the column means, the scale factors and the largest weight.

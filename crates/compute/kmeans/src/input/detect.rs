@@ -11,8 +11,6 @@ use crate::input::{comments, numbers};
 
 /// The number of lines that are sampled.
 pub(super) const SAMPLE_LINES: usize = 200;
-/// A column that counts up over this many lines is reported as a likely row index.
-const COUNTED_MIN: usize = 5;
 
 /// A record of the file.
 #[derive(Clone, Debug)]
@@ -205,10 +203,11 @@ fn detect_table(
     };
     // Semicolons are typical where a point separates thousands.
     if reading.decimal.is_none() && decimal == Decimal::Point && table.delimiter == Some(b';') {
-        notes.extend(sniff::doubt_about_point(taken));
+        sniff::doubt_about_point(taken).map_or(Ok(()), Err)?;
     }
     warn(&columns, table, first, &take, reading, &mut notes);
-    let cells = Cells { delimiter: table.delimiter, decimal, width, take };
+    let skips_totals = reading.totals == sniff::Totals::Skip;
+    let cells = Cells { delimiter: table.delimiter, decimal, width, take, skips_totals };
     if decimal == Decimal::Comma {
         let between = table.delimiter.map_or_else(|| "blanks".to_owned(), shown);
         notes.push(match width {
@@ -489,26 +488,16 @@ fn warn(
         ));
     }
     if take.len() > 1 && reading.columns.is_empty() {
-        notes.extend(take.iter().find_map(|&at| doubt_about_index(columns, points, at)));
+        notes.extend(take.iter().find_map(|&at| doubt_about_index(columns, at)));
     }
 }
 
-/// A note on a coordinate that may be a row index.
-fn doubt_about_index(
-    columns: &Columns<'_>,
-    points: &[Vec<Cow<'_, [u8]>>],
-    at: usize,
-) -> Option<String> {
+/// A note on a coordinate without a name, which may be a row index.
+fn doubt_about_index(columns: &Columns<'_>, at: usize) -> Option<String> {
     let (label, handle) = (columns.label(at), columns.handle(at));
-    if columns.names.get(at).is_some_and(String::is_empty) {
-        return Some(format!(
-            "has no name for {label}; if that is a row index, pass --drop {handle}"
-        ));
-    }
-    let counted: Vec<_> = points.iter().map(|row| integer(row.get(at)?)).collect::<Option<_>>()?;
-    (counted.len() >= COUNTED_MIN && matches!(counted[0], 0 | 1) && follow(&counted)).then(|| {
-        format!("has row numbers in {label}; if they are not a coordinate, leave it out with --drop {handle}")
-    })
+    let is_unnamed = columns.names.get(at).is_some_and(String::is_empty);
+    is_unnamed
+        .then(|| format!("has no name for {label}; if that is a row index, pass --drop {handle}"))
 }
 
 #[cfg(test)]
@@ -574,14 +563,10 @@ mod tests {
     }
 
     #[test]
-    fn a_row_index_in_any_column_gets_a_note() {
-        for (text, advice) in
-            [("a,b,\n1.5,2,0\n3.5,4,1", "--drop 3"), ("a,id\n7,1\n7,2\n7,3\n7,4\n7,5", "--drop id")]
-        {
-            let found = detect(&lines(text), &Reading::default()).map_err(|wrong| wrong.what);
-            let notes = found.unwrap().unwrap().notes;
-            assert!(notes.iter().any(|it| it.ends_with(advice)), "{notes:?}");
-        }
+    fn a_coordinate_without_a_name_gets_a_note() {
+        let found = detect(&lines("a,b,\n1.5,2,0\n3.5,4,1"), &Reading::default());
+        let notes = found.unwrap().unwrap().notes;
+        assert!(notes.iter().any(|it| it.ends_with("--drop 3")), "{notes:?}");
     }
 
     #[test]

@@ -154,7 +154,7 @@ fn scan(
     has_json: bool,
 ) -> Result<(Schema, Vec<Split>), TaskError> {
     let mut options = ScanOptions::default();
-    options.delimiter = reading.delimiter;
+    (options.delimiter, options.totals) = (reading.delimiter, reading.totals);
     // Ranges and the elements of lists are not keys, and a search for them would be in vain.
     let is_range = |name: &str| name.split('-').all(|part| part.parse::<usize>().is_ok());
     options.names = [&reading.columns[..], &reading.drop, &reading.like].concat();
@@ -321,7 +321,7 @@ fn for_each_row(
             }
         }
     }
-    Ok(())
+    decoder.check_end().map_err(|what| InputError::file(&split.location, what))
 }
 
 /// Appends a cell's number, or those of its list. A missing value or an empty list adds nothing.

@@ -4,6 +4,7 @@
 //! Blank lines and comments are not rows. A row of empty fields is a row of missing values, unless
 //! only such rows follow it: spreadsheets pad tables with them.
 
+use mapreduce_data::sniff::{ENDS_WITH_TOTAL, Totals};
 use mapreduce_data::{Compression, CsvOptions, Encoding, Found, Reader, Split, fields};
 
 use crate::input::cells::{Cells, Decimal, Row};
@@ -86,7 +87,8 @@ pub(crate) fn inspect(
     let has_text = cells.as_ref().is_some_and(|cells| cells.take.len() < cells.width);
     let width = cells.as_ref().map_or(dimension, |cells| cells.width);
     text.cells = cells;
-    let has_quoted_ends = (has_quotes || has_text) && survey(&segment(&text), &text, &mut notes)?;
+    let has_quoted_ends =
+        (has_quotes || has_text) && survey(&segment(&text), &text, reading.totals)?;
     text.lines = match is_cuttable {
         _ if has_quoted_ends => Lines::Quoted,
         true => Lines::Apart,
@@ -124,13 +126,9 @@ fn first_lines(reader: &mut Reader) -> Result<Vec<Line>, InputError> {
     Ok(lines)
 }
 
-/// Reads all records after the header, and returns true if one spans several lines. Adds a note if
-/// the last one is a spreadsheet's summary row.
-fn survey(
-    segment: &Segment,
-    text: &TextFormat,
-    notes: &mut Vec<String>,
-) -> Result<bool, InputError> {
+/// Reads all records after the header, and returns true if one spans several lines. It also checks
+/// whether the last one is a total.
+fn survey(segment: &Segment, text: &TextFormat, totals: Totals) -> Result<bool, InputError> {
     let delimiter = text.cells.as_ref().and_then(|cells| cells.delimiter);
     let (mut has_quoted_ends, mut ends_with_total) = (false, false);
     let mut reader = Reader::open(&split(segment, text))?;
@@ -142,8 +140,8 @@ fn survey(
             |record: &&[u8]| fields::starts_with_total(record, delimiter.unwrap_or(b' '));
         ends_with_total = records.iter().rev().find_map(is_total).unwrap_or(ends_with_total);
     }
-    if ends_with_total {
-        notes.push("ends with a row of totals, which is read as a point: remove it".to_owned());
+    if ends_with_total && totals == Totals::Refuse {
+        return Err(InputError::file(&segment.location, ENDS_WITH_TOTAL));
     }
     Ok(has_quoted_ends)
 }
@@ -271,6 +269,7 @@ fn parse_irregular(
         decimal: Decimal::Point,
         width: dimension,
         take: (0..dimension).collect(),
+        skips_totals: false,
     };
     let has_missing =
         cells.parse(line, true, row).is_ok() && row.iter().any(|value| value.is_nan());

@@ -102,6 +102,7 @@ fn sample_part() -> Option<proto::Part> {
         width: 3,
         delimiter: 59,
         decimal_comma: true,
+        skips_totals: true,
         lines: 2,
         data: 10,
         lengths: vec![0, 1],

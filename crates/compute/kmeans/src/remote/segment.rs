@@ -130,6 +130,7 @@ fn text_to_proto(text: &TextFormat, bare: proto::Segment) -> proto::Segment {
         segment.width = u32::try_from(cells.width).expect("a line has fewer cells");
         segment.delimiter = cells.delimiter.map_or(0, u32::from);
         segment.decimal_comma = cells.decimal == Decimal::Comma;
+        segment.skips_totals = cells.skips_totals;
     }
     segment
 }
@@ -143,6 +144,7 @@ fn text_from_proto(segment: &proto::Segment) -> Option<TextFormat> {
         decimal: if segment.decimal_comma { Decimal::Comma } else { Decimal::Point },
         width,
         take,
+        skips_totals: segment.skips_totals,
     };
     if cells.take.iter().any(|&at| at >= width) {
         return None;

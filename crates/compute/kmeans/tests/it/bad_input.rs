@@ -36,7 +36,12 @@ fn lines_that_are_no_points() {
     check("p.csv", b"1,2\n3,four\n5,6\n", "p.csv, line 2: field 2: `four` is not a number");
     check("p.csv", b"1,2\n3,-inf\n5,6\n", "p.csv, line 2: field 2: `-inf` is not a finite number");
     check("p.csv", b"x,y\nz,w\n1,2\n", "p.csv, line 2: field 1: `z` is not a number");
-    check("p.csv", b"1,2\ncaf\xe9,3\n4,5\n", "p.csv, line 2: field 1: `caf\u{e9}` is not a number");
+    check(
+        "p.csv",
+        b"1,2\ncaf\xe9,3\n4,5\n",
+        "p.csv, line 2: the text is not utf-8: name its encoding, as in --encoding windows-1252 or \
+         --encoding utf-16le",
+    );
 }
 
 #[test]

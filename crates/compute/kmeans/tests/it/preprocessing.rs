@@ -103,13 +103,13 @@ fn a_column_may_be_missing_in_all_sampled_rows() {
 }
 
 #[test]
-fn a_last_row_of_totals_is_reported() {
+fn a_last_row_of_totals_is_refused() {
     let mut world = World::new(Missing::Refuse);
     world.preprocessing.id_columns = vec!["shop".to_owned()];
-    for (last, is_reported) in [("Total:,4,6\n,,\n", true), ("Totnes,4,6\n", false)] {
+    for (last, is_refused) in [("Total:,4,6\n,,\n", true), ("Totnes,4,6\n", false)] {
         let input = world.write("shops.csv", format!("shop,x,y\nsum,1,2\nb,3,4\n{last}"));
-        let dataset = world.dataset(&input).unwrap();
-        let is_about_totals = dataset.notes().any(|it| it.contains("a row of totals"));
-        assert_eq!(is_about_totals, is_reported, "{last}");
+        let error = world.dataset(&input).err();
+        let is_about_totals = error.map(|it| it.to_string().contains("--totals skip"));
+        assert_eq!(is_about_totals, is_refused.then_some(true), "{last}");
     }
 }

@@ -112,7 +112,9 @@ fn spreadsheets_and_programs_write_the_same_points_in_many_ways() {
     check(&world, "wide.csv", [&b"\xff\xfe"[..], &wide].concat(), &auto);
     check(&world, "old.csv", text.replace("\r\n", "\r"), &auto);
     let latin = [b"Gr\xf6\xdfe,H\xf6he,L\xe4nge\n", plain().as_bytes()].concat();
-    let dataset = check(&world, "latin.csv", latin, &auto);
+    refused(&world, "latin.csv", &latin, "--encoding");
+    let stated = Reading { encoding: "windows-1252".parse().unwrap(), ..auto };
+    let dataset = check(&world, "latin.csv", latin, &stated);
     assert_eq!(dataset.names(), ["Gr\u{f6}\u{df}e", "H\u{f6}he", "L\u{e4}nge"]);
 }
 
