@@ -146,6 +146,12 @@ impl Job {
         let task = self.tasks.get_mut(name);
         task.in_journal += 1;
         task.failed_on.insert(worker);
+        // Waiting cannot help code that fails on a known record.
+        if matches!(failure, Failure::User { record: None, certain: false, .. }) {
+            let delay =
+                self.config.retry_delay.saturating_mul(4_u32.saturating_pow(task.user_failures));
+            task.retries_at = Some(self.now.after(delay.min(self.config.retry_delay_max)));
+        }
         self.queue.push(Record::Failed { task: name, attempt: id, worker, failure });
     }
 

@@ -29,7 +29,10 @@ impl Job {
 
     fn assign_idle(&mut self, tasks: impl Iterator<Item = TaskId>, extra: u32) {
         for task in tasks {
-            if self.tasks.get(task).is_idle() && !self.assign(task, Purpose::Regular, extra, &[]) {
+            let state = self.tasks.get(task);
+            let is_waiting =
+                !state.has_result() && state.retries_at.is_some_and(|at| self.now < at);
+            if is_waiting || state.is_idle() && !self.assign(task, Purpose::Regular, extra, &[]) {
                 return;
             }
         }

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use stdx::Instant;
+
 use crate::attempt::Attempt;
 use crate::id::{AttemptId, Stage, TaskId, WorkerId};
 use crate::message::{Report, Source};
@@ -75,6 +77,8 @@ pub(crate) struct Task {
     /// The running attempts.
     pub(crate) running: BTreeSet<AttemptId>,
     pub(crate) user_failures: u32,
+    /// The earliest start of the next attempt, after an error of user code.
+    pub(crate) retries_at: Option<Instant>,
     pub(crate) failures: u32,
     pub(crate) losses: u32,
     pub(crate) output_losses: u32,

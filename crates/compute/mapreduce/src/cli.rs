@@ -15,6 +15,7 @@ macro_rules! note {
 }
 
 mod children;
+mod finished;
 mod job;
 mod progress;
 mod run;

@@ -175,6 +175,7 @@ fn request() -> JobRequest {
         output: "/out".to_owned(),
         overwrite: false,
         reduces: 2,
+        prefers_one_file: false,
         options: TaskOptions {
             memory_bytes: 1 << 24,
             output: OutputOptions { separator: b'\t', durability: Durability::Synced },

@@ -34,6 +34,10 @@ pub struct JobRequest {
     pub overwrite: bool,
     /// The number of reduce tasks.
     pub reduces: u32,
+    /// Whether a table with a header is written by one reduce task instead, so that every output
+    /// file has that header.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub prefers_one_file: bool,
     /// The task options.
     pub options: TaskOptions,
     /// Timeouts and failure budgets.

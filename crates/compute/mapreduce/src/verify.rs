@@ -6,7 +6,8 @@ use std::io::{BufRead as _, BufReader};
 use mapreduce_core::{Digest as CoreDigest, Receipt, ReduceDone, Tally, Verdict, check_receipt};
 use mapreduce_data::storage::{self, Storage};
 use mapreduce_data::{
-    Contents, Digest, InputError, Split, StreamDigest, input_digest, len_now, read_columns_like,
+    Contents, Digest, InputError, Split, StreamDigest, find_inputs, input_digest, len_now,
+    read_columns_like,
 };
 use stdx::error::describe;
 
@@ -23,6 +24,8 @@ pub(crate) struct Verified {
     pub(crate) verdict: Verdict,
     /// The number of files that match the receipt.
     pub(crate) files: usize,
+    output: String,
+    sources: Vec<String>,
     maps: Vec<Input>,
     columns: Option<Vec<String>>,
 }
@@ -53,7 +56,30 @@ impl Verified {
                 parts => now.note(compare_parts(parts, columns)),
             }
         }
+        match self.new_files() {
+            Ok(files) => now.changed.extend(files.iter().map(|file| format!("{file} is new"))),
+            Err(error) => now.unread.push(describe(&error)),
+        }
         now
+    }
+
+    /// The files with data that the job's inputs name now, and that it did not read.
+    fn new_files(&self) -> Result<BTreeSet<String>, InputError> {
+        let splits = self.maps.iter().flat_map(|map| map.split.splits());
+        let read: BTreeSet<&str> = splits.map(|split| split.location.as_str()).collect();
+        // The output may be in an input directory.
+        let output =
+            std::fs::canonicalize(&self.output).unwrap_or_else(|_| self.output.clone().into());
+        let is_output = |file: &str| {
+            std::fs::canonicalize(file).unwrap_or_else(|_| file.into()).starts_with(&output)
+        };
+        let found = match find_inputs(&self.sources) {
+            // The files of that input are reported as missing.
+            Err(InputError::Missing { .. }) => Vec::new(),
+            found => found?,
+        };
+        let files = found.into_iter().filter(|file| file.len > 0).map(|file| file.location);
+        Ok(files.filter(|file| !read.contains(file.as_str()) && !is_output(file)).collect())
     }
 }
 
@@ -220,6 +246,8 @@ pub(crate) fn verify(output: &str) -> Result<Verified, Error> {
         )));
     }
     Ok(Verified {
+        output: storage.location().to_owned(),
+        sources: inputs.sources,
         maps: inputs.maps,
         columns: inputs.columns,
         job: manifest.job,

@@ -1,5 +1,6 @@
 //! Failure budgets, and the errors for exceeding them.
 
+use core::time::Duration;
 use std::collections::BTreeSet;
 
 use mapreduce_core::{
@@ -95,4 +96,23 @@ fn errors_say_whose_fault_it_was_and_how_often() {
         assert_eq!(error.to_string(), text);
     }
     assert_eq!(Digest(0xab).to_string(), format!("{:0>32}", "ab"));
+}
+
+#[test]
+fn a_task_and_those_behind_it_wait_longer_after_each_error() {
+    let (retry_delay, retry_delay_max) = (Duration::from_millis(200), Duration::from_millis(900));
+    let config = Config { retry_delay, retry_delay_max, audit_permille: 0, ..Config::default() };
+    let mut bench = Bench::new(config);
+    bench.register(1, 1);
+    let mut assigned = bench.assigned();
+    for millis in [200, 800, 900] {
+        let [(_, order)] = &assigned[..] else { panic!("{assigned:?}") };
+        assert_eq!(order.task, TaskId::map(0));
+        bench.say(1, FromWorker::Failed { attempt: order.attempt, failure: user(None, false) });
+        bench.wait(Duration::from_millis(millis - 100));
+        assert_eq!(bench.assigned(), []);
+        bench.wait(Duration::from_millis(100));
+        assigned = bench.assigned();
+    }
+    assert_eq!(assigned.len(), 1);
 }

@@ -44,11 +44,18 @@ pub(crate) struct JobArgs {
     /// Replace an earlier job's output once this job has succeeded
     #[arg(long)]
     overwrite: bool,
-    /// Reuse the finished tasks of an interrupted job with this output, if its input, options and
-    /// --file files are unchanged. Changes to other files are not noticed. A built-in or Rust job
-    /// keeps its tasks only if it was started with --resume too
+    /// Reuse the finished tasks of an interrupted job with this output, where their input, command,
+    /// options and --file files are unchanged. Changes to other files are not noticed. A built-in or
+    /// Rust job keeps its tasks only if it was started with --resume too
     #[arg(long)]
     resume: bool,
+    /// With --resume: reuse tasks even if the commands or --file files have changed
+    #[arg(long, requires = "resume")]
+    trust_tasks: bool,
+    /// Keep the tasks after the job has succeeded. With --resume and --overwrite, it then computes
+    /// only what is new or changed
+    #[arg(long, conflicts_with = "no_checkpoints")]
+    keep_tasks: bool,
     /// Do not keep finished tasks in the output. The job is faster if it shuffles much data, but
     /// cannot be resumed
     #[arg(long)]
@@ -85,6 +92,8 @@ pub(crate) struct Step {
     pub(crate) request: JobRequest,
     pub(crate) files: Vec<SideFile>,
     pub(crate) large: Vec<side_files::LargeFile>,
+    /// Whether the user wants its checkpoints after the job's success.
+    pub(crate) keeps_tasks: bool,
 }
 
 /// How failures are handled.
@@ -96,6 +105,10 @@ struct LimitArgs {
     /// Fail the job after N user-code errors in one task
     #[arg(long, default_value_t = 4, value_name = "N")]
     max_failures: u32,
+    /// Wait this long after a program's first error in a task, and four times as long after each
+    /// further one
+    #[arg(long, default_value = "250ms", value_name = "DURATION", value_parser = stdx::duration::seconds)]
+    retry_delay: f64,
     /// Fail the job after N failures outside user code in one task
     #[arg(long, default_value_t = 16, value_name = "N")]
     max_worker_failures: u32,
@@ -162,20 +175,20 @@ impl JobArgs {
             if number < steps.len() {
                 request.output = step_output(&output, number);
                 request.overwrite = true;
+                request.prefers_one_file = false;
                 request.options.output.separator = b'\t';
             }
             let (files, large) = side_files::read(&mut request.function, &step.files)?;
             // The other jobs run as fast as their checkpoints could be written.
-            if self.resume || matches!(request.function, FunctionSpec::Streaming(_)) {
+            if self.resume
+                || self.keep_tasks
+                || matches!(request.function, FunctionSpec::Streaming(_))
+            {
                 let function =
                     checkpoint::enable(&request.function, (&files, &large), step.reduces);
                 request.function = self.with_checkpoint_options(function, number < steps.len());
             }
-            jobs.push(Step { request, files, large });
-        }
-        // Otherwise this would be noticed only after the earlier steps have run.
-        if jobs.len() > 1 && !self.overwrite && publish::has_output(&*storage::open(&output)?)? {
-            return Err(publish::not_empty(&output));
+            jobs.push(Step { request, files, large, keeps_tasks: self.keep_tasks });
         }
         Ok(jobs)
     }
@@ -184,7 +197,8 @@ impl JobArgs {
         let options = [
             (checkpoint::RESUME, self.resume),
             (checkpoint::DISABLED, self.no_checkpoints),
-            (checkpoint::KEEP, has_next),
+            (checkpoint::TRUST, self.trust_tasks),
+            (checkpoint::KEEP, has_next || self.keep_tasks),
         ];
         let chosen = options.into_iter().filter(|(_, is_set)| *is_set);
         chosen.fold(function, |function, (name, _)| function.with_setting(name, "true"))
@@ -252,6 +266,7 @@ impl JobArgs {
             output,
             overwrite: self.overwrite,
             reduces: step.reduces.unwrap_or(slots),
+            prefers_one_file: step.reduces.is_none(),
             options: TaskOptions {
                 memory_bytes: self.memory.get(),
                 output: OutputOptions { separator, durability },
@@ -267,6 +282,15 @@ fn step_output(output: &str, number: usize) -> String {
     let output = output.trim_end_matches('/');
     let (parent, name) = output.split_at(output.rfind('/').map_or(0, |at| at + 1));
     format!("{parent}_{name}.steps/{number}")
+}
+
+/// Refuses a chain whose output exists, which its last step would notice only after the others.
+pub(crate) fn check_last_output(steps: &[Step]) -> Result<(), Error> {
+    let [_, .., Step { request, .. }] = steps else { return Ok(()) };
+    if !request.overwrite && publish::has_output(&*storage::open(&request.output)?)? {
+        return Err(publish::not_empty(&request.output));
+    }
+    Ok(())
 }
 
 /// Keeps a chain from replacing the input of another that is running: refuses it, or with
@@ -314,6 +338,7 @@ impl LimitArgs {
             no_worker: seconds("--no-worker-timeout", self.no_worker_timeout.unwrap_or(60.0))?,
             deadline,
             user_failures_max: self.max_failures.max(1),
+            retry_delay: seconds("--retry-delay", self.retry_delay)?,
             failures_max: self.max_worker_failures.max(1),
             skip_max: self.skip_bad_records,
             backup_copies_max: if self.no_backups { 0 } else { default.backup_copies_max },

@@ -14,6 +14,7 @@ use mapreduce_data::storage;
 use tokio::sync::{Notify, watch};
 
 use crate::cli::children::{self, Supervised};
+use crate::cli::finished::Description;
 use crate::cli::job::{JobArgs, Step};
 use crate::cli::progress::Display;
 use crate::cli::scratch::Scratch;
@@ -47,11 +48,30 @@ pub(crate) struct RunArgs {
     /// Serve the console, with the job's live timeline, at this address while the job runs
     #[arg(long, value_name = "ADDR")]
     http_listen: Option<String>,
+    /// With --resume: do nothing if this command has already written the output, and neither that
+    /// nor anything that it read has changed
+    #[arg(long, requires = "resume")]
+    skip_unchanged: bool,
     /// Stop when the calling thread ends; for the Python package
     #[arg(long, hide = true)]
     stop_with_parent: bool,
     #[command(flatten)]
     launch: LaunchArgs,
+}
+
+impl RunArgs {
+    /// Checks the options that place the workers, and returns their number.
+    fn settle_workers(&mut self) -> Result<u32, Error> {
+        let devices = u32::try_from(self.devices.len()).ok().filter(|count| *count > 0);
+        if self.launch.is_scheduled() {
+            if devices.is_some() {
+                return Err(Error::new("--devices cannot be used with --on")
+                    .hint("ask the scheduler for GPUs, with --scheduler-arg or --pod-spec"));
+            }
+            self.job.expect_queue();
+        }
+        Ok(self.workers.or(devices).unwrap_or_else(cpus))
+    }
 }
 
 /// Arguments of `submit`.
@@ -68,6 +88,7 @@ pub(crate) struct SubmitArgs {
 
 pub(crate) async fn submit(args: SubmitArgs, program: &Program) -> Result<ExitCode, Error> {
     let mut steps = args.job.into_steps(&program.registry, cpus())?;
+    super::job::check_last_output(&steps)?;
     // With an ID, a request can be sent again if the coordinator dies before it replies.
     for step in &mut steps {
         step.request.id = Some(new_id("j"));
@@ -86,6 +107,9 @@ pub(crate) async fn submit(args: SubmitArgs, program: &Program) -> Result<ExitCo
     super::job::settle_claims(&steps, false)?;
     let mut started = Instant::now();
     let (status, request) = run_steps(&mut client, &steps, &mut started, || {}).await?;
+    if has_succeeded(&status) {
+        submission::finish_chain(&steps).await;
+    }
     conclude(&status, request, started.elapsed())
 }
 
@@ -98,21 +122,22 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
             .context("cannot watch the parent process")?;
     }
-    let devices = u32::try_from(args.devices.len()).ok().filter(|count| *count > 0);
-    let workers = args.workers.or(devices).unwrap_or_else(cpus);
-    if args.launch.is_scheduled() {
-        if devices.is_some() {
-            return Err(Error::new("--devices cannot be used with --on")
-                .hint("ask the scheduler for GPUs, with --scheduler-arg or --pod-spec"));
-        }
-        args.job.expect_queue();
-    }
+    let workers = args.settle_workers()?;
     let slots = workers.saturating_mul(args.slots);
     let mut steps = args.job.clone().into_steps(&program.registry, slots)?;
     for step in steps.iter_mut().filter(|_| !args.launch.is_scheduled()) {
         // No network lies between local processes: a worker that disconnects has died.
         step.request.config.reconnect_grace = Duration::ZERO;
     }
+    let description =
+        args.skip_unchanged.then(|| Description::of(&mut steps)).transpose()?.flatten();
+    if let Some(description) = &description
+        && description.is_finished(&steps)?
+    {
+        note!("note: skipping the job, because its output is complete and nothing has changed");
+        return Ok(ExitCode::SUCCESS);
+    }
+    super::job::check_last_output(&steps)?;
     let claims = name_steps(&mut steps)?;
     let storage = Arc::clone(&claims.last().expect("there is a step").0);
     let fleet = Fleet::prepare(&args.launch).await.context("cannot use the scheduler")?;
@@ -126,8 +151,10 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
         let processes = Processes { program: &program, args: &args, workers, scratch: &scratch };
         let result = processes.run(fleet, &steps, &mut started, asked).await;
         let is_abandoned = result.is_err();
-        let has_succeeded =
-            matches!(&result, Ok((it, _)) if it.summary.state == State::Ended(Outcome::Succeeded));
+        let has_succeeded = result.as_ref().is_ok_and(|(status, _)| has_succeeded(status));
+        if has_succeeded {
+            finish(&steps, description).await;
+        }
         let cleanup = tokio::task::spawn_blocking(move || {
             claims.iter().filter(|_| is_abandoned).for_each(abandon);
             claims.iter().filter(|_| !has_succeeded).for_each(mention_checkpoints);
@@ -150,6 +177,14 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
             }
         }
     }
+}
+
+/// Records that the steps have succeeded, if they are to be skipped, and removes their checkpoints.
+async fn finish(steps: &[Step], description: Option<Description>) {
+    if let Some(Err(error)) = description.map(|it| it.save(steps)) {
+        tracing::warn!("the job will not be skipped next time: {}", error.line());
+    }
+    submission::finish_chain(steps).await;
 }
 
 /// Returns true for a signal that can arrive twice for one cause. The parent-death signal is sent
@@ -348,16 +383,16 @@ async fn run_steps<'s>(
             let job = submission::submit(client, &cast, step).await?;
             status = follow(client, &job).await?;
         }
-        if status.summary.state != State::Ended(Outcome::Succeeded) {
-            return Ok((status, request));
-        }
-        if rest.peek().is_none() {
-            submission::finish_chain(steps).await;
+        if !has_succeeded(&status) || rest.peek().is_none() {
             return Ok((status, request));
         }
         show::conclusion(&status, &request.output, started.elapsed());
         *started = Instant::now();
     }
+}
+
+fn has_succeeded(status: &Status) -> bool {
+    status.summary.state == State::Ended(Outcome::Succeeded)
 }
 
 async fn follow(client: &mut Client, job: &str) -> Result<Status, Error> {

@@ -48,11 +48,16 @@ pub(super) struct StepArgs {
     /// Decimal separator of the numbers in CSV tables [default: detected]
     #[arg(long, value_name = "MARK", value_parser = ["point", "comma"])]
     decimal: Option<String>,
-    /// An argument of the job, such as --arg pattern=error. With --map, only null=TEXT
+    /// Rows of CSV tables that are labelled `Total` or `Sum`: `skip` leaves them out, `keep` reads
+    /// them as data [default: refuse a file that ends with one]
+    #[arg(long, value_name = "WHAT", value_parser = ["skip", "keep"])]
+    totals: Option<String>,
+    /// An argument of the job, such as --arg pattern=error. With --map, only null=TEXT and
+    /// delimiter=CHAR
     #[arg(long = "arg", value_name = "NAME=VALUE")]
     arguments: Vec<String>,
-    /// Number of reduce tasks and output files; 0 runs a map-only job [default: one per slot; for
-    /// `submit`, one per CPU of this machine]
+    /// Number of reduce tasks and output files; 0 runs a map-only job [default: 1 for CSV output
+    /// with a header, otherwise one per slot; for `submit`, one per CPU of this machine]
     #[arg(long, short, value_name = "N")]
     pub(super) reduces: Option<u32>,
     /// Secondary sort: order each key's values by their first tab-separated field
@@ -122,6 +127,7 @@ impl StepArgs {
             (settings::HEADER, self.header.as_deref()),
             (settings::SCHEMA, self.schema.as_deref()),
             (settings::DECIMAL, self.decimal.as_deref()),
+            (settings::TOTALS, self.totals.as_deref()),
             (settings::ROWS, self.rows.as_deref()),
             (settings::SECONDARY_SORT, self.secondary_sort.as_deref()),
             (settings::REUSE_MAPPER, self.reuse_mapper.then_some("true")),
@@ -141,11 +147,15 @@ impl StepArgs {
         if let Some(map) = &self.map {
             let mut env = pairs("--env", &self.env)?;
             for (name, value) in pairs("--arg", &self.arguments)? {
-                if name != "null" {
-                    return Err(Error::new(format!("--arg {name} cannot be used with --map"))
-                        .hint("pass it in the program's command line, or with --env"));
-                }
-                env.insert(settings::NULL.to_owned(), value);
+                let setting = match name.as_str() {
+                    "null" => settings::NULL,
+                    "delimiter" => settings::DELIMITER,
+                    _ => {
+                        return Err(Error::new(format!("--arg {name} cannot be used with --map"))
+                            .hint("pass it in the program's command line, or with --env"));
+                    }
+                };
+                env.insert(setting.to_owned(), value);
             }
             return Ok(FunctionSpec::Streaming(StreamingSpec {
                 map: map.clone(),

@@ -3,6 +3,7 @@
 use mapreduce_data::Cancel;
 use mapreduce_data::storage::{self, Storage};
 
+use crate::checkpoint::Change;
 use crate::cli::job::Step;
 use crate::client::Client;
 use crate::coordinator::publish;
@@ -41,23 +42,33 @@ pub(super) async fn submit(
     let job = submitted?;
     // A job that has already ended has no plan, and its summary says what it reused.
     if kept > 0
-        && let Ok(Some(token)) = on_output(request, checkpoint::token).await
+        && let Ok(Some(plan)) = on_output(request, checkpoint::Plan::read).await
     {
-        let why = match request.function.setting(checkpoint::RESUME) {
-            Some(_) => "its input, options or functions were different",
-            None => "resuming was not requested",
-        };
-        match token == id {
-            true => note!("note: starting afresh, without the tasks of an unfinished job: {why}"),
-            false => note!("note: resuming an unfinished job; tasks that it kept: {kept}"),
+        let afresh = "starting afresh, without the tasks of an unfinished job";
+        let resuming = format!("resuming an unfinished job; tasks that it kept: {kept}");
+        match (plan.token == id, plan.change) {
+            (true, _) if request.function.setting(checkpoint::RESUME).is_some() => {
+                note!("note: {afresh}: another release has stored them");
+            }
+            (true, _) => note!("note: {afresh}: resuming was not requested"),
+            (false, Some(Change::Options)) => {
+                note!("note: {afresh}: its options or its table's columns were different");
+            }
+            (false, Some(Change::Mapper)) => note!(
+                "note: {afresh}: its mapper or side files were different. If its tasks are good, \
+                 stop this job and pass --trust-tasks (in Python, resume=\"keep\")"
+            ),
+            (false, Some(Change::Reducer)) => note!("note: {resuming}; its reducer was different"),
+            (false, None) => note!("note: {resuming}"),
         }
     }
     Ok(job)
 }
 
-/// Removes the checkpoints that the earlier steps of a finished chain have kept.
+/// Removes the checkpoints that finished steps have kept, unless the user wants them.
 pub(super) async fn finish_chain(steps: &[Step]) {
-    for step in steps.iter().filter(|it| it.request.function.setting(checkpoint::KEEP).is_some()) {
+    let has_kept = |step: &&Step| step.request.function.setting(checkpoint::KEEP).is_some();
+    for step in steps.iter().filter(has_kept).filter(|step| !step.keeps_tasks) {
         if let Err(error) = on_output(&step.request, |it| Ok(checkpoint::clear(it)?)).await {
             tracing::warn!("cannot remove the checkpoints of a step: {}", error.line());
         }

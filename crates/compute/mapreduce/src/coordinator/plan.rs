@@ -1,20 +1,22 @@
 //! Validates a submitted job, splits its inputs and claims its output.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use mapreduce_core::Plan;
 use mapreduce_data::storage::{self, Storage};
 use mapreduce_data::{
     Cancel, FunctionSpec, InputOptions, Registry, Split, group_splits, group_splits_into,
-    limits as data_limits, plan_job, plan_waves, settings,
+    limits as data_limits, plan_inputs, plan_waves, prepare, settings,
 };
+use serde_json::json;
 
+use crate::checkpoint::{Change, Fingerprint, Layout};
 use crate::coordinator::{publish, row_ranges};
 use crate::error::{Context as _, Error};
 use crate::spec::{JobRequest, JobSpec, MapInput, new_id, wall_ms};
 use crate::wire::v1::SideFile;
-use crate::{checkpoint, formats, limits, marks, side_files};
+use crate::{checkpoint, formats, marks, side_files};
 
 /// Job setting: the mapper may be slow, so its tasks should be many. The value is the least input of
 /// one, in bytes.
@@ -53,47 +55,49 @@ pub(crate) fn plan(
     function.context(format!("cannot run the job `{}`", request.function.label()))?;
     let (splits, options) = find_inputs(&request)?;
     refuse_own_output(&*storage, &splits)?;
-    let (partitions, cancel) = (request.reduces.max(1), Cancel::new());
-    let planned = plan_job(&request.function, registry, &splits, &options, partitions, &cancel);
-    let (mut function, splits) = planned.context("cannot plan the job")?;
-    let fingerprint = checkpoint::fingerprint(&request, &function, &splits);
-    let splits = map_tasks(&function, splits, &options)?;
+    let (mut function, splits) = plan_function(&mut request, registry, &splits, &options)?;
+    let tasks = map_tasks(&function, splits.clone(), &options)?;
     let is_map_only = request.reduces == 0 || function.is_convert();
-    let reduces = match function.setting(checkpoint::NO_REDUCER) {
-        Some(_) => batch_files(&request, &splits),
-        None if is_map_only => map_only_files(&request, splits.len()),
+    request.reduces = match function.setting(checkpoint::NO_REDUCER) {
+        Some(_) => batch_files(&request, &tasks),
+        None if is_map_only => map_only_files(&request, tasks.len()),
         None => request.reduces,
     };
-    let fresh = checkpoint::Plan { fingerprint, token: id.clone(), splits, reduces };
-    let earlier = fresh.earlier(&*storage, &function)?;
-    let is_fresh = earlier.is_none();
-    let work = earlier.unwrap_or(fresh);
-    request.reduces = work.reduces;
-    let maps = u32::try_from(work.splits.len()).context("too many splits")?;
-    if function.has_batches() {
-        function = function.with_setting(settings::MAPS, &maps.to_string());
+    let (mut layout, mut kept) = (Layout::new(tasks), None);
+    if let Some(fingerprint) = Fingerprint::of(&request, &function)? {
+        let (token, reduces) = (id.clone(), request.reduces);
+        let fresh =
+            checkpoint::Plan { token, fingerprint, change: None, is_mixed: false, layout, reduces };
+        let work = resumed(fresh, &*storage, &function, (&splits, &options))?;
+        let [map, reduce] = work.fingerprint.keys().map(|key| key.to_string());
+        function = function
+            .with_setting(checkpoint::TOKEN, &work.token)
+            .with_setting(checkpoint::MAP_KEY, &map)
+            .with_setting(checkpoint::REDUCE_KEY, &reduce);
+        request.reduces = work.reduces;
+        if work.is_mixed {
+            request.config.audit_permille = 0;
+        }
+        (layout, kept) = (work.layout.clone(), Some(work));
     }
-    if let Some(ranges) = row_ranges::setting(&work.splits) {
-        function = function.with_setting(settings::ROW_RANGES, &ranges);
-    }
-    if is_map_only {
-        function = function.with_setting(settings::MAP_ONLY, &maps.to_string());
-    }
+    function = with_layout(function, &layout, is_map_only);
     if has_result_files(&function) && function.setting(settings::RESULT_BYTES_MIN).is_none() {
         function = function.with_setting(settings::RESULT_BYTES_MIN, &RESULT_BYTES_MIN.to_string());
     }
-    let has_checkpoints = function.setting(checkpoint::PROGRAMS).is_some();
-    if has_checkpoints {
-        function = function.with_setting(checkpoint::TOKEN, &work.token);
-    }
+    let maps = u32::try_from(layout.tasks.len()).context("too many splits")?;
     // The output is touched last, when nothing about the job itself can fail any more.
-    if !is_fresh {
+    let continues = |work: &checkpoint::Plan| {
+        work.token != id && matches!(work.change, None | Some(Change::Reducer))
+    };
+    if kept.as_ref().is_some_and(continues) {
         publish::succeed_run(&*storage)?;
     }
     publish::prepare(&*storage, &id, request.overwrite)?;
     let stage = || {
-        if is_fresh && has_checkpoints {
-            checkpoint::clear(&*storage)?;
+        if let Some(work) = &kept {
+            if work.token == id {
+                checkpoint::clear(&*storage)?;
+            }
             work.save(&*storage, &function)?;
         }
         side_files::stage(&*storage, function, files)
@@ -103,9 +107,77 @@ pub(crate) fn plan(
             tracing::warn!("cannot release the output: {}", error.line());
         }
     })?;
-    let splits = marks::add(work.splits);
+    let splits = marks::add(layout.tasks.into_iter().map(|task| task.input).collect());
     let plan = Plan { maps, reduces: request.reduces, seed: stdx::random_id() };
     Ok(JobSpec { format: formats::JOB, id, request, splits, plan, submitted_ms: wall_ms() })
+}
+
+/// The plan of a job with checkpoints, given the one that it would have without an earlier job.
+fn resumed(
+    fresh: checkpoint::Plan,
+    storage: &dyn Storage,
+    function: &FunctionSpec,
+    (splits, options): (&[Split], &InputOptions),
+) -> Result<checkpoint::Plan, Error> {
+    if function.setting(checkpoint::CONTINUES).is_some() {
+        let earlier = checkpoint::Plan::read(storage)?;
+        let earlier = earlier.map(|plan| checkpoint::Plan { change: None, ..plan });
+        return earlier
+            .ok_or_else(|| Error::new("the job's finished tasks were removed from its output"));
+    }
+    if function.setting(checkpoint::RESUME).is_none() {
+        return Ok(fresh);
+    }
+    let is_trusted = function.setting(checkpoint::TRUST).is_some();
+    let Some(earlier) = checkpoint::Plan::earlier(storage, &fresh.fingerprint, is_trusted)? else {
+        return Ok(fresh);
+    };
+    fresh.resume(earlier, is_trusted, |layout| {
+        let adapted = layout.adapted(splits, |added| map_tasks(function, added, options))?;
+        // Only a streaming job knows the ranks of added tasks.
+        let is_streaming = matches!(function, FunctionSpec::Streaming(_));
+        Ok(adapted.filter(|adapted| is_streaming || adapted == layout))
+    })
+}
+
+/// Tells the tasks their places among the others.
+fn with_layout(mut function: FunctionSpec, layout: &Layout, is_map_only: bool) -> FunctionSpec {
+    let (tasks, originals) = (&layout.tasks, layout.originals);
+    let labels: Vec<u32> = tasks.iter().map(|task| task.label).collect();
+    let added = tasks.iter().filter(|task| task.label >= originals);
+    let ranks: BTreeMap<_, _> = added.map(|task| (task.label, task.rank)).collect();
+    let is_relabelled = labels.iter().zip(0..).any(|(label, position)| *label != position);
+    for (name, value) in [
+        (settings::MAPS, function.has_batches().then(|| originals.to_string())),
+        (settings::MAP_ONLY, is_map_only.then(|| originals.to_string())),
+        (settings::ROW_RANGES, row_ranges::setting(tasks)),
+        (settings::RANKS, (!ranks.is_empty()).then(|| json!(ranks).to_string())),
+        (checkpoint::LABELS, is_relabelled.then(|| json!(labels).to_string())),
+    ] {
+        if let Some(value) = value {
+            function = function.with_setting(name, &value);
+        }
+    }
+    function
+}
+
+/// Lets the job inspect its inputs, and settles the request's number of reduce tasks.
+fn plan_function(
+    request: &mut JobRequest,
+    registry: &Registry,
+    splits: &[Split],
+    options: &InputOptions,
+) -> Result<(FunctionSpec, Vec<Split>), Error> {
+    const FAILED: &str = "cannot plan the job";
+    let cancel = Cancel::new();
+    let (function, splits) =
+        plan_inputs(&request.function, registry, splits, options, &cancel).context(FAILED)?;
+    let layout = function.resolve(registry).context(FAILED)?.output_layout();
+    if request.prefers_one_file && layout.is_some_and(|layout| layout.has_header) {
+        request.reduces = 1;
+    }
+    let function = prepare(&function, registry, &splits, request.reduces.max(1), &cancel);
+    Ok((function.context(FAILED)?, splits))
 }
 
 /// Whether the map tasks of a planned job can write output files themselves.

@@ -95,6 +95,9 @@ pub(crate) struct Inputs {
     /// The columns that the digests of Parquet files cover, unless they cover all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) columns: Option<Vec<String>>,
+    /// The job's `--input` arguments; empty if it did not record them.
+    #[serde(default)]
+    pub(crate) sources: Vec<String>,
     /// The input of each map, in order.
     pub(crate) maps: Vec<Input>,
 }
@@ -362,12 +365,12 @@ fn clear(storage: &dyn Storage) -> Result<(), Error> {
 pub(crate) fn publish(
     storage: &dyn Storage,
     job: &str,
-    splits: Vec<MapInput>,
+    (sources, splits): (Vec<String>, Vec<MapInput>),
     columns: Option<Vec<String>>,
     table: Option<&(Layout, Vec<Field>)>,
     mut receipt: Receipt,
 ) -> Result<(), Error> {
-    let inputs = inputs_of(job, splits, columns, &mut receipt);
+    let inputs = inputs_of(job, (sources, splits), columns, &mut receipt);
     let receipt = &receipt;
     let since = Instant::now();
     loop {
@@ -473,7 +476,7 @@ fn commit(storage: &dyn Storage, job: &str, manifest: &[u8]) -> Result<(), Stora
 /// Builds the list of inputs, and moves the files' checksums from the receipt to their names.
 fn inputs_of(
     job: &str,
-    splits: Vec<MapInput>,
+    (sources, splits): (Vec<String>, Vec<MapInput>),
     columns: Option<Vec<String>>,
     receipt: &mut Receipt,
 ) -> Inputs {
@@ -489,6 +492,7 @@ fn inputs_of(
         format: formats::INPUTS,
         job: job.to_owned(),
         columns,
+        sources,
         maps: maps.map(input).collect(),
     }
 }
@@ -502,7 +506,9 @@ fn write_inputs(inputs: &Inputs) -> serde_json::Result<Vec<u8>> {
         serde_json::to_writer(&mut text, columns)?;
         text.push(b',');
     }
-    text.extend_from_slice(b"\"maps\":[");
+    text.extend_from_slice(b"\"sources\":");
+    serde_json::to_writer(&mut text, &inputs.sources)?;
+    text.extend_from_slice(b",\"maps\":[");
     for (at, map) in inputs.maps.iter().enumerate() {
         text.extend_from_slice(if at == 0 { b"\n" } else { b",\n" });
         serde_json::to_writer(&mut text, map)?;

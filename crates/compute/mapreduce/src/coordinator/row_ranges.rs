@@ -6,7 +6,7 @@
 
 use mapreduce_data::{Format, InputError, InputOptions, Split, parquet_size};
 
-use crate::spec::MapInput;
+use crate::checkpoint::Task;
 
 /// Job setting: the program can do that. With the value `slow`, its function is so slow that more
 /// ranges than slots are worth the repeated reads.
@@ -47,11 +47,8 @@ pub(super) fn divide(
 }
 
 /// The value of [`mapreduce_data::settings::ROW_RANGES`], if any tasks share a row group.
-pub(super) fn setting(tasks: &[MapInput]) -> Option<String> {
-    let (mut shared, mut first) = (Vec::new(), 0);
-    for same in tasks.chunk_by(|one, other| one == other) {
-        shared.extend((same.len() > 1).then_some((first, same.len())));
-        first += same.len();
-    }
+pub(super) fn setting(tasks: &[Task]) -> Option<String> {
+    let groups = tasks.chunk_by(|one, other| one.input == other.input).filter(|it| it.len() > 1);
+    let shared: Vec<_> = groups.map(|same| (same[0].label, same.len())).collect();
     (!shared.is_empty()).then(|| serde_json::json!(shared).to_string())
 }

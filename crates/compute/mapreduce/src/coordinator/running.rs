@@ -127,7 +127,7 @@ impl Running {
 
     pub(crate) fn publish(&self, inputs: mpsc::Sender<Input>, receipt: Receipt) {
         let job = self.spec.id.clone();
-        let splits = self.spec.splits.clone();
+        let read = (self.spec.request.inputs.clone(), self.spec.splits.clone());
         // Only built-in jobs read by column, so a native job need not be resolved.
         let functions = self.spec.request.function.resolve(&mapreduce_data::Registry::new());
         let functions = functions.ok();
@@ -141,7 +141,7 @@ impl Running {
                 tracing::error!(error, "the receipt is inconsistent");
             }
             let result = widening::check(&*storage, &job, &function, &receipt).and_then(|()| {
-                publish::publish(&*storage, &job, splits, columns, table.as_ref(), receipt)
+                publish::publish(&*storage, &job, read, columns, table.as_ref(), receipt)
             });
             let _gone = inputs.blocking_send(Input::Published { job, result });
         });

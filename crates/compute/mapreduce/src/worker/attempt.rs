@@ -9,7 +9,7 @@ use mapreduce_core::{Assignment, Consumed, Digest, Failure, MapDone, ReduceDone,
 use mapreduce_data::storage;
 use mapreduce_data::{
     Cancel, Durability, FunctionSpec, Job, MapOutput, MapTask, Progress, ReduceOutput, ReduceTask,
-    SourceError, TaskError, UserError, find_record, run_map_of, run_reduce, settings,
+    SourceError, SpecError, TaskError, UserError, find_record, run_map_of, run_reduce, settings,
 };
 use stdx::error::describe;
 
@@ -154,8 +154,12 @@ fn map(work: &Work) -> Result<(Report, Option<Output>), TaskError> {
     let Some((split, more)) = splits.split_first() else {
         unreachable!("the session refuses a map without a split");
     };
+    let (position, labels) =
+        (work.assignment.task.index, work.details.function.setting(checkpoint::LABELS));
+    let labels: Vec<u32> = serde_json::from_str(labels.unwrap_or("[]"))
+        .map_err(|error| SpecError::Task(format!("{}: {error}", checkpoint::LABELS)))?;
     let task = MapTask {
-        task: work.assignment.task.index,
+        task: labels.get(position as usize).copied().unwrap_or(position),
         split: split.clone(),
         job: Arc::clone(&work.job),
         partitions: work.details.reduces,

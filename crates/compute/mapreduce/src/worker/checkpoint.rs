@@ -4,11 +4,12 @@
 //! finds a record reports the stored result as its own. All attempts of a task therefore agree, even
 //! if its function is not deterministic.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufReader};
 use std::path::Path;
 
-use mapreduce_core::Stage;
+use mapreduce_core::{Stage, TaskId};
 use mapreduce_data::storage::{self, Created, Storage};
 use mapreduce_data::{
     Contents, Counters, Digest, Durability, Format, MAP_OUTPUT_FILE, MapOutput, MapTask,
@@ -17,7 +18,9 @@ use mapreduce_data::{
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
+use crate::checkpoint::OpenedFile;
 use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
 use crate::spec::rerun_id;
@@ -41,10 +44,16 @@ pub(super) fn map(
         return run().map(|(output, _)| output);
     };
     let file = task.dir.join(MAP_OUTPUT_FILE);
+    let function = &work.details.function;
+    let range = settings::row_range(function.setting(settings::ROW_RANGES), task.task);
+    let originals =
+        function.setting(settings::MAP_ONLY).or_else(|| function.setting(settings::MAPS));
+    let rank = settings::rank(function.setting(settings::RANKS), task.task);
+    let place = json!([splits, range, originals, rank]);
     let checkpoint = Checkpoint {
         storage: &*storage::open(&work.details.output)?,
         work,
-        name: checkpoint::record_path(token, work.assignment.task),
+        name: record_path(work, token, task.task, checkpoint::MAP_KEY, &place),
         file: &file,
         input: &|| headers(splits),
         is_current: &|stored| has_input_of(task, splits, stored),
@@ -70,7 +79,13 @@ pub(super) fn reduce(
     let checkpoint = Checkpoint {
         storage: &*storage::open(&work.details.output)?,
         work,
-        name: checkpoint::record_path(token, work.assignment.task),
+        name: record_path(
+            work,
+            token,
+            work.assignment.task.index,
+            checkpoint::REDUCE_KEY,
+            &json!(input),
+        ),
         file: &task.output,
         input: &|| Ok(input),
         is_current: &|_: &ReduceOutput| Ok(true),
@@ -83,6 +98,17 @@ pub(super) fn reduce(
     }
     origin.count(Stage::Reduce, &mut output.counters);
     Ok(ReduceOutput { file: task.output.clone(), ..output })
+}
+
+/// The path of the record of the task with this label. `own` describes its input.
+fn record_path(work: &Work, token: &str, label: u32, stage_key: &str, own: &Value) -> String {
+    let task = TaskId { index: label, ..work.assignment.task };
+    // A job that was stored in a format up to 5 has no keys.
+    let key = work.details.function.setting(stage_key).map(|stage| {
+        let task = json!([own, work.details.reduces]).to_string();
+        format!(".{stage}.{}", Digest::of(task.as_bytes(), b""))
+    });
+    checkpoint::path(&format!("{token}-{task}{}.json", key.unwrap_or_default()))
 }
 
 /// Refuses the result of a preempted program, which may exit with 0 and part of its output.
@@ -132,6 +158,9 @@ struct Record<T> {
     /// The names of the result files that it describes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     result_files: Vec<String>,
+    /// The other files that its programs have read.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    opened: BTreeSet<OpenedFile>,
     output: T,
 }
 
@@ -202,6 +231,10 @@ impl<T: DeserializeOwned + Serialize> Checkpoint<'_, T> {
         if !(is_own || (self.input)()? == record.input && (self.is_current)(&record.output)?) {
             return Ok(Found::Stale);
         }
+        let is_trusted = is_own || self.work.details.function.setting(checkpoint::TRUST).is_some();
+        if !is_trusted && !record.opened.iter().all(OpenedFile::is_unchanged) {
+            return Ok(Found::Stale);
+        }
         if !result_files::are_intact(self.storage, self.work, &record.result_files)? {
             return Ok(Found::Stale);
         }
@@ -243,7 +276,9 @@ impl<T: DeserializeOwned + Serialize> Checkpoint<'_, T> {
             return Err(error).context("cannot copy its result");
         }
         self.storage.deliver(&file, self.file, progress, cancel)?;
-        let record = Record { job: job_id.clone(), file, digest, input, result_files, output };
+        let opened = OpenedFile::of_attempt(&self.work.dir)?;
+        let record =
+            Record { job: job_id.clone(), file, digest, input, result_files, opened, output };
         let json = serde_json::to_vec(&record).context("cannot write its record")?;
         // If the job has ended, no other process will remove these files.
         let has_claim = || publish::claimant(self.storage).map(|it| it.as_ref() == Some(job_id));

@@ -240,6 +240,29 @@ fn the_file_of_a_map_task_is_published_itself_unless_it_is_damaged() {
 }
 
 #[test]
+fn added_tasks_take_their_place_among_the_kept_ones() {
+    let lab = Lab::new(5);
+    interrupt_with_own_files(&lab);
+    let input = |name: &str| lab.input().join(format!("{name}.txt"));
+    let long = "a line that makes a file of its own\n".repeat(40);
+    for (name, text) in [("a", &long[..]), ("pg-0a", "short\n"), ("pg-0b", &long), ("pg-2b", "x\n")]
+    {
+        fs::write(input(name), text).unwrap();
+    }
+    fs::remove_file(input("pg-1")).unwrap();
+    let (output, mapped) = run(&lab, &["--workers=2", "--resume", "--audit=1", OWN_FILES]);
+    succeeded(&output);
+    let read = |path| fs::read_to_string(path).unwrap();
+    let text = |name| if name == "pg-2" { "pg-2.txt\n".to_owned() } else { read(input(name)) };
+    let expected = ["a", "pg-0", "pg-0a", "pg-0b", "pg-2", "pg-2b", "pg-3", "pg-4"].map(text);
+    let files = fs::read_dir(lab.output()).unwrap().map(|entry| entry.unwrap().path());
+    let mut files: Vec<_> = files.filter(|it| it.is_file()).collect();
+    files.sort();
+    assert_eq!(files.into_iter().map(read).collect::<String>(), expected.concat());
+    assert_eq!(mapped, 5 + 8, "the audits map every file once more");
+}
+
+#[test]
 fn a_store_publishes_the_files_of_map_tasks_without_another_upload() {
     let uploads = Arc::new(AtomicU32::new(0));
     let counted = Arc::clone(&uploads);

@@ -56,7 +56,7 @@ impl Lab {
     }
 
     fn publish(&self, job: &str, file: &str) -> Result<(), Error> {
-        publish(&*self.storage, job, Vec::new(), None, None, receipt(file))
+        publish(&*self.storage, job, (Vec::new(), Vec::new()), None, None, receipt(file))
     }
 
     fn prepare(&self, job: &str, overwrite: bool) -> Result<(), Error> {
