@@ -38,6 +38,7 @@ else:
 # A table's number among the job's tables, and some of its rows.
 Part = tuple[int, pa.Table]
 Frames = Iterator[tuple[int, bytes]]
+Tasks = Iterator[tuple[dict[str, Any], Frames]]
 Hashes = NDArray[np.uint64]
 
 # Without a reducer, the mappers' schemas sort before their rows, as if they were another table.
@@ -46,6 +47,8 @@ SCHEMAS, ROWS = 0, 1
 FILE_NAME = b"kontiki:name"
 # The variable with the least decoded size of a result file. Only jobs without a reducer have it.
 RESULT_BYTES_MIN = "mapreduce_job_result_bytes_min"
+# The variable that places the tasks which a resumed job has added among the earlier ones.
+RANKS = "mapreduce_job_ranks"
 # The bit of a frame's number that announces a result file. The engine shuffles its descriptor.
 FILE_FRAME = 1 << 63
 # So many small results are combined, because each takes far more memory than its rows.
@@ -308,6 +311,7 @@ class Source:
         self.link: Path | None = None
         self.planned = {column["name"]: column for column in description["columns"]}
         self.stored = {column["name"]: column for column in description["parquet"] or ()}
+        self.metadata: dict[bytes, bytes] = {}
         self.is_as_planned = all(self.stored.get(it["name"]) == it for it in self.planned.values())
         self.schema = pa.schema(
             (it["name"], _arrow_type(it["type"], it["kind"])) for it in description["columns"]
@@ -377,7 +381,8 @@ class Source:
         # Parquet lacks time zones, durations and categories. PyArrow restores them from the
         # writer's schema only if a file has all its columns.
         saved = (metadata.metadata or {}).get(b"ARROW:schema")
-        fields = _read_schema(saved) if saved else ()
+        fields = _read_schema(saved) if saved else pa.schema([])
+        self.metadata = (fields.metadata or {}) | (metadata.metadata or {})
         types = {it.name: it.type for it in fields if it.name in self.planned}
         coded = [name for name in types if pa.types.is_dictionary(types[name])]
         fitting = min(max(batch_bytes // max(_row_bytes(source, metadata), 1), 1), DECODED_ROWS_MAX)
@@ -425,7 +430,7 @@ class Source:
                     f" ({error}): declare its type with schema=, or the text of a missing value"
                     " in CSV with null="
                 ) from None
-        return pa.Table.from_arrays(arrays, names=self.schema.names)
+        return schemas.described(pa.Table.from_arrays(arrays, self.schema.names), self.metadata)
 
     def column(self, field: pa.Field, values: Any, rows: int) -> Any:
         if values is None:
@@ -564,7 +569,9 @@ def _to_table(result: Any) -> pa.Table | None:
     else:
         raise TypeError(f"a batch function must return a table or None, not {result!r:.200}")
     columns = [it if it.type == (to := _common(it.type)) else it.cast(to) for it in table.columns]
-    return pa.Table.from_arrays(columns, names=table.schema.names)
+    return schemas.described(
+        pa.Table.from_arrays(columns, table.schema.names), table.schema.metadata
+    )
 
 
 def _common(kind: pa.DataType) -> pa.DataType:
@@ -578,6 +585,8 @@ def _as_column(name: str, values: Any) -> Any:
     """An array of several dimensions, such as embeddings, has a list for each row."""
     if isinstance(values, list):
         try:
+            if any(isinstance(it, np.ndarray) and it.ndim > 1 for it in values):
+                return _list_of_rows(name, values)
             return pa.array(values)
         except (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError) as error:
             raise TypeError(f"the column {name!r} has no single type: {error}") from None
@@ -587,6 +596,17 @@ def _as_column(name: str, values: Any) -> Any:
     for size in reversed(values.shape[1:]):
         column = pa.FixedSizeListArray.from_arrays(column, size)
     return column
+
+
+def _list_of_rows(name: str, arrays: list[Any]) -> pa.Array:
+    """Each array becomes a list of its rows, such as the vectors of a text's tokens."""
+    present = [np.asarray(it) for it in arrays if it is not None]
+    if len({it.shape[1:] for it in present}) > 1:
+        raise TypeError(f"the column {name!r} has arrays whose rows differ in their shape")
+    lengths = (0 if it is None else len(it) for it in arrays)
+    offsets = pa.array(itertools.accumulate(lengths, initial=0), pa.int32())
+    mask = pa.array([it is None for it in arrays], pa.bool_())
+    return pa.ListArray.from_arrays(offsets, _as_column(name, np.concatenate(present)), mask=mask)
 
 
 def _storable(table: pa.Table) -> pa.Table:
@@ -822,22 +842,24 @@ class Task:
             int(os.environ[f"mapreduce_job_{it}"]) for it in ("maps", "reduces")
         )
         self.frame_bytes = min(max(MERGED_BYTES // self.maps, FRAME_BYTES_MIN), pipes.FRAME_BYTES)
+        self.ranks: dict[str, int | None] = json.loads(os.environ.get(RANKS, "{}"))
         self.result_bytes_min = int(os.environ.get(RESULT_BYTES_MIN, 0))
         if self.is_duckdb or "duckdb" in sys.modules:
             configure_duckdb()
 
-    def map(self, source: IO[bytes]) -> None:
-        for task, frames in pipes.tasks(source, self.out):
+    def map(self, tasks: Tasks) -> None:
+        for task, frames in tasks:
             # The attempts' directories are in the worker's directory for this job.
             self.pace.join(Path(task["directory"]).parent)
             if self.reducer is None:
-                target = task["task"] * self.reduces // self.maps
+                rank = self.ranks.get(str(task["task"]), task["task"])
+                target = (rank or 0) * self.reduces // self.maps
                 self.map_to_output(frames, Results(self, Path(task["directory"]), target))
             else:
                 self.map_to_partitions(frames)
 
-    def reduce(self, source: IO[bytes]) -> None:
-        for task, frames in pipes.tasks(source, self.out):
+    def reduce(self, tasks: Tasks) -> None:
+        for task, frames in tasks:
             directory = Path(task["directory"])
             if (directory / "result.parquet").exists():
                 self.recast(directory)
@@ -845,7 +867,8 @@ class Task:
                 self.list_results(_read_results(frames, self.reduces), directory)
             else:
                 parts = self.checked(_read_tables(frames, self.reduces))
-                self.collect(map(self.reduced, self.groups(parts)))
+                # Within `map`, a StopIteration from the reducer would end the results unnoticed.
+                self.collect(self.reduced(group) for group in self.groups(parts))
 
     def mapped(self, frames: Frames) -> Iterator[tuple[Source, int, pa.Table | None]]:
         """The batch's file and rows, and the mapper's result."""
@@ -875,7 +898,8 @@ class Task:
                 results.add(self.finished(result))
         results.end_run()
         agreement = results.agreement
-        schema = agreement.schema.with_metadata({schemas.EVIDENCE: agreement.evidence()})
+        evidence = {schemas.EVIDENCE.encode(): agreement.evidence().encode()}
+        schema = agreement.schema.with_metadata(agreement.metadata | evidence)
         for other in range(self.reduces):
             _write_table(
                 self.out, SCHEMAS * self.reduces + other, pa.Table.from_batches([], schema)
@@ -976,7 +1000,18 @@ class Task:
     def checked(self, parts: Iterator[Part]) -> Iterator[Part]:
         """Refuses keys that an engine might compare as equal although their hashes differ."""
         families: dict[int, str | None] = {}
+        fractions: dict[int, bool] = {}
         for number, table in parts:
+            # Rows that are wrongly apart reach different tasks, so empty tables count here.
+            for at, name in enumerate(self.keys[number]):
+                kind = table[name].type if name in table.schema.names else pa.null()
+                is_float = kind in (pa.float16(), pa.float32())
+                is_fraction = is_float or (pa.types.is_decimal(kind) and kind.scale > 0)
+                if is_fraction and fractions.setdefault(at, is_float) != is_float:
+                    raise TypeError(
+                        f"the key {name!r} has float32 and decimals, which are equal only after"
+                        " rounding: cast it in the mapper"
+                    )
             for at, name in enumerate(self.keys[number] if len(table) else ()):
                 family = _family(table[name].type)
                 if (

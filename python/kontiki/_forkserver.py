@@ -140,6 +140,9 @@ def _run_task(stub: socket.socket) -> NoReturn:
         status = 0
         try:
             _task.main()
+        except SystemExit:
+            # The task has explained its error.
+            status = 1
         except BaseException:
             traceback.print_exc()
             status = 1
@@ -162,5 +165,8 @@ def _take_over(stub: socket.socket) -> None:
     os.chdir(directory)
     sys.path.insert(0, directory)
     os.environ.update(env)
+    # Unlike `random`, NumPy does not reseed its global generator after a fork.
+    if numpy_random := sys.modules.get("numpy.random"):
+        numpy_random.seed()
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     faulthandler.enable()

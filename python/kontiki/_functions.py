@@ -1,36 +1,90 @@
 """Serializing a job's functions, and the fingerprint that tells whether they have changed."""
 
 import ast
+import contextlib
 import dis
 import functools
+import glob
 import hashlib
+import importlib
 import io
+import itertools
 import os
+import random
 import re
-import site
 import sys
-import sysconfig
 from collections.abc import Callable, Iterator
 from importlib.machinery import EXTENSION_SUFFIXES
 from importlib.util import find_spec
-from pathlib import Path
-from types import CodeType, ModuleType
-from typing import Any
+from pathlib import Path, PurePath
+from types import CodeType, FunctionType, ModuleType
+from typing import Any, NamedTuple
 
 import cloudpickle
+
+from ._watch import digest, installed_directories, is_installed
 
 _CACHED: Any = type(functools.cache(print))
 # cloudpickle gives each class that it copies a random ID.
 _CLASS_ID = re.compile("[0-9a-f]{32}")
 
 
+# A comment moves a class, and a dataclass documents itself with the addresses of its defaults.
+_INCIDENTAL = ("__firstlineno__", "__doc__")
+# The types of bound methods: Python's, built-in ones and Cython's.
+_METHODS = ("method", "builtin_function_or_method", "cython_function_or_method")
+# The modules whose functions are methods of one global generator.
+_RANDOM = ("random", "numpy.random")
+# The names of data files, also within SQL.
+_DATA_FILE = re.compile(
+    r"[^'\"\n]+\.(parquet|arrow|feather|csv|tsv|jsonl?|gz|zst|(duck)?db|sqlite3?|h5|onnx|safetensors)\b"
+)
+# Longer strings are data, and so are more names than this.
+_NAME_LENGTH_MAX, _NAMES_MAX = 4_096, 1_000
+
+
+def _is_copied(function: Any) -> bool:
+    """Whether a function travels by value, with all that it refers to."""
+    return function.__module__ == "__main__" or "<" in getattr(function, "__qualname__", "")
+
+
+def _module_of_generator(method: Any) -> str | None:
+    """The module that has this method of its global random generator as a function."""
+    name = getattr(method, "__name__", "")
+    modules = (it for it in _RANDOM if getattr(sys.modules.get(it), name, None) is method)
+    return next(modules, None) if getattr(method, "__self__", None) is not None else None
+
+
+def _refuse_generators(function: FunctionType) -> None:
+    kinds: tuple[type, ...] = (random.Random,)
+    if numpy_random := sys.modules.get("numpy.random"):
+        kinds += (numpy_random.Generator, numpy_random.RandomState)
+    # These are the values that cloudpickle copies with the function.
+    _, state = cloudpickle.cloudpickle._function_getstate(function)
+    values = dict(state["__globals__"])
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        # A variable may not be assigned yet.
+        with contextlib.suppress(ValueError):
+            values[name] = cell.cell_contents
+    for name, value in values.items():
+        is_method = type(value).__name__ in _METHODS and not _module_of_generator(value)
+        if isinstance(getattr(value, "__self__", None) if is_method else value, kinds):
+            raise ValueError(
+                f"{function.__name__} uses the random generator `{name}`, whose copies would give"
+                " every process the same numbers: create the generator within the function"
+            )
+
+
 class _Pickler(cloudpickle.Pickler):
     """Also copies a script's `functools.cache` functions, which workers cannot import."""
 
     def reducer_override(self, value: Any) -> Any:
-        if not isinstance(value, _CACHED) or not (
-            value.__module__ == "__main__" or "<" in getattr(value, "__qualname__", "")
-        ):
+        if type(value).__name__ in _METHODS and (module := _module_of_generator(value)):
+            # A copy of the generator would give every process the same numbers.
+            return getattr, (importlib.import_module(module), value.__name__)
+        if isinstance(value, FunctionType) and _is_copied(value):
+            _refuse_generators(value)
+        if not isinstance(value, _CACHED) or not _is_copied(value):
             return super().reducer_override(value)
 
         # A local function is copied too, so workers need not have this package.
@@ -46,17 +100,40 @@ def dumps(functions: Any) -> bytes:
     return file.getvalue()
 
 
-class _Describer(_Pickler):
-    """Writes bytes that are equal in every process, and collects the modules that they name."""
+class _Mentions(NamedTuple):
+    """The modules, and the strings that may be paths, to which some functions refer."""
 
-    def __init__(self, file: io.BytesIO, modules: set[str]) -> None:
+    modules: set[str]
+    files: set[str]
+    directories: set[str]
+
+
+class _Describer(_Pickler):
+    """Writes bytes that are equal in every process, and collects what they mention."""
+
+    def __init__(self, file: io.BytesIO, mentions: _Mentions) -> None:
         super().__init__(file)
-        self.modules = modules
+        self.mentions, self.modules = mentions, mentions.modules
+
+    def mention(self, text: str) -> None:
+        _, files, directories = self.mentions
+        if len(text) > _NAME_LENGTH_MAX or len(files) + len(directories) >= _NAMES_MAX:
+            return
+        if "." in text:
+            files.update(found[0] for found in _DATA_FILE.finditer(text))
+        if text.startswith("/"):
+            directories.add(text)
 
     def persistent_id(self, value: Any) -> Any:
+        if type(value) is str:
+            self.mention(value)
+            # The pickle would otherwise tell which equal strings are one object.
+            return value.encode(errors="surrogatepass")
+        if isinstance(value, PurePath):
+            self.mention(os.fspath(value))
         if type(value) in (set, frozenset):
             # Their order depends on the process's hash seed.
-            return type(value).__name__, sorted(_describe(it, self.modules) for it in value)
+            return type(value).__name__, sorted(_describe(it, self.mentions) for it in value)
         if isinstance(value, CodeType):
             imports = (it for it in dis.get_instructions(value) if it.opname == "IMPORT_NAME")
             self.modules.update(it.argval for it in imports)
@@ -73,17 +150,19 @@ class _Describer(_Pickler):
 
     def reducer_override(self, value: Any) -> Any:
         reduced = super().reducer_override(value)
-        if isinstance(value, type) and isinstance(reduced, tuple):
+        if isinstance(value, type) and isinstance(reduced, tuple) and len(reduced) > 2:
             stable = (it for it in reduced[1] if not (type(it) is str and _CLASS_ID.fullmatch(it)))
-            return reduced[0], tuple(stable), *reduced[2:]
+            attributes, slots = reduced[2]
+            attributes = {it: attributes[it] for it in attributes if it not in _INCIDENTAL}
+            return reduced[0], tuple(stable), (attributes, slots), *reduced[3:]
         return reduced
 
 
-def _describe(value: Any, modules: set[str]) -> bytes:
+def _describe(value: Any, mentions: _Mentions) -> bytes:
     if type(value) in (str, int, bytes):
         return repr(value).encode()
     file = io.BytesIO()
-    _Describer(file, modules).dump(value)
+    _Describer(file, mentions).dump(value)
     return file.getvalue()
 
 
@@ -105,30 +184,37 @@ def _module_files(name: str) -> tuple[list[Path], bool]:
         return [], False
     origin = [Path(spec.origin)] if spec.has_location and spec.origin else []
     folders = [Path(it) for it in spec.submodule_search_locations or ()]
-    installed = [sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages()]
-    if all(
-        "site-packages" in path.parts or any(map(path.is_relative_to, installed))
-        for path in origin + folders
-    ):
+    installed = installed_directories()
+    if all(is_installed(os.path.join(path, ""), installed) for path in origin + folders):
         return origin + folders, False
     suffixes = (".py", *EXTENSION_SUFFIXES)
     inner = (it for folder in folders for it in folder.rglob("*") if it.name.endswith(suffixes))
     return sorted({*origin, *inner}), True
 
 
-def fingerprint(value: Any) -> str | None:
+class Fingerprint(NamedTuple):
+    # None if there is no reliable digest.
+    digest: str | None
+    # The digest of each of the user's modules, by path.
+    modules: dict[str, str]
+    # The existing data files that the functions name.
+    files: list[str]
+
+
+def fingerprint(value: Any) -> Fingerprint:
     """A digest of functions, the values that they capture and the modules that they import.
 
     The user's modules count by their contents, with all that they import in turn, and installed
-    ones by the time of their installation. None if there is no reliable digest.
+    ones by the time of their installation.
     """
-    modules: set[str] = set()
-    files: dict[str, Any] = {}
+    mentions = _Mentions(set(), set(), set())
+    own: dict[str, str] = {}
+    installed: dict[str, int] = {}
     seen = set()
     try:
-        digest = hashlib.sha256(_describe(value, modules))
-        while modules:
-            name = modules.pop().partition(".")[0]
+        described = hashlib.sha256(_describe(value, mentions))
+        while mentions.modules:
+            name = mentions.modules.pop().partition(".")[0]
             if name in seen:
                 continue
             seen.add(name)
@@ -136,12 +222,35 @@ def fingerprint(value: Any) -> str | None:
             for path in paths:
                 if not is_own:
                     # Python changes a package's directory when it first caches bytecode there.
-                    files[os.fspath(path)] = path.is_file() and path.stat().st_mtime_ns
+                    installed[os.fspath(path)] = path.is_file() and path.stat().st_mtime_ns
                     continue
-                source = path.read_bytes()
-                files[os.fspath(path)] = hashlib.sha256(source).digest()
-                modules.update(_imports(source) if path.suffix == ".py" else ())
+                own[os.fspath(path)] = digest(os.fspath(path))
+                mentions.modules.update(_imports(path.read_bytes()) if path.suffix == ".py" else ())
     except (ImportError, OSError, RecursionError, SyntaxError, ValueError):
-        return None
-    digest.update(repr(sorted(files.items())).encode())
-    return digest.hexdigest()
+        return Fingerprint(None, own, [])
+    described.update(repr(sorted((own | installed).items())).encode())
+    return Fingerprint(described.hexdigest(), own, _named_files(mentions))
+
+
+def _named_files(mentions: _Mentions) -> list[str]:
+    """The files with a mentioned name or pattern, here or in a mentioned directory."""
+    directories = [os.getcwd(), *(it for it in mentions.directories if os.path.isdir(it))]
+    paths = {
+        os.path.join(directory, name)
+        for directory in directories
+        for mentioned in mentions.files
+        # The second form is what follows the directory in an f-string.
+        for name in (mentioned, mentioned.lstrip("/"))
+    }
+    found = (
+        it for path in sorted(paths) for it in ([path] if "*" not in path else glob.iglob(path))
+    )
+    return list(itertools.islice(filter(os.path.isfile, found), _NAMES_MAX))
+
+
+def loaded_modules() -> dict[str, str]:
+    """The digest of each of the user's modules that this process has imported, by path."""
+    installed = installed_directories()
+    paths = (getattr(it, "__dict__", {}).get("__file__") for it in list(sys.modules.values()))
+    own = (it for it in paths if isinstance(it, str) and not is_installed(it, installed))
+    return {path: digest(path) for path in own if os.path.isfile(path)}

@@ -16,10 +16,10 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any, Literal, Protocol
+from typing import Any, Literal, NoReturn, Protocol
 
 from ._forkserver import SERVER
-from ._functions import dumps, fingerprint
+from ._functions import dumps, fingerprint, loaded_modules
 from ._pipes import is_class
 from ._program import KontikiError, program
 from ._task import BATCH_BYTES, hashable, row_decoder
@@ -32,12 +32,14 @@ Columns = str | Sequence[str]
 
 _TASK = "kontiki_task.py"
 _JOB = "kontiki_job.pickle"
+# The arguments that change how a task is computed, but not whether its result is right.
+_TUNING = ("batch_bytes", "batch_rows", "adapts")
 _CLEANUP_SECONDS = 3
 # How long a job whose driver was killed may take to stop its processes.
 _STOPPING_SECONDS, _POLL_SECONDS = 10, 0.02
 _DETAILS = "hint: for details, see "
 # The notes that are always shown: on earlier work, and on input that may have been misread.
-_NOTABLE = re.compile(r"note: (resum|starting afresh|.*\(see --(decimal|encoding)\))")
+_NOTABLE = re.compile(r"note: (resum|starting afresh|skipping|.*\(see --(decimal|encoding)\))")
 # The least input of a map task. A job without a reducer has many tasks, so that an interruption
 # costs little. One with a class or `batch_rows` is expected to be slow even on little input, and so
 # is one on records that can resume.
@@ -173,7 +175,8 @@ def mapreduce(
     devices: Sequence[int | str] = (),
     reduces: int | None = None,
     overwrite: bool = False,
-    resume: bool | None = None,
+    resume: bool | Literal["keep"] | None = None,
+    keep_tasks: bool = False,
     on: Literal["slurm", "kubernetes"] | None = None,
     python: str = sys.executable,
     options: Sequence[str] = (),
@@ -219,14 +222,18 @@ def mapreduce(
             one process for each file, unless the mapper is a class.
         keep_names: In a batch job without a reducer, write a file for each input file, and name it
             after that: `mr-out-07-NAME.parquet`.
-        files: Modules and data files of any size, for the functions' working directory.
+        files: Modules, data files and folders of any size, for the functions' working directory.
         workers: Worker processes; by default one for each CPU, or for each of `devices`.
         devices: GPUs, which the workers get in turn, as `CUDA_VISIBLE_DEVICES`.
         reduces: Reduce tasks; by default one for each worker.
         overwrite: Replace an earlier output once this job has succeeded.
-        resume: Whether to reuse the finished tasks of an unfinished job with this output, if
-            its input, arguments and functions are the same. By default it does, unless changes
-            could go unnoticed: with a command as a function, another `python`, or on Kubernetes.
+        resume: Whether to reuse the finished tasks of an unfinished job with this output. A task is
+            reused if its input, its function and the files that it read are unchanged. By default
+            it does, unless changes could go unnoticed: with a command as a function, another
+            `python`, or on Kubernetes. With True, a finished and unchanged job is also skipped.
+            With "keep", tasks are reused even if their functions or files have changed.
+        keep_tasks: Keep the tasks after the job has succeeded, so that the same call with
+            `overwrite` computes only what is new or changed.
         on: Run the workers on a scheduler.
         python: The interpreter on the workers. It must be of the same minor version, with
             cloudpickle.
@@ -238,6 +245,8 @@ def mapreduce(
     """
     if reducer is None and (combiner or sort_by or reduces):
         raise ValueError("combiner, sort_by and reduces need a reducer")
+    if resume not in (None, True, False, "keep"):
+        raise ValueError(f'resume must be True, False or "keep", not {resume!r}')
     if combiner and sort_by:
         raise ValueError("sort_by cannot be used with a combiner")
     if on and output is None:
@@ -269,7 +278,9 @@ def mapreduce(
     has_frames = any(map(_is_frame, inputs))
     if on and has_frames:
         raise ValueError("on= needs files that the workers can reach: save the data frame first")
-    shipped = [files] if isinstance(files, str | os.PathLike) else files
+    named = [files] if isinstance(files, str | os.PathLike) else files
+    shipped = [Path(os.path.abspath(os.path.expanduser(it))) for it in named]
+    inner = _files_within([it for it in shipped if it.is_dir()])
     is_chained = any(isinstance(one, Result) for one in inputs)
     is_table = is_chained or has_frames or bool(schema) or null is not None
     if rows is None:
@@ -299,6 +310,7 @@ def mapreduce(
         "chained": is_chained,
         "typed": is_table if typed is None else typed,
         "with_path": with_path,
+        "links": {path: f"kontiki_file_{number}" for number, path in enumerate(inner)},
     }
     # Sets would otherwise be ordered differently in every attempt.
     env, interpreter = {"PYTHONHASHSEED": "0"}, [python]
@@ -351,14 +363,26 @@ def mapreduce(
         "reports_rows": batches or not with_path,
     }
     arguments += [f"--env=mapreduce_job_{name}=true" for name in switches if switches[name]]
-    settings = fingerprint((job, python))
-    job |= {"functions": dumps(functions), "path": path}
-    digest = fingerprint(functions) if output is not None else None
+    tuning = {name: job.get(name) for name in _TUNING}
+    settings = {name: job[name] for name in job if name not in _TUNING}
+    digests = [fingerprint(it).digest for it in ((settings, python), tuning)]
+    job |= {"functions": dumps(functions), "path": path, "has_output": output is not None}
+    if not batches:
+        stages: Any = (mapper, combiner, sort_by), (reducer, combiner)
+    else:
+        stages = (mappers, None if reducer else output_schema), (reducer, output_schema)
+    found = [fingerprint(stage if output is not None else None) for stage in stages]
+    job["modules"] = loaded_modules() | found[0].modules | found[1].modules
+    job["named_files"] = {"map": found[0].files, "reduce": found[1].files}
     if resume is None:
         has_command = any(isinstance(it, list) for it in [*mappers, reducer])
         is_elsewhere = python != sys.executable or on == "kubernetes"
-        resume = bool(digest) and not has_command and not is_elsewhere
-    arguments.append(f"--env=mapreduce_job_fingerprint={_JOB}:{settings}-{digest}")
+        is_known = output is not None and all(it.digest for it in found)
+        resume = is_known and not has_command and not is_elsewhere
+    elif resume:
+        arguments.append("--skip-unchanged")
+    digests += [it.digest for it in found]
+    arguments.append(f"--env=mapreduce_job_fingerprint={':'.join(map(str, [_JOB, *digests]))}")
     if output_schema and isinstance(output_schema, Mapping):
         convert = ["convert", "--arg=output=jsonl", f"--schema={_declarations(output_schema)}"]
         arguments.append(f"--then={shlex.join(convert)}")
@@ -373,27 +397,48 @@ def mapreduce(
         ("--devices", ",".join(map(str, devices)) or None),
         ("--reduces", reduces),
         ("--on", on),
-        *(("--file", os.path.expanduser(file)) for file in shipped),
+        *(("--file", it) for it in shipped if not it.is_dir()),
     ]:
         if value is not None:
             arguments.append(f"{flag}={value}")
     arguments += ["--overwrite"] * overwrite + ["--reuse-mapper"] * (not with_path)
-    arguments += ["--resume"] * resume
+    arguments += ["--resume"] * bool(resume) + ["--trust-tasks"] * (resume == "keep")
+    arguments += ["--keep-tasks"] * keep_tasks
     arguments += ["--count-keys"] * (reducer is not None and sort_by is None and not batches)
     with tempfile.TemporaryDirectory(prefix="kontiki-") as directory:
         for number, one in enumerate(inputs):
             location = _location(one, Path(directory, f"frame-{number}.parquet"))
             arguments.append(f"--input={location}")
-        modules = [_TASK, "kontiki_pipes.py"]
+        modules = [_TASK, "kontiki_pipes.py", "kontiki_watch.py"]
         modules += ["kontiki_batches.py", "kontiki_schemas.py"] if batches else []
         for name in modules:
             source = Path(__file__).with_name(name.removeprefix("kontiki"))
             shutil.copyfile(source, Path(directory, name))
         Path(directory, _JOB).write_bytes(pickle.dumps(job, protocol=4))
-        arguments += [f"--file={Path(directory, name)}" for name in (*modules, _JOB)]
+        for within, name in job["links"].items():
+            Path(directory, name).symlink_to(inner[within])
+        own = (*modules, _JOB, *job["links"].values())
+        arguments += [f"--file={Path(directory, name)}" for name in own]
         _wait_for_output(result.location)
         _run([*arguments, *options], verbose, keeps_output=output is not None)
     return result
+
+
+def _files_within(folders: list[Path]) -> dict[str, Path]:
+    """The files of some folders, by their paths in the functions' working directory."""
+    found: dict[str, Path] = {}
+    for folder in folders:
+        for parent, inner, names in os.walk(folder, onerror=_raise, followlinks=True):
+            inner[:] = sorted(set(inner) - {"__pycache__", ".git"})
+            for path in (Path(parent, name) for name in sorted(names)):
+                within = os.fspath(path.relative_to(folder.parent))
+                if found.setdefault(within, path) != path:
+                    raise ValueError(f"two folders in files= have {within}: rename one")
+    return found
+
+
+def _raise(error: OSError) -> NoReturn:
+    raise error
 
 
 def _by_table(value: Any, tables: list[str]) -> list[Any]:

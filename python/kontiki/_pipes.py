@@ -9,7 +9,7 @@ import json
 import os
 import struct
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import IO, Any
 
 Frames = Iterator[tuple[int, bytes]]
@@ -35,14 +35,20 @@ def write_frame(out: IO[bytes], number: int, data: Any) -> None:
     out.write(data)
 
 
-def tasks(source: IO[bytes], out: IO[bytes]) -> Iterator[tuple[dict[str, Any], Frames]]:
-    """Each task's description and input. Its output ends when the caller asks for the next."""
+def tasks(
+    source: IO[bytes], out: IO[bytes], end: Callable[[str], None]
+) -> Iterator[tuple[dict[str, Any], Frames]]:
+    """Each task's description and input. Its output ends when the caller asks for the next.
+
+    Before that, `end` gets the directory of its attempt.
+    """
     for _, description in read_frames(source):
         task, frames = json.loads(description), read_frames(source)
         os.environ.update(task["env"])
         yield task, frames
         for _ in frames:
             pass
+        end(task["directory"])
         sys.stdout.flush()
         sys.stderr.flush()
         write_frame(out, TASK_BOUNDARY, b"")

@@ -13,6 +13,11 @@ import pyarrow as pa
 # The metadata that says how much a schema tells. See `Agreement.evidence`.
 EVIDENCE = "kontiki:evidence"
 
+# The types of pandas that have nulls, and their types in Arrow.
+_NULLABLE = {"boolean": "bool"} | {
+    f"{name}{bits}": f"{name.lower()}{bits}" for name in ("Int", "UInt") for bits in (8, 16, 32, 64)
+}
+
 # A name, and how many earlier columns have it too.
 Column = tuple[str, int]
 
@@ -26,6 +31,37 @@ def _columns(schema: pa.Schema) -> Iterator[Column]:
 
 def _is_list(kind: pa.DataType) -> bool:
     return isinstance(kind, pa.ListType | pa.LargeListType | pa.FixedSizeListType)
+
+
+def described(table: pa.Table, metadata: dict[bytes, bytes] | None) -> pa.Table:
+    """The table with as much of the metadata of pandas and GeoParquet as still describes it."""
+    kept = _still_true(table.schema, metadata or {})
+    return table.replace_schema_metadata(kept) if kept else table
+
+
+def _still_true(schema: pa.Schema, metadata: dict[bytes, bytes]) -> dict[bytes, bytes]:
+    types = {field.name: str(field.type) for field in schema} if metadata else {}
+    kept = {}
+    if b"pandas" in metadata:
+        # Without this, pandas turns integers with nulls into floats. An index stays a column.
+        columns = [
+            column
+            for column in json.loads(metadata[b"pandas"])["columns"]
+            if _NULLABLE.get(column["numpy_type"], "") == types.get(column["name"])
+        ]
+        if columns:
+            kept[b"pandas"] = {"index_columns": [], "column_indexes": [], "columns": columns}
+    if b"geo" in metadata:
+        geo = json.loads(metadata[b"geo"])
+        # The bounds are those of the file's rows, not of these.
+        shapes = {
+            name: {key: value for key, value in column.items() if key not in ("bbox", "covering")}
+            for name, column in geo["columns"].items()
+            if name in types and (column["encoding"] == "WKB") == ("binary" in types[name])
+        }
+        if geo["primary_column"] in shapes:
+            kept[b"geo"] = geo | {"columns": shapes}
+    return {key: json.dumps(value).encode() for key, value in kept.items()}
 
 
 def widen(one: pa.DataType, other: pa.DataType) -> pa.DataType:
@@ -75,10 +111,12 @@ class Agreement:
         self.types: dict[Column, pa.DataType] = {}
         self.guessed: set[Column] = set()
         self.has_rows = False
+        self.metadata: dict[bytes, bytes] = {}
 
     @property
     def schema(self) -> pa.Schema:
-        return pa.schema((name, kind) for (name, _), kind in self.types.items())
+        schema = pa.schema((name, kind) for (name, _), kind in self.types.items())
+        return schema.with_metadata(_still_true(schema, self.metadata)) if self.metadata else schema
 
     def evidence(self) -> str:
         """What another task needs, besides `schema`, to `merge` this agreement."""
@@ -96,6 +134,8 @@ class Agreement:
             self.types, self.guessed, self.has_rows = {}, set(), True
         if self.has_rows and not has_rows:
             return
+        if schema.metadata:
+            self.metadata = _still_true(schema, schema.metadata) | self.metadata
         for column, kind, is_guess in zip(_columns(schema), schema.types, guessed, strict=True):
             known = self.types.get(column, pa.null())
             if is_guess:

@@ -7,6 +7,7 @@ While all pairs are a string and the integer 1, it only lists their keys, and th
 (`--count-keys`). The reducer then gets a count in place of the Base64.
 """
 
+import contextlib
 import datetime
 import gc
 import importlib
@@ -21,6 +22,7 @@ import struct
 import sys
 import threading
 import time
+import traceback
 from binascii import a2b_base64, b2a_base64
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
@@ -34,8 +36,10 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 if TYPE_CHECKING or __package__:
     from . import _pipes as pipes
+    from ._watch import Watch
 else:
     import kontiki_pipes as pipes
+    from kontiki_watch import Watch
 
 # The input that is decoded at once, and the batches between two runs of the combiner.
 BATCH_BYTES = 256 << 10
@@ -52,6 +56,7 @@ CHECKED_PAIRS = 100
 LIST_BYTES_MAX = 1 << 20
 VALUES_BYTES_MAX = 32 << 20
 
+_OWN_MODULES = ("kontiki_", "kontiki._")
 _CONTROL = re.compile(rb"[\x00-\x0b]")
 _CONTROL_BYTES = bytes(range(0x0C))
 _ESCAPED = re.compile(rb"\x0b(.)")
@@ -496,21 +501,43 @@ class Task:
 
 
 def _run(job: dict[str, Any], stage: str, source: BinaryIO, out: BinaryIO) -> None:
+    watch = Watch(job, stage)
     if "partition_by" in job:
-        getattr(importlib.import_module("kontiki_batches").Task(job, out), stage)(source)
+        batches = importlib.import_module("kontiki_batches").Task(job, out)
+        watch.check_modules()
+        getattr(batches, stage)(pipes.tasks(source, out, watch.end_task))
         return
     is_resident = "mapreduce_job_resident" in os.environ
     task = Task(job, io.BufferedWriter(pipes.OutputFile(out), BATCH_BYTES) if is_resident else out)
+    watch.check_modules()
     status = "mapped {} rows" if stage == "map" else "reduced {} keys"
     threading.Thread(target=task.report, args=[status], daemon=True).start()
     run = task.map if stage == "map" else task.reduce
     if not is_resident:
         run(source)
+        watch.end_task(os.path.dirname(watch.directory))
         return
-    for _, frames in pipes.tasks(source, out):
+    for _, frames in pipes.tasks(source, out, watch.end_task):
         run(io.BufferedReader(pipes.InputFile(frames), BATCH_BYTES))
         task.read = (0, iter(()))
         task.out.flush()
+
+
+def _explain(error: Exception) -> None:
+    """Prints an error with the user's frames, and the record on which the mapper has failed."""
+    frames = list(traceback.walk_tb(error.__traceback__))
+    modules = (it for name, it in list(sys.modules.items()) if name.startswith(_OWN_MODULES))
+    own = {__file__, *(it.__file__ for it in modules)}
+    explained = traceback.TracebackException.from_exception(error)
+    link: traceback.TracebackException | None = explained
+    while link is not None:
+        link.stack[:] = [frame for frame in link.stack if frame.filename not in own]
+        link = link.__cause__ or link.__context__
+    sys.stderr.writelines(explained.format())
+    ours = (frame.f_locals for frame, _ in frames if frame.f_code.co_filename == __file__)
+    records = [names["record"] for names in ours if "record" in names]
+    if records and explained.stack:
+        print(f"The mapper's record was {records[-1]!r:.500}", file=sys.stderr)
 
 
 def main() -> None:
@@ -519,6 +546,12 @@ def main() -> None:
         job = pickle.load(file)
     if job["version"] != sys.version_info[:2]:
         sys.exit(f"the job needs Python {job['version']}; this worker has {sys.version_info[:2]}")
+    # The engine ships only files, so those of a folder travel under other names.
+    for within, name in job["links"].items():
+        os.makedirs(os.path.dirname(within), exist_ok=True)
+        # Several processes of one attempt share its directory.
+        with contextlib.suppress(FileExistsError):
+            os.symlink(os.path.abspath(name), within)
     # The shipped files come first. Another interpreter than the client's prefers its own modules.
     paths = job["path"] + sys.path[1:] if job["same_python"] else sys.path[1:] + job["path"]
     sys.path[1:] = dict.fromkeys(paths)
@@ -533,6 +566,9 @@ def main() -> None:
             _run(job, stage, source, out)
         except SystemExit as error:
             raise RuntimeError("a function called exit() before the end of its input") from error
+        except Exception as error:
+            _explain(error)
+            sys.exit(1)
 
 
 if __name__ == "__main__":
