@@ -61,6 +61,13 @@ def pairs(buckets: pa.Table) -> pa.Table:
     return pa.table({"id": found[:, 0], "first": found[:, 1]}, PAIRS)
 
 
+def check_unique(documents: pa.Table) -> None:
+    """Deleting by an id that two documents share would delete both."""
+    counts = documents.group_by("id").aggregate([([], "count_all")])
+    if repeated := counts.filter(pc.field("count_all") > 1)["id"][:1].to_pylist():
+        raise ValueError(f"the ids are not unique: several documents have {repeated[0]}")
+
+
 def duplicates(found: kontiki.Result) -> list[int]:
     """All but the first document of each connected group, by union-find."""
     parents: dict[int, int] = {}
@@ -79,6 +86,7 @@ def duplicates(found: kontiki.Result) -> list[int]:
 
 
 def deduplicate(source: Any, output: Any, **options: Any) -> kontiki.Result:
+    kontiki.mapreduce(None, check_unique, input=source, columns="id", partition_by="id", **options)
     found = kontiki.mapreduce(
         Buckets,
         pairs,

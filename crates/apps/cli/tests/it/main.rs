@@ -45,6 +45,8 @@ mod market_tls;
 mod miner;
 mod monitoring;
 mod mr;
+mod mr_defaults;
+mod mr_owner;
 mod mr_steps;
 mod mud;
 mod mud_operations;
@@ -58,6 +60,8 @@ mod python_package;
 mod real_files;
 mod real_input;
 mod released;
+#[cfg(feature = "parquet")]
+mod released_compute;
 mod replace;
 mod runbooks;
 mod schedulers;

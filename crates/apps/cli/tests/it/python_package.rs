@@ -109,6 +109,20 @@ fn an_unfinished_batch_job_resumes() {
 }
 
 #[test]
+fn default_settings_give_a_right_result_or_a_refusal() {
+    if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
+        passes_its_tests("test_defaults.Results");
+    }
+}
+
+#[test]
+fn the_remedy_for_a_failed_job_keeps_its_finished_tasks() {
+    if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
+        passes_its_tests("test_defaults.KeptWork");
+    }
+}
+
+#[test]
 fn workers_share_the_rows_of_slow_jobs_and_load_a_model_once() {
     if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
         passes_its_tests("test_long_jobs.Workers test_long_jobs.Guides");
