@@ -1,5 +1,7 @@
 //! Handling of attempt reports: commit, digest comparison and failure accounting.
 
+use core::time::Duration;
+
 use crate::attempt::{Attempt, Purpose};
 use crate::config::Config;
 use crate::failure::{Failure, JobError};
@@ -9,6 +11,9 @@ use crate::message::{Event, How, Report, ToWorker};
 use crate::planted::planted;
 use crate::record::{Outcome, Record};
 use crate::task::{Print, Tasks};
+
+/// The longest wait before a task whose code failed is tried again.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
 
 impl Job {
     pub(crate) fn on_finished(&mut self, worker: WorkerId, id: AttemptId, report: Report) {
@@ -150,7 +155,7 @@ impl Job {
         if matches!(failure, Failure::User { record: None, certain: false, .. }) {
             let delay =
                 self.config.retry_delay.saturating_mul(4_u32.saturating_pow(task.user_failures));
-            task.retries_at = Some(self.now.after(delay.min(self.config.retry_delay_max)));
+            task.retries_at = Some(self.now.after(delay.min(RETRY_DELAY_MAX)));
         }
         self.queue.push(Record::Failed { task: name, attempt: id, worker, failure });
     }

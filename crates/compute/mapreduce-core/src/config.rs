@@ -39,10 +39,9 @@ pub struct Config {
     /// The number of user-code errors in one task before the task and its job fail.
     pub user_failures_max: u32,
     /// The wait after a task's first such error. Each later wait is four times as long, up to
-    /// `retry_delay_max`. Later tasks of the stage wait too, so that an outage fails few of them.
+    /// five minutes. Later tasks of the stage wait too, so that an outage fails few of them.
+    #[serde(skip_serializing_if = "Duration::is_zero")]
     pub retry_delay: Duration,
-    /// The longest wait.
-    pub retry_delay_max: Duration,
     /// Other failures that workers report for one task before the job fails.
     pub failures_max: u32,
     /// Executions of one task that may be lost with their worker.
@@ -88,7 +87,6 @@ impl Default for Config {
             deadline: None,
             user_failures_max: 4,
             retry_delay: Duration::ZERO,
-            retry_delay_max: Duration::from_secs(300),
             failures_max: 16,
             losses_max: 20,
             reruns_max: 20,

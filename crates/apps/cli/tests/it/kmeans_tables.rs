@@ -87,7 +87,7 @@ fn weights_reach_the_workers() {
 fn results_are_not_written_over_an_input_or_the_model() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
-    let points = "id,x\n1,1\n2,2\n3,9\n";
+    let points = "n,x\n1,1\n2,2\n3,9\n";
     let inputs = ["f/a.csv", "d/assignments.csv", "d/k-3/centroids.csv"];
     for path in inputs.map(|name| directory.join(name)) {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -96,7 +96,7 @@ fn results_are_not_written_over_an_input_or_the_model() {
     std::os::unix::fs::symlink("f/a.csv", directory.join("link.csv")).unwrap();
     // Beside the input, the results replace nothing.
     succeeds(kmeans(directory, "run --input f/a.csv -k 2 --output f", b""));
-    let predict = "predict --centroids f/centroids.csv --input f/a.csv --id-column id";
+    let predict = "predict --centroids f/centroids.csv --input f/a.csv --id-column n";
     for (command, cause) in [
         ("run --input f -k 2 --output f", "is also the output"),
         ("run --input d/assignments.csv -k 2 --output ./d", "is also the output"),

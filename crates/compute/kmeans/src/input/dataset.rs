@@ -360,17 +360,24 @@ impl Dataset {
         }
         // For each coordinate, the next number of a column that has counted up so far.
         let (mut next, mut rows) = (Vec::new(), 0);
-        read_segment(file, self.transform.width(), self.transform.missing, |row| {
-            if rows == 0 {
-                let first = |value: &f64| Some(*value).filter(|it| [0.0, 1.0].contains(it));
-                next = row[..dimension].iter().map(first).collect();
+        let mut goes_on = true;
+        for part in self.files.iter().take_while(|part| part.location == file.location) {
+            read_segment(part, self.transform.width(), self.transform.missing, |row| {
+                if rows == 0 {
+                    let first = |value: &f64| Some(*value).filter(|it| [0.0, 1.0].contains(it));
+                    next = row[..dimension].iter().map(first).collect();
+                }
+                for (next, value) in next.iter_mut().zip(row) {
+                    *next = (*next == Some(*value)).then_some(value + 1.0);
+                }
+                rows += 1;
+                goes_on = rows < COUNTED_ROWS_MAX && next.iter().any(Option::is_some);
+                goes_on
+            })?;
+            if !goes_on {
+                break;
             }
-            for (next, value) in next.iter_mut().zip(row) {
-                *next = (*next == Some(*value)).then_some(value + 1.0);
-            }
-            rows += 1;
-            rows < COUNTED_ROWS_MAX && next.iter().any(Option::is_some)
-        })?;
+        }
         let is_id = |at: &usize| {
             self.names.get(*at).is_some_and(|name| name.eq_ignore_ascii_case("id"))
                 || rows >= COUNTED_ROWS_MIN && next[*at].is_some()

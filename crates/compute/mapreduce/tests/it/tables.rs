@@ -103,7 +103,8 @@ fn late_codes_in_a_large_table_are_read_as_text() {
     let other = lab.input().with_file_name("b.csv");
     fs::write(&other, "id,name\n1E3,odd\n7,plain\n").unwrap();
     let input = other.display().to_string();
-    succeeded(&lab.run("join", &["--input", &input, "--workers=1", "--overwrite"]));
+    let join = ["--input", &input, "--arg=on=code=id", "--workers=1", "--overwrite"];
+    succeeded(&lab.run("join", &join));
     assert_eq!(lab.lines(), ["1E3,1,x,odd", "code,part,note,name"]);
 
     let mut cluster = Cluster::new(&lab);
