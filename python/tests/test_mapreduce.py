@@ -179,7 +179,9 @@ class Jobs(unittest.TestCase):
 
     def test_a_failure_does_not_point_to_temporary_logs(self) -> None:
         job: dict[str, Any] = {"input": self.write("in.txt", "ab\n"), "workers": 1}
-        with self.assertRaisesRegex(kontiki.KontikiError, "zero\nhint: pass output= to keep.*$"):
+        with self.assertRaisesRegex(
+            kontiki.KontikiError, "zero\n.*'ab'\nhint: pass output= to keep.*$"
+        ):
             kontiki.mapreduce(lambda line: [(line, 1 / 0)], options=["--max-failures=1"], **job)
 
     def test_a_function_cannot_drop_records_unnoticed(self) -> None:

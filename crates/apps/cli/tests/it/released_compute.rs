@@ -187,7 +187,10 @@ fn the_models_and_jobs_of_cbb5205_open() {
     assert_eq!(release.predict(cosine), release.lines("/kmeans/cosine", ' '));
 
     release.finish_jobs(release.text("/mr/finished"), &[release.text("/mr/unfinished")]);
-    assert_eq!(sorted(release.output("$ROOT/mr/open")), release.lines("/mr/counts", '\t'));
+    // Its reducer is `uniq -c`, which puts the count first.
+    let by_word = |line: &String| line.split_whitespace().rev().collect::<Vec<_>>().join(" ");
+    let counts = release.output("$ROOT/mr/open").iter().map(by_word).collect();
+    assert_eq!(sorted(counts), release.lines("/mr/counts", ' '));
 
     release.succeeds("mr run groupby --arg by=1 --arg agg=sum(2) -i $ROOT/mr/done -o sums -w 1");
     assert_eq!(release.output("sums")[1..], release.lines("/mr/sums", ','));
