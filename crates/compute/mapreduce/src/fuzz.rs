@@ -175,6 +175,7 @@ fn request() -> JobRequest {
         output: "/out".to_owned(),
         overwrite: false,
         reduces: 2,
+        prefers_one_file: false,
         options: TaskOptions {
             memory_bytes: 1 << 24,
             output: OutputOptions { separator: b'\t', durability: Durability::Synced },
@@ -208,7 +209,7 @@ fn hello(attempt: mapreduce_core::AttemptId) -> Vec<u8> {
     let held = Held { attempt, task: TaskId::map(0), state: HeldState::Running };
     let held = HashMap::from([("j1".to_owned(), vec![held])]);
     let hello = Hello {
-        format: crate::limits::FORMAT,
+        format: crate::formats::JOB,
         worker: 5,
         slots: 2,
         address: "127.0.0.1:1".to_owned(),

@@ -6,42 +6,45 @@ use std::io::{BufRead as _, BufReader};
 use mapreduce_core::{Digest as CoreDigest, Receipt, ReduceDone, Tally, Verdict, check_receipt};
 use mapreduce_data::storage::{self, Storage};
 use mapreduce_data::{
-    Contents, Digest, InputError, Split, StreamDigest, input_digest, len_now, read_columns_like,
+    Contents, Digest, InputError, Split, StreamDigest, find_inputs, input_digest, len_now,
+    read_columns_like,
 };
 use stdx::error::describe;
 
 use crate::coordinator::publish::{self, Input, Inputs, Manifest, OutputFile};
 use crate::error::{Context as _, Error};
-use crate::{file_lists, limits};
+use crate::{file_lists, formats};
 
 /// The result of verifying an output.
 #[derive(Clone, Debug)]
-pub struct Verified {
+pub(crate) struct Verified {
     /// The job.
-    pub job: String,
+    pub(crate) job: String,
     /// The receipt's totals.
-    pub verdict: Verdict,
+    pub(crate) verdict: Verdict,
     /// The number of files that match the receipt.
-    pub files: usize,
+    pub(crate) files: usize,
+    output: String,
+    sources: Vec<String>,
     maps: Vec<Input>,
     columns: Option<Vec<String>>,
 }
 
 /// How a job's inputs compare with those that it read.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct InputsNow {
+pub(crate) struct InputsNow {
     /// The number of unchanged files and objects.
-    pub same: usize,
+    pub(crate) same: usize,
     /// The changed ones, each with the difference.
-    pub changed: Vec<String>,
+    pub(crate) changed: Vec<String>,
     /// The missing or unreadable ones, each with the reason.
-    pub unread: Vec<String>,
+    pub(crate) unread: Vec<String>,
 }
 
 impl Verified {
     /// Reads the inputs again, and compares them with what the job read.
     #[must_use]
-    pub fn read_inputs(&self) -> InputsNow {
+    pub(crate) fn read_inputs(&self) -> InputsNow {
         let (mut now, columns) = (InputsNow::default(), self.columns.as_deref());
         // The parts of one file are counted as one.
         let file = |input: &Input| input.split.single().map(|split| split.location.clone());
@@ -53,7 +56,30 @@ impl Verified {
                 parts => now.note(compare_parts(parts, columns)),
             }
         }
+        match self.new_files() {
+            Ok(files) => now.changed.extend(files.iter().map(|file| format!("{file} is new"))),
+            Err(error) => now.unread.push(describe(&error)),
+        }
         now
+    }
+
+    /// The files with data that the job's inputs name now, and that it did not read.
+    fn new_files(&self) -> Result<BTreeSet<String>, InputError> {
+        let splits = self.maps.iter().flat_map(|map| map.split.splits());
+        let read: BTreeSet<&str> = splits.map(|split| split.location.as_str()).collect();
+        // The output may be in an input directory.
+        let output =
+            std::fs::canonicalize(&self.output).unwrap_or_else(|_| self.output.clone().into());
+        let is_output = |file: &str| {
+            std::fs::canonicalize(file).unwrap_or_else(|_| file.into()).starts_with(&output)
+        };
+        let found = match find_inputs(&self.sources) {
+            // The files of that input are reported as missing.
+            Err(InputError::Missing { .. }) => Vec::new(),
+            found => found?,
+        };
+        let files = found.into_iter().filter(|file| file.len > 0).map(|file| file.location);
+        Ok(files.filter(|file| !read.contains(file.as_str()) && !is_output(file)).collect())
     }
 }
 
@@ -157,7 +183,7 @@ fn compare_parts(maps: &[Input], columns: Option<&[String]>) -> Result<Found, In
 /// # Errors
 ///
 /// When there is none, or it is damaged.
-pub fn read_receipt(output: &str) -> Result<Receipt, Error> {
+pub(crate) fn read_receipt(output: &str) -> Result<Receipt, Error> {
     read_json(&*storage::open(output)?, publish::RECEIPT)
 }
 
@@ -177,7 +203,7 @@ fn read_json<T: serde::de::DeserializeOwned>(
 /// # Errors
 ///
 /// The first inconsistency.
-pub fn verify(output: &str) -> Result<Verified, Error> {
+pub(crate) fn verify(output: &str) -> Result<Verified, Error> {
     let storage = &*storage::open(output)?;
     let manifest: Manifest = read_json(storage, publish::MANIFEST)?;
     let receipt: Receipt = read_json(storage, publish::RECEIPT)?;
@@ -208,7 +234,7 @@ pub fn verify(output: &str) -> Result<Verified, Error> {
         return Err(differ());
     }
     let inputs: Inputs = read_json(storage, publish::INPUTS)?;
-    if !(limits::FORMAT..=limits::FORMAT_COLUMNS).contains(&inputs.format) {
+    if !(1..=formats::INPUTS).contains(&inputs.format) {
         let (name, format) = (publish::INPUTS, inputs.format);
         return Err(Error::new(format!("{output}/{name} has the unknown format {format}")));
     }
@@ -220,6 +246,8 @@ pub fn verify(output: &str) -> Result<Verified, Error> {
         )));
     }
     Ok(Verified {
+        output: storage.location().to_owned(),
+        sources: inputs.sources,
         maps: inputs.maps,
         columns: inputs.columns,
         job: manifest.job,

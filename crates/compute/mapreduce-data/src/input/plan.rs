@@ -172,7 +172,7 @@ fn find(input: u32, location: &str, found: &mut Vec<Found>) -> Result<(), InputE
         location: location.to_owned(),
         reason: format!("invalid pattern: {error}"),
     };
-    let before = found.len();
+    let (before, mut matched) = (found.len(), Vec::new());
     // At the end of a pattern, the library's `**` matches only directories.
     let files = if location.ends_with("**") { "/*" } else { "" };
     for path in glob::glob(&format!("{location}{files}")).map_err(unsupported)? {
@@ -183,10 +183,18 @@ fn find(input: u32, location: &str, found: &mut Vec<Found>) -> Result<(), InputE
         let is_named = |name| location.split('/').any(|part| part.starts_with(name));
         let is_metadata =
             METADATA.iter().any(|name| !is_named(*name) && path.iter().any(|part| part == *name));
-        if path.is_file() && !is_metadata && !is_hidden(&path, location) {
-            add(input, &path, found)?;
+        if is_metadata || is_hidden(&path, location) {
+            continue;
+        }
+        if path.is_file() {
+            add(input, &path, &mut matched)?;
+        } else if files.is_empty() && path.is_dir() && !is_set_aside(&path, location) {
+            walk(input, &path, &mut matched)?;
         }
     }
+    // With `**`, a file can match both by itself and through its directory.
+    let mut seen = BTreeSet::new();
+    found.extend(matched.into_iter().filter(|file| seen.insert(file.location.clone())));
     if found.len() == before {
         return Err(missing());
     }
@@ -206,6 +214,14 @@ pub fn absolute_input(input: &str) -> io::Result<std::path::PathBuf> {
     }
     let directory = glob::Pattern::escape(&std::env::current_dir()?.to_string_lossy());
     std::path::absolute(Path::new(&directory).join(path))
+}
+
+/// As within a directory, a matching directory whose name starts with `_` is not data, unless the
+/// pattern asks for that.
+fn is_set_aside(directory: &Path, pattern: &str) -> bool {
+    let is_marked =
+        |it: &Path| it.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"_"));
+    is_marked(directory) && !is_marked(Path::new(pattern))
 }
 
 /// As in a shell, a name that starts with a dot is matched only by a pattern that does.
@@ -376,13 +392,10 @@ pub(crate) fn cut_text(
     count: u64,
     splits: &mut Vec<Split>,
 ) -> Result<(), InputError> {
-    let reader = Reader::open(whole)?;
-    if !reader.is_cuttable() {
+    if !Reader::open(whole)?.is_cuttable() {
         splits.push(whole.clone());
         return Ok(());
     }
-    // Only the first part can detect the file's encoding by itself.
-    let encoding = reader.page().map_or(whole.encoding, Encoding::Named);
     // Equal parts, so that the last one is not tiny.
     let part = |index: u64| {
         let at = u128::from(whole.len) * u128::from(index) / u128::from(count);
@@ -397,12 +410,7 @@ pub(crate) fn cut_text(
     let ends = starts.iter().copied().chain([whole.len]);
     for (start, end) in core::iter::once(0).chain(starts.iter().copied()).zip(ends) {
         if start < end {
-            splits.push(Split {
-                start,
-                len: end - start,
-                encoding: if start > 0 { encoding } else { whole.encoding },
-                ..whole.clone()
-            });
+            splits.push(Split { start, len: end - start, ..whole.clone() });
         }
     }
     Ok(())

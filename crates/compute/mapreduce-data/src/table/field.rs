@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::SpecError;
 use crate::table::{Cell, Kind, Schema, Type};
 
-/// A column with its type, as a job's manifest records it. Internal: not part of the API.
+/// A column with its type, as a job's manifest records it.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Field {
     pub(crate) name: String,
@@ -111,7 +111,12 @@ impl Schema {
     /// uses as keys stay text: `1,2` may as well be a list.
     pub(crate) fn read_as_numbers(&mut self, at: usize) {
         if !self.is_declared(at) && self.notations.iter().any(|it| it.column == at) {
+            let has_integers = self.may_have_codes(at);
             self.cast(at, Type::Number);
+            // Later rows may have separators, but those so far do not make it a column of fractions.
+            if has_integers {
+                self.types[at] = Type::Inferred;
+            }
         }
     }
 

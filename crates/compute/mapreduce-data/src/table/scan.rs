@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::error::{InputError, SpecError, TaskError};
 use crate::input;
 use crate::progress::Cancel;
-use crate::sniff::{self, Decimal};
+use crate::sniff::{self, Decimal, Totals};
 use crate::split::{CsvOptions, Format, Split};
 use crate::table::layout::Layout;
 use crate::table::manifest::{Manifest, Manifests};
@@ -37,6 +37,8 @@ pub struct ScanOptions {
     pub(crate) types: Vec<(String, Type)>,
     /// The decimal separator in CSV; detected for each file if `None`.
     pub(crate) decimal: Option<Decimal>,
+    /// What becomes of rows of totals in CSV.
+    pub totals: Totals,
 }
 
 impl ScanOptions {
@@ -79,8 +81,8 @@ struct File<'a> {
     is_recorded: bool,
     /// As [`Layout::has_quoted_decimals`].
     has_quoted_decimals: bool,
-    /// As in [`Schema`].
-    has_doubtful_points: bool,
+    /// Those of `columns` with numbers like `1.234`, whose point may well separate thousands.
+    doubtful: Vec<usize>,
 }
 
 #[derive(Debug)]
@@ -180,14 +182,14 @@ impl<'a> Scan<'a> {
 
     /// A field of the first row of the first file, if that is CSV by name and may have a header.
     #[must_use]
-    pub fn possible_name(&self, position: usize) -> Option<&str> {
+    pub(crate) fn possible_name(&self, position: usize) -> Option<&str> {
         let file = self.files.first().filter(|file| file.is_undecided())?;
         let is_csv = matches!(file.splits[0].format, Format::Csv(_));
         file.names().nth(position).filter(|_| is_csv)
     }
 
     /// Treats a first row as a header if it has one of these names and nothing contradicts that.
-    pub fn suggest_names(&mut self, names: &[String]) {
+    pub(crate) fn suggest_names(&mut self, names: &[String]) {
         for file in &mut self.files {
             if self.options.header == Header::Auto
                 && file.is_undecided()
@@ -203,6 +205,20 @@ impl<'a> Scan<'a> {
     pub fn assume_header(&mut self) {
         let name = self.possible_name(0).map(str::to_owned);
         self.suggest_names(name.as_slice());
+    }
+
+    /// Refuses a first row of text that may be a header or data, for a job that names no column.
+    pub(crate) fn check_header_is_known(&self) -> Result<(), InputError> {
+        let is_open = self.options.header == Header::Auto && self.possible_name(0).is_some();
+        let Some(file) = self.files.first().filter(|_| is_open) else {
+            return Ok(());
+        };
+        Err(InputError::Unsupported {
+            location: file.splits[0].location.clone(),
+            reason: "it has only text, so its first row may be a header or data: pass --header \
+                     skip if it is a header, or else --header none"
+                .to_owned(),
+        })
     }
 
     /// The dialect of the first file that has rows or columns.
@@ -234,7 +250,12 @@ impl<'a> Scan<'a> {
         for file in &self.files {
             sample::reformat(file.splits, &file.format, &mut splits)?;
         }
-        Ok((self.schema(), splits))
+        for split in splits.iter_mut().filter(|split| split.format != Format::Parquet) {
+            split.encoding = split.encoding.or_utf8();
+        }
+        let schema = self.schema();
+        self.check_points(&schema)?;
+        Ok((schema, splits))
     }
 
     /// A file without a header takes the names of the table's first header. Those are wrong for the
@@ -322,6 +343,8 @@ impl<'a> Scan<'a> {
             is_named: lead.is_some(),
             positional,
             null: self.options.null.clone(),
+            skips_totals: self.options.totals == Totals::Skip,
+            refuses_totals: self.options.totals == Totals::Refuse,
             gaps: gaps.into_iter().collect(),
             titles: titled.map(|file| (file.splits[0].location.clone(), file.titles)).collect(),
             ..Schema::default()
@@ -365,7 +388,7 @@ impl<'a> File<'a> {
             titles: 0,
             is_recorded: false,
             has_quoted_decimals: false,
-            has_doubtful_points: false,
+            doubtful: Vec::new(),
         }
     }
 
@@ -423,6 +446,15 @@ impl<'a> File<'a> {
             return Ok(file);
         }
         let records = sample::records(split, &split.format, sample::ROWS_MAX)?;
+        for (position, record) in &records {
+            split.encoding.or_utf8().check(record).map_err(|(at, error)| {
+                InputError::Malformed {
+                    location: split.location.clone(),
+                    offset: position + at as u64,
+                    reason: error.to_string(),
+                }
+            })?;
+        }
         let is_object = |(_, record): &Record| json::members(record).is_some();
         let may_be_json = split.format == Format::Text && !options.is_format_chosen;
         if split.format == Format::JsonLines

@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Context as _, Error};
 use crate::spec::MapInput;
-use crate::{checkpoint, file_lists, limits};
+use crate::{checkpoint, file_lists, formats, limits};
 
 /// The folder for everything that isn't output.
 pub(crate) const META: &str = "_kontiki";
@@ -95,6 +95,9 @@ pub(crate) struct Inputs {
     /// The columns that the digests of Parquet files cover, unless they cover all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) columns: Option<Vec<String>>,
+    /// The job's `--input` arguments; empty if it did not record them.
+    #[serde(default)]
+    pub(crate) sources: Vec<String>,
     /// The input of each map, in order.
     pub(crate) maps: Vec<Input>,
 }
@@ -362,12 +365,12 @@ fn clear(storage: &dyn Storage) -> Result<(), Error> {
 pub(crate) fn publish(
     storage: &dyn Storage,
     job: &str,
-    splits: Vec<MapInput>,
+    (sources, splits): (Vec<String>, Vec<MapInput>),
     columns: Option<Vec<String>>,
     table: Option<&(Layout, Vec<Field>)>,
     mut receipt: Receipt,
 ) -> Result<(), Error> {
-    let inputs = inputs_of(job, splits, columns, &mut receipt);
+    let inputs = inputs_of(job, (sources, splits), columns, &mut receipt);
     let receipt = &receipt;
     let since = Instant::now();
     loop {
@@ -473,13 +476,12 @@ fn commit(storage: &dyn Storage, job: &str, manifest: &[u8]) -> Result<(), Stora
 /// Builds the list of inputs, and moves the files' checksums from the receipt to their names.
 fn inputs_of(
     job: &str,
-    splits: Vec<MapInput>,
+    (sources, splits): (Vec<String>, Vec<MapInput>),
     columns: Option<Vec<String>>,
     receipt: &mut Receipt,
 ) -> Inputs {
     let mut files = splits.iter().flat_map(MapInput::splits);
     let columns = columns.filter(|_| files.any(|split| split.format == Format::Parquet));
-    let is_plain = splits.iter().all(|input| input.single().is_some());
     let maps = splits.into_iter().zip(&mut receipt.maps);
     let input = |(split, map): (MapInput, &mut TaskReceipt<MapDone>)| Input {
         split: split.with_marks(Vec::new()),
@@ -487,15 +489,10 @@ fn inputs_of(
         marks: std::mem::take(&mut map.done.marks),
     };
     Inputs {
-        format: if columns.is_some() {
-            limits::FORMAT_COLUMNS
-        } else if is_plain {
-            limits::FORMAT
-        } else {
-            limits::FORMAT_TOGETHER
-        },
+        format: formats::INPUTS,
         job: job.to_owned(),
         columns,
+        sources,
         maps: maps.map(input).collect(),
     }
 }
@@ -509,7 +506,9 @@ fn write_inputs(inputs: &Inputs) -> serde_json::Result<Vec<u8>> {
         serde_json::to_writer(&mut text, columns)?;
         text.push(b',');
     }
-    text.extend_from_slice(b"\"maps\":[");
+    text.extend_from_slice(b"\"sources\":");
+    serde_json::to_writer(&mut text, &inputs.sources)?;
+    text.extend_from_slice(b",\"maps\":[");
     for (at, map) in inputs.maps.iter().enumerate() {
         text.extend_from_slice(if at == 0 { b"\n" } else { b",\n" });
         serde_json::to_writer(&mut text, map)?;
@@ -532,7 +531,7 @@ fn manifest_of(job: &str, receipt: &Receipt) -> Manifest {
         digest: reduce.done.output.digest.to_string(),
     };
     Manifest {
-        format: limits::FORMAT,
+        format: formats::MANIFEST,
         job: job.to_owned(),
         table: None,
         columns: Vec::new(),
