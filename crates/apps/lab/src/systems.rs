@@ -68,7 +68,7 @@ pub static SYSTEMS: [System; 9] = [
     },
     System {
         name: "quiesce",
-        aliases: &["doze"],
+        aliases: &[],
         about: "A mostly idle Raft group that stops its heartbeats",
         scenario: &raft_sim::Swarm::Quiescence,
     },

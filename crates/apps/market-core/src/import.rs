@@ -124,7 +124,7 @@ impl Entry {
     }
 }
 
-/// The form in which the names of sellers and files are compared. Internal.
+/// The form in which the names of sellers and files are compared.
 #[must_use]
 pub fn comparable(name: &str) -> String {
     normal_name(name).to_lowercase()

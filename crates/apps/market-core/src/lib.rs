@@ -13,7 +13,7 @@
 //! | `ordering` | [`cart`], [`checkout`], [`order`], [`coupon`], [`address`], [`shipping`], [`delivery`], [`sale`], [`report`], [`words`], [`classic`] |
 //! | `payments` | [`payment`], [`refund`], [`stripe`], and each order's list of refunds and disputes |
 //! | `people` | [`member`], [`seller`], guests, numbered [`notice`]s and the [`mail`] outbox |
-//! | `storage` | keys, transactions, the [`journal`] (the ledger), [`snapshot`]s and the first [`mod@format`] |
+//! | `storage` | keys, transactions, the [`journal`] (the ledger) and [`snapshot`]s |
 //! | `values` | money, times, parties, refusals and [`limits`] |
 //!
 //! A module's `record.rs` has its stored types, and does not depend on the rules that change them.
@@ -30,7 +30,7 @@
 
 pub mod audit;
 mod catalogue;
-mod compat;
+
 pub mod import;
 mod ordering;
 mod payments;
@@ -43,8 +43,7 @@ mod values;
 pub use batcher::{Action, Batcher, Commit, Decided, Request, request};
 pub use catalogue::stock;
 pub use catalogue::{category, edit, goods, listing, picture, reserved, wish};
-#[expect(deprecated, reason = "former names")]
-pub use compat::{Desk, Draft};
+
 pub use key::Key;
 pub use moment::Moment;
 pub use money::{Currency, Money};
@@ -58,7 +57,7 @@ pub use people::guest;
 pub use people::{mail, member, notice, seller};
 pub use refusal::Refusal;
 use storage::{batcher, key, transaction};
-pub use storage::{format, journal, snapshot};
+pub use storage::{journal, snapshot};
 pub use transaction::{Entity, Halt, Loaded, Transaction, decode, read_lines};
 pub use values::limits;
 use values::{moment, money, party, refusal, text};

@@ -1,7 +1,7 @@
 //! How records are keyed, read, batched, migrated and entered in the ledger.
 
 pub(crate) mod batcher;
-pub mod format;
+
 pub mod journal;
 pub(crate) mod key;
 pub mod snapshot;

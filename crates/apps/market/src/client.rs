@@ -15,9 +15,7 @@ use crate::connections::arrivals;
 
 pub use crate::admin_service::COLUMN;
 pub use crate::classic::REQUEST_KEY;
-#[expect(deprecated, reason = "former names")]
-#[doc(hidden)]
-pub use crate::compat::Ear;
+
 pub use crate::connections::channel;
 pub use market_proto::v1::office_client::OfficeClient;
 pub use pb::market_client::MarketClient;

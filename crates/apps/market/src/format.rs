@@ -4,11 +4,9 @@
 //! would drop the new fields when it rewrites an order. Format 4 also indexes unfinished Stripe
 //! sessions. Format 5 lists failed refunds in their orders, and counts coupons by e-mail address.
 
-use std::collections::BTreeSet;
-
 use kv::store::{Store, Txn};
 use market_core::coupon::{AddressUse, assign_addresses};
-use market_core::format::{Move, of_first};
+
 use market_core::mail::Contact;
 use market_core::notice::whose;
 use market_core::order::{Order, OrderId};
@@ -16,7 +14,6 @@ use market_core::payment::machine::OrderRef;
 use market_core::stripe::refunds::adopt;
 use market_core::stripe::{Checkout, FAILED_REFUNDS, FailedRefund, State, session_key};
 use market_core::{Entity, Key, Party, decode};
-use tracing::info;
 
 use crate::server::ServeError;
 
@@ -26,13 +23,6 @@ const VERSION: &[u8] = b"5";
 const FOURTH: &[u8] = b"4";
 const THIRD: &[u8] = b"3";
 const SECOND: &[u8] = b"2";
-const FIRST: &[u8] = b"1";
-
-/// The key prefix of all records.
-const ALL: &[u8] = b"market/";
-
-/// Records that move in one transaction.
-const TOGETHER: usize = 500;
 
 /// Checks the stored format version, and migrates older formats to the current one.
 pub(crate) async fn open(store: &Store) -> Result<(), ServeError> {
@@ -50,14 +40,6 @@ pub(crate) async fn open(store: &Store) -> Result<(), ServeError> {
                 (Txn::new().if_value(FORMAT, THIRD), FOURTH)
             }
             Some(found) if found.value == SECOND => (Txn::new().if_value(FORMAT, SECOND), VERSION),
-            Some(found) if found.value == FIRST => {
-                info!("migrating the market's records from format 1");
-                if !move_all(store).await? {
-                    // Another server is migrating, or has finished.
-                    continue;
-                }
-                (Txn::new().if_value(FORMAT, FIRST), VERSION)
-            }
             Some(found) => {
                 let version = String::from_utf8_lossy(&found.value).into_owned();
                 return Err(ServeError::Version(version.into()));
@@ -169,38 +151,4 @@ async fn index_sessions(store: &Store) -> Result<(), ServeError> {
         store.transact(&write(txn, &session_key(&id), &OrderRef(id))).await?;
     }
     Ok(())
-}
-
-/// Migrates all records. Each moves once, even with concurrent or interrupted migrations.
-async fn move_all(store: &Store) -> Result<bool, ServeError> {
-    let mut after = None;
-    loop {
-        let (page, more) = store.page(ALL, after.as_deref()).await?;
-        after = page.last().map(|(key, _)| key.clone());
-        for records in page.chunks(TOGETHER) {
-            let mut txn = Txn::new().if_value(FORMAT, FIRST);
-            let mut hours = BTreeSet::new();
-            for (key, found) in records {
-                let (new, hour) = match of_first(&String::from_utf8_lossy(key)) {
-                    Move::Stays => continue,
-                    Move::Gone => (None, None),
-                    Move::To(new, hour) => (Some(new), hour),
-                };
-                txn = txn.if_version(key, found.version).delete(key);
-                if let Some(new) = new {
-                    txn = txn.put(new.as_str().as_bytes(), &found.value);
-                }
-                hours.extend(hour);
-            }
-            for hour in hours {
-                txn = txn.put(hour.as_str().as_bytes(), b"{}");
-            }
-            if !store.transact(&txn).await?.succeeded {
-                return Ok(false);
-            }
-        }
-        if !more {
-            return Ok(true);
-        }
-    }
 }

@@ -1,7 +1,6 @@
 //! The client side of `market import` and `market export`; the rules are in
 //! [`market_core::import`].
 
-#[doc(hidden)]
 pub mod pictures;
 
 use std::collections::{HashMap, HashSet};
@@ -170,12 +169,11 @@ fn request(template: ImportRequest, row: &Row, entry: Entry) -> ImportRequest {
     }
 }
 
-/// Fetches a seller's items, for [`market_core::import::plan_update`]. Internal.
+/// Fetches a seller's items, for [`market_core::import::plan_update`].
 ///
 /// # Errors
 ///
 /// As [`export`].
-#[doc(hidden)]
 pub async fn known(office: &OfficeClient<Channel>, seller: &str) -> Result<Vec<Known>, Status> {
     let mut stream = office.clone().items(ItemsRequest {}).await?.into_inner();
     let mut items = Vec::new();

@@ -26,7 +26,7 @@ mod callbacks;
 mod catalogue;
 mod classic;
 pub mod client;
-mod compat;
+
 mod connections;
 mod console;
 mod counter;

@@ -117,7 +117,7 @@ struct ServerArgs {
     listen: String,
     /// Keep jobs that have a key in a database in this directory, or in a cluster
     /// (host:port[,host:port..] of gRPC listeners); without it they are lost when the server exits
-    #[arg(long, alias = "store", env = "KONTIKI_MINER_DATA_DIR", value_name = "DIR|ADDR,..")]
+    #[arg(long, env = "KONTIKI_MINER_DATA_DIR", value_name = "DIR|ADDR,..")]
     data_dir: Option<Location>,
     /// Spot-check one in this many results on the server
     #[arg(long, default_value_t = 16, value_name = "COUNT")]

@@ -2,7 +2,7 @@
 //!
 //! `tests/released/COMMIT` holds what the binary of that commit left behind: `up` three nodes that
 //! were stopped gracefully, `text` one node with `--log-format text` that was killed, `groups` the
-//! three nodes with their keys in three groups, `market` a market. The files are archives of `tar
+//! three nodes with their keys in three groups. The files are archives of `tar
 //! --sparse`; spare log segments are left out. [`check`] describes their contents.
 
 use std::fs::File;
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use redis::Value;
 
 use crate::cluster::{Cluster, free_ports, run};
-use crate::market;
+
 use crate::up::Up;
 
 /// Keys of each kind.
@@ -128,33 +128,5 @@ fn a_text_log_of_fc7205b_opens_whole_and_goes_on() {
         check(&mut connection);
         change(&mut connection);
         cluster.stop();
-    }
-}
-
-#[test]
-fn a_market_of_62f5bb5_opens_whole_and_goes_on() {
-    let directory = tempfile::tempdir().unwrap();
-    unpack("62f5bb5/market.tar.zst", &directory.path().join("kontiki-market"));
-    // The second start reads what the first one wrote.
-    for purchases in 0..2 {
-        let (_server, _lines, address) = market::serve(directory.path(), "127.0.0.1:0");
-        let run = |words: &[&str]| {
-            let mut command = market::kontiki(directory.path(), words);
-            let output = command.env("KONTIKI_MARKET", &address).output().unwrap();
-            assert!(output.status.success(), "{words:?}: {output:?}");
-            String::from_utf8(output.stdout).unwrap()
-        };
-        let (orders, notices, sold) = (3 + purchases, 7 + purchases, 3 + purchases);
-        let stock = 748 - sold;
-        let audit = format!(
-            "28 items, {orders} orders, {notices} notices\n\
-             748 units listed = {sold} sold + {stock} in stock\nno inconsistency found\n"
-        );
-        assert_eq!(run(&["audit"]), audit);
-        assert_eq!(run(&["log"]).lines().count(), 36 + purchases);
-        assert_eq!(run(&["log", "2026-12-20T05:16:28.8"]).lines().count(), 4);
-        let exported = run(&["export"]);
-        assert!(exported.contains("\nOld lamp,Others,400.00,"), "{exported}");
-        run(&["buyer", "--listen", "127.0.0.1:1", "buy", "28"]);
     }
 }

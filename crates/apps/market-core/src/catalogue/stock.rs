@@ -1,4 +1,4 @@
-//! Goods whose stock is not counted, such as those that are made to order. Internal.
+//! Goods whose stock is not counted, such as those that are made to order.
 //!
 //! Their stock is [`UNCOUNTED`] wherever a stock is stored or sent: on the shelf, in the ledger, in
 //! notices and in gRPC. It exceeds any purchase, so code that only compares stocks needs no special

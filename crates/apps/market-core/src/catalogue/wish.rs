@@ -11,8 +11,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::rating::retract_rating;
 pub use self::rating::{Rated, rate};
-#[expect(deprecated, reason = "former names")]
-pub use crate::compat::Fan;
+
 use crate::goods::{Item, item_on_sale};
 use crate::key::{Key, digits};
 use crate::limits::WISHES_TOGETHER;

@@ -45,7 +45,7 @@ pub fn plan(text: &str, options: &Options) -> Result<Plan, TableError> {
     plan_update(text, options, &[])
 }
 
-/// As [`plan`], for a seller who has the items `known`. Internal.
+/// As [`plan`], for a seller who has the items `known`.
 ///
 /// # Errors
 ///

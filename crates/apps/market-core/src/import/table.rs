@@ -51,25 +51,25 @@ impl Row {
         }
     }
 
-    /// Whether the table identifies its product, so that [`super::plan_update`] applies. Internal.
+    /// Whether the table identifies its product, so that [`super::plan_update`] applies.
     #[must_use]
     pub const fn has_identity(&self) -> bool {
         self.product.is_some()
     }
 
-    /// The handle of its product. Internal.
+    /// The handle of its product.
     #[must_use]
     pub fn handle(&self) -> Option<&str> {
         self.get(Column::Handle)
     }
 
-    /// The item that has its handle and its option. Internal.
+    /// The item that has its handle and its option.
     #[must_use]
     pub const fn item(&self) -> Option<u64> {
         self.item
     }
 
-    /// The file names or addresses of its item's pictures. Internal.
+    /// The file names or addresses of its item's pictures.
     #[must_use]
     pub fn pictures(&self) -> &[String] {
         &self.pictures
@@ -134,7 +134,7 @@ impl Layout {
     }
 }
 
-/// Refuses the files that are often mistaken for a table in text. Internal.
+/// Refuses the files that are often mistaken for a table in text.
 ///
 /// # Errors
 ///

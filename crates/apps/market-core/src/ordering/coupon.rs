@@ -110,7 +110,7 @@ impl Entity for CouponUse {
     }
 }
 
-/// The uses of a coupon with one e-mail address. Internal.
+/// The uses of a coupon with one e-mail address.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct AddressUse {
     /// The number of uses by settled orders.
@@ -130,7 +130,7 @@ impl Entity for AddressUse {
 }
 
 /// Records in an order under which addresses its coupon counts: that of the checkout, and that of
-/// the buyer's `account`. Returns their [`AddressUse`] ids, or none if it had them already. Internal.
+/// the buyer's `account`. Returns their [`AddressUse`] ids, or none if it had them already.
 pub fn assign_addresses(order: &mut Order, account: &str) -> Vec<(Box<str>, Box<str>)> {
     if !order.details.coupon_addresses.is_empty() {
         return Vec::new();

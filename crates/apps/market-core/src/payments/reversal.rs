@@ -1,5 +1,5 @@
 //! The list of refunds and disputes of an order's payments, from the shop, the provider
-//! or a bank. Internal: not part of the stable interface.
+//! or a bank.
 //!
 //! What the shop still owes is derived from this list and from what it has granted:
 //!

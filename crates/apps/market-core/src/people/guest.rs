@@ -1,4 +1,4 @@
-//! Buyers without an account. Internal: not part of the stable interface.
+//! Buyers without an account.
 //!
 //! A guest's browser keeps a random secret, whose digest is the guest's [`Party`]. Each order also
 //! has a token of its own, so that its link opens that order, and no other, on any device.

@@ -2,8 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-#[expect(deprecated, reason = "former names")]
-pub use crate::compat::Heard;
 use crate::key::{Key, digits, parts};
 use crate::order::OrderId;
 use crate::transaction::{Entity, read_lines};

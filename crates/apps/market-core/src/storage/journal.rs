@@ -31,11 +31,7 @@ pub(crate) fn hour_key(hour: &str) -> Key {
 /// The key of a transaction's entries. `turn` distinguishes transactions with one timestamp.
 pub(crate) fn key(at: Moment, turn: &str) -> Key {
     let at = at.to_string();
-    key_of(hour(&at), &at, turn)
-}
-
-pub(crate) fn key_of(hour: &str, at: &str, turn: &str) -> Key {
-    Key::tagged(&format!("journal.{hour}"), &[at, turn])
+    Key::tagged(&format!("journal.{}", hour(&at)), &[&at, turn])
 }
 
 /// Returns the key prefix of the entries whose timestamp starts with `date`, in the hour whose

@@ -315,7 +315,7 @@ impl<'a> Transaction<'a> {
         self.now
     }
 
-    /// Whether this request has written or removed a record. Internal.
+    /// Whether this request has written or removed a record.
     #[must_use]
     pub fn has_writes(&self) -> bool {
         !self.own.writes.is_empty()

@@ -74,13 +74,13 @@ impl Currency {
         known.map_or(2, |(_, digits)| *digits)
     }
 
-    /// Returns whether its amounts are hundredths, although it has no minor unit. Internal.
+    /// Returns whether its amounts are hundredths, although it has no minor unit.
     #[must_use]
     pub fn is_in_hundredths(self) -> bool {
         self.1 == Unit::Hundredths
     }
 
-    /// Returns `other` if it has the same code. A code alone does not name a unit. Internal.
+    /// Returns `other` if it has the same code. A code alone does not name a unit.
     #[must_use]
     pub fn or_unit_of(self, other: Self) -> Self {
         if self.0 == other.0 { other } else { self }
@@ -196,7 +196,7 @@ impl Money {
     }
 
     /// Converts it to the unit of `target`, if that has the same code. Hundredths are rounded to
-    /// the nearest whole unit. Internal.
+    /// the nearest whole unit.
     #[must_use]
     pub fn rescaled(self, target: Currency) -> Self {
         let currency = self.currency.or_unit_of(target);
@@ -208,7 +208,7 @@ impl Money {
         Self { minor, currency }
     }
 
-    /// Converts it to the minor unit of ISO 4217. Internal.
+    /// Converts it to the minor unit of ISO 4217.
     #[must_use]
     pub fn standard(self) -> Self {
         self.rescaled(Currency(self.currency.0, Unit::Standard))

@@ -1,4 +1,4 @@
-//! Finds the pictures of imported items in folders, and uploads them. Internal.
+//! Finds the pictures of imported items in folders, and uploads them.
 //!
 //! A table may come from anywhere, and what it names is published. So it can reach only files below
 //! its own folder, and a link or a SKU only files in a folder for pictures: `1.jpg` beside a table

@@ -137,7 +137,7 @@ pub struct Details {
     /// When each seller recorded a direct payment.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub received: BTreeMap<Party, Moment>,
-    /// The refunds and disputes at the provider. Internal.
+    /// The refunds and disputes at the provider.
     #[serde(skip_serializing_if = "Reversals::is_empty")]
     pub reversals: Reversals,
     /// Set if it was cancelled because its price no longer held.

@@ -1,4 +1,4 @@
-//! The life of an order's payment, as one state machine. Internal: not part of the stable interface.
+//! The life of an order's payment, as one state machine.
 //!
 //! A provider reports [`Fact`]s late, twice and in any order, and [`observe`] applies them:
 //!

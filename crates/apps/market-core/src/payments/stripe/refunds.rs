@@ -1,5 +1,4 @@
 //! Stripe's refunds and disputes, and the steps that carry out a refund task exactly once.
-//! Internal: not part of the stable interface.
 //!
 //! An idempotency key protects a request for only 24 hours. Each refund therefore also carries its
 //! task's id as metadata, and the shell lists the payment's refunds before every step.
