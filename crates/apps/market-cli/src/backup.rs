@@ -17,6 +17,8 @@ use indicatif::HumanBytes;
 use kv::store::{Location, Store};
 use kv_cli::backup::{CHUNKS_MAX, Checked, Place, Writer, check, chunks_keeping_deadlines};
 use kv_core::{Reply, RestoreStep};
+use market_core::Entity as _;
+use market_core::settings::Restored;
 use market_proto::v1::BackupPiece;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
@@ -153,6 +155,8 @@ async fn fill(store: &Store, place: Place, Checked { count, state }: Checked) ->
     step(store, RestoreStep::End { count }).await?;
     let has_market = store.get(b"market/format").await?.is_some();
     ensure!(has_market, "the backup contains no market");
+    // A backup of a whole cluster, or of a release before format 6, lacks the mark.
+    store.put(Restored::key(&()).as_str().as_bytes(), Restored::RECORD).await?;
     Ok(())
 }
 

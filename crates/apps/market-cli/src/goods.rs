@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use cli_base::error::Hint;
 use cli_base::note;
-use market::client::OfficeClient;
+use market::client::Office;
 use market::import::pictures::{self, Folders};
 use market::import::{Report, is_outage};
 use market::show::plain;
@@ -18,7 +18,6 @@ use market_core::Moment;
 use market_core::import::{Mapping, Options, Plan, check_file_type, export, plan, plan_update};
 use market_core::stock;
 use market_proto::v1::{CategoriesRequest, OrdersRequest};
-use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::place::PlaceArgs;
@@ -77,7 +76,7 @@ pub(super) struct OrdersArgs {
     seller: Option<String>,
 }
 
-async fn read_table(args: &ImportArgs, office: &OfficeClient<Channel>) -> Result<Plan> {
+async fn read_table(args: &ImportArgs, office: &Office) -> Result<Plan> {
     let name = args.file.display().to_string();
     let mut bytes = Vec::new();
     if name == "-" {
@@ -110,7 +109,7 @@ async fn read_table(args: &ImportArgs, office: &OfficeClient<Channel>) -> Result
 }
 
 pub(super) async fn import(args: ImportArgs) -> Result<ExitCode> {
-    let (name, office) = (args.file.display().to_string(), args.office.office()?);
+    let (name, office) = (args.file.display().to_string(), args.office.office().await?);
     let plan = read_table(&args, &office).await?;
     let beside = args.file.parent().filter(|_| name != "-");
     let folders = Folders::open(beside, args.pictures.as_deref())?;
@@ -203,17 +202,13 @@ fn explained(status: Status, office: &PlaceArgs) -> anyhow::Error {
             let hint = "--seller is the name of an account in the web shop";
             Hint::new(plain(status.message()), hint).into()
         }
-        Code::Unimplemented => {
-            let hint = "restart the market with this version of kontiki";
-            Hint::new("the market's server is too old for this command", hint).into()
-        }
         Code::FailedPrecondition | Code::PermissionDenied => anyhow!(plain(status.message())),
         _ => office.explained(status.into()),
     }
 }
 
 pub(super) async fn export(args: ExportArgs) -> Result<ExitCode> {
-    let items = market::import::export(&args.office.office()?).await;
+    let items = market::import::export(&args.office.office().await?).await;
     let items = items.map_err(|status| args.office.explained(status.into()))?;
     let text = export::write(&items, args.json);
     std::io::stdout().lock().write_all(text.as_bytes())?;
@@ -227,7 +222,7 @@ pub(super) async fn orders(args: OrdersArgs) -> Result<ExitCode> {
         status: args.status.unwrap_or_default(),
         seller: args.seller.unwrap_or_default(),
     };
-    let chunks = args.office.office()?.orders(request).await;
+    let chunks = args.office.office().await?.orders(request).await;
     let chunks = chunks.map_err(|status| explained(status, &args.office))?;
     let (mut chunks, mut output) = (chunks.into_inner(), std::io::stdout().lock());
     while let Some(chunk) = chunks.message().await? {

@@ -18,15 +18,15 @@ use clap::{Args, Subcommand};
 use cli_base::error::Hint;
 use cli_base::http::{HttpArgs, check_addresses};
 use cli_base::process::{Signals, runtime};
-use cli_base::say;
 use cli_base::secret::{new_password, random};
 use cli_base::store::node_requiring_tls;
+use cli_base::{note, say};
 use kv::store::Location;
 use listen::{Demand, Reach, Tls};
 use market::{Config, Console, ServeError, Server, Web};
 use market_core::Currency;
 use market_proto::v1::{
-    AppointRequest, AuditRequest, BackupRequest, LedgerRequest, SetPasswordRequest,
+    AppointRequest, AuditRequest, BackupRequest, GoLiveRequest, LedgerRequest, SetPasswordRequest,
 };
 use tonic::Code;
 
@@ -84,6 +84,8 @@ enum MarketCommand {
     Backup(BackupArgs),
     /// Restore a market's backup into a new data directory.
     Restore(backup::RestoreArgs),
+    /// Declare a restored market the live one, so that it sends its e-mail and refunds.
+    GoLive(PlaceArgs),
     // The help text, with examples, is on the argument struct.
     Bench(bench::BenchArgs),
 }
@@ -234,6 +236,7 @@ async fn dispatch(args: MarketArgs) -> Result<ExitCode> {
         MarketCommand::Audit(args) => audit(&args).await,
         MarketCommand::Backup(args) => backup(args).await,
         MarketCommand::Restore(args) => backup::restore(args).await,
+        MarketCommand::GoLive(args) => go_live(&args).await,
         MarketCommand::Bench(args) => bench::run(args).await,
     }
 }
@@ -276,6 +279,9 @@ async fn serve(
     if let Some(web) = server.web_addr() {
         say!("the shop is at {scheme}://{web}/");
     }
+    if !server.is_live().await? {
+        note!("note: {}", market::RESTORED_NOTICE);
+    }
     let _serving = http.serve(server.monitor());
     say!("ready");
     server.run(signals.asked()).await?;
@@ -283,7 +289,7 @@ async fn serve(
 }
 
 async fn admin(args: AdminArgs) -> Result<ExitCode> {
-    let mut office = args.office.office()?;
+    let mut office = args.office.office().await?;
     let name = args.name;
     let asked = AppointRequest { name: name.clone() };
     let appointed = office.appoint(asked).await;
@@ -303,14 +309,14 @@ async fn passwd(args: PasswdArgs) -> Result<ExitCode> {
     let password = new_password(args.new_password_file.as_ref(), &args.name)?;
     let name = args.name;
     let asked = SetPasswordRequest { name: name.clone(), password };
-    let done = args.office.office()?.set_password(asked).await;
+    let done = args.office.office().await?.set_password(asked).await;
     args.office.reached(done)?;
     say!("reset the password of {name} and ended their sessions");
     Ok(ExitCode::SUCCESS)
 }
 
 async fn log(args: LogArgs) -> Result<ExitCode> {
-    let mut office = args.office.office()?;
+    let mut office = args.office.office().await?;
     let (date, item_id) = (args.date, args.item);
     let asked = LedgerRequest { date, item_id };
     let lines = office.ledger(asked).await;
@@ -324,14 +330,20 @@ async fn log(args: LogArgs) -> Result<ExitCode> {
 
 async fn backup(BackupArgs { target, office }: BackupArgs) -> Result<ExitCode> {
     let source = async {
-        let pieces = office.office()?.backup(BackupRequest {}).await;
+        let pieces = office.office().await?.backup(BackupRequest {}).await;
         Ok(office.reached(pieces)?.into_inner())
     };
     backup::save(target, source).await
 }
 
+async fn go_live(args: &PlaceArgs) -> Result<ExitCode> {
+    args.reached(args.office().await?.go_live(GoLiveRequest {}).await)?;
+    say!("this is the live market: it sends its e-mail and refunds");
+    Ok(ExitCode::SUCCESS)
+}
+
 async fn audit(args: &PlaceArgs) -> Result<ExitCode> {
-    let report = args.office()?.audit(AuditRequest {}).await;
+    let report = args.office().await?.audit(AuditRequest {}).await;
     let report = args.reached(report)?.into_inner();
     say!(
         "{} items, {} orders, {} notices\n{} units listed = {} sold + {} in stock",

@@ -7,7 +7,7 @@ use anyhow::Result;
 use clap::Args;
 use cli_base::error::Hint;
 use listen::{Demand, Tls};
-use market::client::{MarketClient, OfficeClient, channel};
+use market::client::{MarketClient, Office, channel, office};
 use market::show::plain;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -48,9 +48,10 @@ impl PlaceArgs {
         Ok(MarketClient::new(self.channel()?))
     }
 
-    /// A client of the admin service, which accepts only local connections.
-    pub(super) fn office(&self) -> Result<OfficeClient<Channel>> {
-        Ok(OfficeClient::new(self.channel()?))
+    /// A client of the admin service, which accepts only the server's own system user.
+    pub(super) async fn office(&self) -> Result<Office> {
+        let connected = office(self.channel()?, &self.market).await;
+        connected.map_err(|status| self.explained(status.into()))
     }
 
     /// Unwraps a reply, or explains why the call failed.

@@ -232,6 +232,25 @@ pub fn save_page(
     Ok(())
 }
 
+/// Marks a market that was restored from a backup, until its owner declares it the live one. It
+/// may be a trial copy, so it must not act on what it shares with the original: buyers' mailboxes,
+/// payments and picture files.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub struct Restored;
+
+impl Restored {
+    /// The stored record.
+    pub const RECORD: &[u8] = b"null";
+}
+
+impl Entity for Restored {
+    type Id = ();
+
+    fn key((): &()) -> Key {
+        Key::of("restored", &[])
+    }
+}
+
 /// The currency in which the web shop lists and imports new items.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(transparent)]

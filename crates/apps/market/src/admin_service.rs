@@ -1,11 +1,12 @@
-//! The admin gRPC service: ledger, audit, import and accounts, for clients on this host.
+//! The admin gRPC service: ledger, audit, import and accounts, for the server's own system user.
 
 use core::pin::Pin;
 use std::collections::HashMap;
+use std::os::unix::ffi::OsStringExt as _;
 use std::sync::Arc;
 
 use kv::accounts::PeopleError;
-use listen::grpc::Peer;
+
 use market_core::edit::fields_of;
 use market_core::goods::{Catalogue as Count, Goods, Shelf};
 use market_core::import::{self, Column, Fault, Handle, NameOwner};
@@ -24,6 +25,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::accounts::{ADMIN, SELLER, check_password, party_of};
+use crate::admin_secret::{AdminSecret, check_host};
 use crate::audit::audit;
 use crate::pictures::convert::FILE_BYTES_MAX;
 use crate::records::Records;
@@ -98,24 +100,15 @@ fn as_entry(asked: pb::ImportRequest) -> import::Entry {
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct AdminService {
     site: Arc<Site>,
-}
-
-fn is_from_here<T>(request: &Request<T>) -> Result<(), Status> {
-    let peer = request.extensions().get::<Peer>();
-    let address = peer.and_then(|peer| peer.address);
-    if address.is_some_and(|address| address.ip().to_canonical().is_loopback()) {
-        return Ok(());
-    }
-    let why = "the admin service accepts only clients on the market's own host";
-    Err(Status::permission_denied(why))
+    secret: AdminSecret,
 }
 
 impl AdminService {
-    pub(crate) fn new(site: Arc<Site>) -> Self {
-        Self { site }
+    pub(crate) const fn new(site: Arc<Site>, secret: AdminSecret) -> Self {
+        Self { site, secret }
     }
 
     /// Finds an account, and returns whether it has the seller role.
@@ -256,13 +249,23 @@ async fn items(
 
 #[grpc_macros::service]
 impl Service for AdminService {
+    async fn locate_secret(
+        &self,
+        request: Request<pb::LocateSecretRequest>,
+    ) -> Result<Response<pb::LocateSecretReply>, Status> {
+        check_host(&request)?;
+        let unwritable = |error| Status::unavailable(format!("cannot write the secret: {error}"));
+        let file = self.secret.locate().map_err(unwritable)?.into_os_string().into_vec();
+        Ok(Response::new(pb::LocateSecretReply { file }))
+    }
+
     type LedgerStream = Pin<Box<dyn Stream<Item = Result<pb::LedgerLine, Status>> + Send>>;
 
     async fn ledger(
         &self,
         request: Request<pb::LedgerRequest>,
     ) -> Result<Response<Self::LedgerStream>, Status> {
-        is_from_here(&request)?;
+        self.secret.admit(&request)?;
         let asked = request.into_inner();
         let (sender, receiver) = mpsc::channel(LINES_MAX);
         let records = self.site.shop.records.clone();
@@ -278,7 +281,7 @@ impl Service for AdminService {
         &self,
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutReply>, Status> {
-        is_from_here(&request)?;
+        self.secret.admit(&request)?;
         let goods = request.into_inner().goods.unwrap_or_default();
         let asked = pb::ImportRequest {
             seller: goods.seller,
@@ -301,7 +304,7 @@ impl Service for AdminService {
         &self,
         request: Request<pb::ImportRequest>,
     ) -> Result<Response<pb::ImportReply>, Status> {
-        is_from_here(&request)?;
+        self.secret.admit(&request)?;
         let done = self.import_row(request.into_inner(), Ambiguity::Refuse).await;
         done.map(Response::new).map_err(refused)
     }
@@ -310,7 +313,7 @@ impl Service for AdminService {
         &self,
         request: Request<Streaming<pb::PicturePiece>>,
     ) -> Result<Response<pb::AddPictureReply>, Status> {
-        is_from_here(&request)?;
+        self.secret.admit(&request)?;
         let mut pieces = request.into_inner();
         let mut whole = pieces.message().await?.unwrap_or_default();
         while let Some(piece) = pieces.message().await? {
@@ -334,7 +337,7 @@ impl Service for AdminService {
         &self,
         request: Request<pb::ItemsRequest>,
     ) -> Result<Response<Self::ItemsStream>, Status> {
-        is_from_here(&request)?;
+        self.secret.admit(&request)?;
         let (sender, receiver) = mpsc::channel(LINES_MAX);
         let shop = Arc::clone(&self.site.shop);
         tokio::spawn(async move {
@@ -350,7 +353,7 @@ impl Service for AdminService {
         &self,
         request: Request<pb::CategoriesRequest>,
     ) -> Result<Response<pb::CategoriesReply>, Status> {
-        is_from_here(&request)?;
+        self.secret.admit(&request)?;
         let settings = self.site.shop.records.get::<Settings>(&()).await;
         let settings = settings.map_err(|refusal| refused(refusal.into()))?;
         let categories = settings.unwrap_or_default().categories;
@@ -364,7 +367,7 @@ impl Service for AdminService {
         &self,
         request: Request<pb::OrdersRequest>,
     ) -> Result<Response<Self::OrdersStream>, Status> {
-        is_from_here(&request)?;
+        self.secret.admit(&request)?;
         let rows = self.export_orders(request.get_ref()).await;
         let rows = rows.map_err(|refusal| refused(refusal.into()))?;
         let chunks = [HEADER.to_owned()].into_iter().chain(rows);
@@ -376,7 +379,7 @@ impl Service for AdminService {
         &self,
         request: Request<pb::AppointRequest>,
     ) -> Result<Response<pb::AppointReply>, Status> {
-        is_from_here(&request)?;
+        self.secret.admit(&request)?;
         let name = request.into_inner().name;
         let people = &self.site.visitors.people;
         let refused = |error: PeopleError| Status::failed_precondition(error.to_string());
@@ -392,7 +395,7 @@ impl Service for AdminService {
         &self,
         request: Request<pb::SetPasswordRequest>,
     ) -> Result<Response<pb::SetPasswordReply>, Status> {
-        is_from_here(&request)?;
+        self.secret.admit(&request)?;
         let asked = request.into_inner();
         let refused = |why: &dyn core::fmt::Display| Status::failed_precondition(why.to_string());
         check_password(&asked.password).map_err(|refusal| refused(&refusal))?;
@@ -412,16 +415,25 @@ impl Service for AdminService {
         &self,
         request: Request<pb::BackupRequest>,
     ) -> Result<Response<Self::BackupStream>, Status> {
-        is_from_here(&request)?;
+        self.secret.admit(&request)?;
         let pieces = crate::backup::begin(&self.site).await?;
         Ok(Response::new(ReceiverStream::new(pieces)))
+    }
+
+    async fn go_live(
+        &self,
+        request: Request<pb::GoLiveRequest>,
+    ) -> Result<Response<pb::GoLiveReply>, Status> {
+        self.secret.admit(&request)?;
+        self.site.go_live().await.map_err(|refusal| refused(refusal.into()))?;
+        Ok(Response::new(pb::GoLiveReply {}))
     }
 
     async fn audit(
         &self,
         request: Request<pb::AuditRequest>,
     ) -> Result<Response<pb::AuditReply>, Status> {
-        is_from_here(&request)?;
+        self.secret.admit(&request)?;
         let report = audit(&self.site.shop).await;
         let report = report.map_err(|refusal| Status::unavailable(refusal.to_string()))?;
         Ok(Response::new(pb::AuditReply {

@@ -9,8 +9,9 @@ use std::io::{self, Read};
 use bytes::Bytes;
 use engine::Excerpt;
 use kv::client::Backup;
-use market_core::decode;
 use market_core::picture::{GALLERIES, Gallery, Picture};
+use market_core::settings::Restored;
+use market_core::{Entity as _, decode};
 use market_proto::v1::BackupPiece;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -80,6 +81,8 @@ fn copy(
             client.send(Ok(BackupPiece { data, missing_picture }))?;
         }
     }
+    // The mark is part of the backup, so that every way of restoring it has the mark.
+    client.send_data(&excerpt.add(Restored::key(&()).as_str().as_bytes(), Restored::RECORD))?;
     client.send_data(&excerpt.finish())
 }
 
@@ -132,7 +135,7 @@ impl Files {
         if kind.starts_with(FILE_KIND) {
             self.stored.extend(key.rsplit('/').next().map(str::to_owned));
         }
-        PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+        PREFIXES.iter().any(|prefix| key.starts_with(prefix)) && key != Restored::key(&()).as_str()
     }
 }
 

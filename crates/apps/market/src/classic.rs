@@ -134,7 +134,7 @@ impl Market for Classic {
         request: Request<pb::RegisterSellerRequest>,
     ) -> Answer<pb::RegisterSellerReply> {
         let asked = request.into_inner();
-        let (address, uuid) = (plain(&asked.seller_address), plain(&asked.uuid));
+        let (address, uuid) = (plain(&asked.seller_address), plain(&abridged(&asked.uuid)));
         let line = || format!("Seller join request from {address}, uuid = {uuid}");
         self.shop.console.say(line);
         let done = async {
@@ -376,4 +376,10 @@ async fn stream(
             }
         }
     }
+}
+
+/// The start of a seller's credential, for the log: a quarter of it, and at most 8 characters.
+fn abridged(uuid: &str) -> String {
+    let shown = (uuid.chars().count() / 4).min(8);
+    uuid.chars().take(shown).chain("...".chars()).collect()
 }

@@ -2,22 +2,29 @@
 
 use core::future::Future;
 use core::net::SocketAddr;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
 use std::sync::Arc;
 
-use listen::{Alpn, Reach, Tls};
+use listen::{Alpn, Reach, Secret, Tls};
 use market_proto::classic::v1 as pb;
+use market_proto::v1::LocateSecretRequest;
+use market_proto::v1::office_client::OfficeClient;
 use pb::client_server::{Client as Service, ClientServer};
-use tonic::service::Routes;
+use tonic::service::interceptor::InterceptedService;
+use tonic::service::{Interceptor, Routes};
 use tonic::transport::{Channel, Server};
 use tonic::{Request, Response, Status};
 
+use crate::admin_secret;
 use crate::connections::arrivals;
 
 pub use crate::admin_service::COLUMN;
 pub use crate::classic::REQUEST_KEY;
 
 pub use crate::connections::channel;
-pub use market_proto::v1::office_client::OfficeClient;
+
 pub use pb::market_client::MarketClient;
 
 /// A connection to a market, opened lazily.
@@ -29,13 +36,31 @@ pub fn market(address: &str) -> Result<MarketClient<Channel>, tonic::transport::
     Ok(MarketClient::new(channel(address, None)?))
 }
 
-/// A connection to a market's back office, opened lazily.
+/// A client of a market's admin service.
+pub type Office = OfficeClient<InterceptedService<Channel, Credential>>;
+
+/// Adds a market's secret to each call.
+#[derive(Clone, Debug)]
+pub struct Credential(Secret);
+
+impl Interceptor for Credential {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        let secret = self.0.as_str().parse().expect("a secret is hexadecimal digits");
+        request.metadata_mut().insert(admin_secret::HEADER, secret);
+        Ok(request)
+    }
+}
+
+/// Connects to the admin service of the market at `address`, over a [`channel`] to it.
 ///
 /// # Errors
 ///
-/// When the address is invalid.
-pub fn office(address: &str) -> Result<OfficeClient<Channel>, tonic::transport::Error> {
-    Ok(OfficeClient::new(channel(address, None)?))
+/// When the market is unreachable, or runs on another host or as another system user.
+pub async fn office(channel: Channel, address: &str) -> Result<Office, Status> {
+    let located = OfficeClient::new(channel.clone()).locate_secret(LocateSecretRequest {}).await?;
+    let secret =
+        admin_secret::read(Path::new(OsStr::from_bytes(&located.get_ref().file)), address)?;
+    Ok(OfficeClient::with_interceptor(channel, Credential(secret)))
 }
 
 /// The listener for a market's callbacks.

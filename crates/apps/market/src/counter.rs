@@ -117,6 +117,10 @@ impl Tasks {
         })
     }
 
+    pub(crate) fn wake_all(&self) {
+        self.wake(Work { mail: true, refunds: true });
+    }
+
     /// Runs after the request's commit.
     fn wake(&self, work: Work) {
         for (task, has_work) in [(&self.mail, work.mail), (&self.refunds, work.refunds)] {

@@ -10,10 +10,9 @@ use market_core::import::export::Exported;
 use market_core::import::{Entry, Known, Plan, Row, comparable};
 use market_proto::v1::{Goods, ImportReply, ImportRequest, ItemsRequest};
 use tokio::task::JoinSet;
-use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use crate::client::{COLUMN, OfficeClient};
+use crate::client::{COLUMN, Office};
 
 /// Products in flight at the same time.
 const IN_FLIGHT_MAX: usize = 256;
@@ -43,7 +42,7 @@ pub struct Report {
 ///
 /// When a request's task panics.
 pub async fn run(
-    office: &OfficeClient<Channel>,
+    office: &Office,
     seller: &str,
     plan: Plan,
     is_dry_run: bool,
@@ -117,7 +116,7 @@ fn products(entries: Vec<(Row, Entry)>) -> Vec<Vec<(Row, Entry)>> {
 }
 
 async fn import_product(
-    mut office: OfficeClient<Channel>,
+    mut office: Office,
     template: ImportRequest,
     variants: Vec<(Row, Entry)>,
 ) -> Replies {
@@ -174,7 +173,7 @@ fn request(template: ImportRequest, row: &Row, entry: Entry) -> ImportRequest {
 /// # Errors
 ///
 /// As [`export`].
-pub async fn known(office: &OfficeClient<Channel>, seller: &str) -> Result<Vec<Known>, Status> {
+pub async fn known(office: &Office, seller: &str) -> Result<Vec<Known>, Status> {
     let mut stream = office.clone().items(ItemsRequest {}).await?.into_inner();
     let mut items = Vec::new();
     while let Some(goods) = stream.message().await? {
@@ -191,7 +190,7 @@ pub async fn known(office: &OfficeClient<Channel>, seller: &str) -> Result<Vec<K
 /// # Errors
 ///
 /// When the market is unreachable or the stream breaks.
-pub async fn export(office: &OfficeClient<Channel>) -> Result<Vec<Exported>, Status> {
+pub async fn export(office: &Office) -> Result<Vec<Exported>, Status> {
     let mut stream = office.clone().items(ItemsRequest {}).await?.into_inner();
     let mut items = Vec::new();
     while let Some(goods) = stream.message().await? {

@@ -19,6 +19,7 @@
 //! address that it is given.
 
 mod accounts;
+mod admin_secret;
 mod admin_service;
 mod audit;
 mod backup;
@@ -55,5 +56,6 @@ pub use mail::{MailConfig, MailSecurity};
 pub use pictures::PictureStore;
 pub use provider::Provider;
 pub use server::{Config, ServeError, Server, Web};
+pub use site::RESTORED_NOTICE;
 pub use stripe::StripeConfig;
 pub use web::demo_provider;

@@ -264,6 +264,9 @@ pub(crate) async fn deliver(site: Arc<Site>) {
 
 /// Attempts the messages that are due. Returns the time until the outbox needs another pass.
 async fn deliver_due(site: &Site, mailer: &Mailer) -> Result<Duration, Refusal> {
+    if !site.is_live().await? {
+        return Ok(POLL);
+    }
     let page = site.shop.records.page::<Mail>(OUTBOX, "", BATCH_MAX);
     let mut pause = POLL;
     for (_, mail) in page.await?.records {

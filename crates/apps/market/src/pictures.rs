@@ -219,6 +219,9 @@ pub(crate) async fn sweep(site: Arc<Site>) {
 }
 
 async fn sweep_due(site: &Site) -> Result<(), Refusal> {
+    if !site.is_live().await? {
+        return Ok(());
+    }
     let mut pages = site.shop.records.under([UNUSED.to_owned()]);
     while let Some(page) = pages.next().await? {
         for (key, found) in page {

@@ -24,6 +24,7 @@ use tonic::transport::Server as Grpc;
 use tracing::{debug, warn};
 
 use crate::accounts::Visitors;
+use crate::admin_secret::AdminSecret;
 use crate::admin_service::AdminService;
 use crate::callbacks::CallbackSender;
 use crate::catalogue::Catalogue;
@@ -131,6 +132,9 @@ pub enum ServeError {
     /// Serving the web shop failed.
     #[error("the web shop failed")]
     ServeWeb(#[source] std::io::Error),
+    /// The admin service's secret cannot be written.
+    #[error("cannot write the admin service's secret")]
+    Secret(#[source] std::io::Error),
     /// The accounts cannot be opened.
     #[error("cannot open the market's accounts")]
     People(#[from] PeopleError),
@@ -158,6 +162,7 @@ pub enum ServeError {
 #[derive(Debug)]
 pub struct Server {
     listener: Listener,
+    secret: AdminSecret,
     web: Option<Listener>,
     site: Arc<Site>,
     is_demo: bool,
@@ -260,6 +265,8 @@ impl Server {
                 traffic: Arc::default(),
             });
             Ok(Self {
+                secret: AdminSecret::create(&config.store, listener.local_addr().port())
+                    .map_err(ServeError::Secret)?,
                 listener,
                 web,
                 site,
@@ -287,6 +294,15 @@ impl Server {
     #[must_use]
     pub fn web_addr(&self) -> Option<SocketAddr> {
         self.web.as_ref().map(Listener::local_addr)
+    }
+
+    /// Returns false if the market was restored from a backup, and waits for `kontiki market go-live`.
+    ///
+    /// # Errors
+    ///
+    /// When the store cannot be read.
+    pub async fn is_live(&self) -> Result<bool, ServeError> {
+        self.site.is_live().await.map_err(ServeError::Records)
     }
 
     /// Its metrics and readiness, for a [`monitor::Port`].
@@ -340,7 +356,7 @@ impl Server {
             let web = self.web.map(|listener| arrive(listener, Alpn::Http1));
             let web = serve_web(web, &self.site, &mut helpers);
             let grpc = arrive(self.listener, Alpn::Http2);
-            let grpc = serve_grpc(grpc, &self.site, shutdown);
+            let grpc = serve_grpc(grpc, &self.site, self.secret, shutdown);
             let served = async { tokio::try_join!(grpc, web).map(drop) };
             let shop = Arc::clone(&self.shop);
             let stuck = async {
@@ -430,6 +446,7 @@ fn serve_web(
 async fn serve_grpc(
     arrivals: Arrivals,
     site: &Arc<Site>,
+    secret: AdminSecret,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), ServeError> {
     let described = || {
@@ -446,7 +463,7 @@ async fn serve_grpc(
     let settings = Grpc::builder()
         .max_concurrent_streams(STREAMS_MAX)
         .http2_keepalive_interval(Some(KEEPALIVE));
-    let routes = Routes::new(OfficeServer::new(AdminService::new(Arc::clone(site))))
+    let routes = Routes::new(OfficeServer::new(AdminService::new(Arc::clone(site), secret)))
         .add_service(MarketServer::new(Classic { shop: Arc::clone(&site.shop) }))
         .add_service(health)
         .add_service(reflection)

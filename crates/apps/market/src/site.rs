@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use market_core::mail::reset;
 use market_core::payment::{REFUNDS, Refund};
+use market_core::settings::Restored;
 use market_core::{Key, Party, Refusal, Transaction, decode};
 use tracing::warn;
 
@@ -13,6 +14,10 @@ use crate::accounts::Visitors;
 use crate::integrations::Services;
 use crate::provider::Payments;
 use crate::shop::Shop;
+
+/// What the owner of a restored shop is told.
+pub const RESTORED_NOTICE: &str = "this shop was restored from a backup, and holds back its e-mail \
+    and refunds: if it is the live shop, run `kontiki market go-live`";
 
 /// Refunds in one reply to a provider; the rest follow once these are done.
 const REFUNDS_MAX: usize = 1_000;
@@ -32,6 +37,22 @@ impl Site {
         self.services.mailer.is_some()
     }
 
+    /// Returns false while the shop is [`Restored`].
+    pub(crate) async fn is_live(&self) -> Result<bool, Refusal> {
+        Ok(self.shop.records.get::<Restored>(&()).await?.is_none())
+    }
+
+    /// Declares a restored shop the live one. Other servers notice that when they next poll.
+    pub(crate) async fn go_live(&self) -> Result<(), Refusal> {
+        let rule = |txn: &mut Transaction<'_>| {
+            txn.remove::<Restored>(&());
+            Ok(())
+        };
+        self.shop.counter.run(rule).await?;
+        self.services.tasks.wake_all();
+        Ok(())
+    }
+
     /// Revokes the account's reset links, and notifies its owner.
     pub(crate) async fn password_changed(&self, party: Party) -> Result<(), Refusal> {
         if !self.has_mail() {
@@ -46,8 +67,11 @@ impl Site {
         })
     }
 
-    /// A provider's pending refunds, with the keys of their tasks.
+    /// A provider's pending refunds, with the keys of their tasks. A restored shop has none yet.
     pub(crate) async fn refunds(&self, provider: &str) -> Result<Vec<(Key, Refund)>, Refusal> {
+        if !self.is_live().await? {
+            return Ok(Vec::new());
+        }
         let mut pages = self.shop.records.under([REFUNDS.to_owned()]);
         let mut refunds = Vec::new();
         // Another provider's backlog must not hide this one's refunds.

@@ -38,7 +38,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Bytes of a reply.
 const REPLY_BYTES_MAX: usize = 4 << 20;
 
-/// Pages of 100 objects that are read of one list.
+/// Pages of 100 objects that are read of one payment's refunds or sessions.
 const PAGES_MAX: usize = 100;
 
 /// Characters of the list of items on the payment page.
@@ -124,6 +124,14 @@ type Form = Vec<(&'static str, String)>;
 struct List {
     data: Vec<Value>,
     has_more: bool,
+}
+
+impl List {
+    /// The id after which the next page begins, if there is one.
+    fn cursor(&self) -> Option<String> {
+        let last = self.data.last().filter(|_| self.has_more)?;
+        last["id"].as_str().map(str::to_owned)
+    }
 }
 
 /// The API client.
@@ -237,12 +245,10 @@ impl Stripe {
         path: &[&str],
         filter: &[(&str, &str)],
     ) -> Result<Vec<T>, ApiError> {
-        let (mut all, mut after) = (Vec::new(), None::<String>);
+        let (mut all, mut after) = (Vec::new(), None);
         for _ in 0..PAGES_MAX {
-            let mut query = [filter, &[("limit", "100")]].concat();
-            query.extend(after.as_deref().map(|last| ("starting_after", last)));
-            let page: List = self.get(path, &query).await?;
-            after = page.data.last().and_then(|last| last["id"].as_str()).map(str::to_owned);
+            let page = self.page(path, filter, after.as_deref()).await?;
+            after = page.cursor();
             for object in page.data {
                 all.push(T::deserialize(object).map_err(|error| ApiError::transport(&error))?);
             }
@@ -251,6 +257,18 @@ impl Stripe {
             }
         }
         Err(ApiError::Transport(format!("a list has more than {PAGES_MAX} pages")))
+    }
+
+    /// Reads the page of a list that follows the object `after`. Lists begin with the newest object.
+    async fn page(
+        &self,
+        path: &[&str],
+        filter: &[(&str, &str)],
+        after: Option<&str>,
+    ) -> Result<List, ApiError> {
+        let mut query = [filter, &[("limit", "100")]].concat();
+        query.extend(after.map(|last| ("starting_after", last)));
+        self.get(path, &query).await
     }
 
     async fn get<T: DeserializeOwned>(

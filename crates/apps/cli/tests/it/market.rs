@@ -105,7 +105,7 @@ fn both_sides_print_the_original_s_lines() {
 fn sell_and_find(town: &mut Town) {
     let shop = town.shop.clone();
     assert_eq!(text(&town.seller(&["register"])), "SUCCESS\n");
-    let line = format!("Seller join request from {shop}, uuid = u");
+    let line = format!("Seller join request from {shop}, uuid = ...");
     assert_eq!(town.log.next(), line);
     let again = town.seller(&["register"]);
     let outcome = (text(&again), again.status.code());

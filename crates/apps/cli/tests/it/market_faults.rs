@@ -145,7 +145,8 @@ async fn every_unit_is_sold_once_while_leaders_and_markets_are_killed() {
 
     let units = UNITS * i64::try_from(ITEMS).unwrap();
     assert_eq!(got, units, "every unit has one buyer");
-    let mut office = market::client::office(&addresses[0]).unwrap();
+    let channel = market::client::channel(&addresses[0], None).unwrap();
+    let mut office = market::client::office(channel, &addresses[0]).await.unwrap();
     let report = office.audit(AuditRequest {}).await.unwrap().into_inner();
     assert_eq!(report.findings, [""; 0]);
     assert_eq!((report.sold, report.stock), (units, 0));

@@ -13,11 +13,10 @@ use market_core::picture::PICTURES_MAX;
 use market_proto::v1::{ImportReply, PicturePiece};
 use percent_encoding::percent_decode_str;
 use tokio::task::{JoinSet, spawn_blocking};
-use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::{NO_PANIC, Report, is_outage};
-use crate::client::OfficeClient;
+use crate::client::Office;
 use crate::pictures::convert::FILE_BYTES_MAX;
 
 /// The folders beside a table that are searched unless the user names one.
@@ -178,11 +177,7 @@ impl Found {
 /// # Panics
 ///
 /// When a request's task panics.
-pub async fn upload(
-    office: &OfficeClient<Channel>,
-    seller: &str,
-    found: Found,
-) -> Result<Vec<String>, Status> {
+pub async fn upload(office: &Office, seller: &str, found: Found) -> Result<Vec<String>, Status> {
     let (mut calls, mut refused) = (JoinSet::new(), Vec::new());
     let mut items = found.items.into_iter();
     loop {
@@ -200,7 +195,7 @@ pub async fn upload(
 
 /// Uploads in turn, so that the pictures keep their order.
 async fn upload_item(
-    mut office: OfficeClient<Channel>,
+    mut office: Office,
     seller: String,
     ItemFiles { item, row: (place, row), files }: ItemFiles,
 ) -> Result<Vec<(usize, String)>, Status> {

@@ -9,7 +9,7 @@ use market_core::order::OrderId;
 use market_core::payment::machine::OrderRef;
 use market_core::stripe::{Checkout, Progress, SESSIONS, Session, State, on_session};
 use market_core::{Moment, Party, Refusal, Transaction, decode};
-use serde_json::Value;
+
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -60,17 +60,12 @@ pub(crate) async fn run(site: Arc<Site>) {
         }
     };
     let events = async {
-        let (mut since, mut due) = (0, Moment::default());
+        let (mut pass, mut due) = (Pass { since: 0, begun: now(), after: None }, Moment::default());
         loop {
-            let begun = now();
-            if due <= begun {
-                due = begun.after(EVENTS_INTERVAL);
-                match replay_events(&site, stripe, since).await {
-                    Ok(()) => {
-                        since =
-                            (begun.as_millis() / 1_000).saturating_sub(EVENTS_INTERVAL.as_secs());
-                    }
-                    Err(refusal) => warn!(%refusal, "cannot check Stripe for refunds and disputes"),
+            if due <= now() {
+                due = now().after(EVENTS_INTERVAL);
+                if let Err(refusal) = replay_events(&site, stripe, &mut pass).await {
+                    warn!(%refusal, "cannot check Stripe for refunds and disputes");
                 }
             }
             sleep(TICK).await;
@@ -109,22 +104,46 @@ async fn sync_due(site: &Site, schedule: &Schedule, delay: Duration) -> Result<S
     Ok(next)
 }
 
-/// Applies the events from a Unix time on. Those that a webhook has delivered change nothing.
-async fn replay_events(site: &Site, stripe: &Stripe, since: u64) -> Result<(), Refusal> {
-    let since = since.to_string();
+/// The position of a pass through Stripe's events, from the newest to the oldest.
+struct Pass {
+    /// The Unix time at which the pass ends.
+    since: u64,
+    begun: Moment,
+    /// The last event that it has applied.
+    after: Option<String>,
+}
+
+/// Applies events page by page, however many there are, and then prepares the next pass. After an
+/// error, the pass continues where it was. An event that a webhook has delivered changes nothing.
+async fn replay_events(site: &Site, stripe: &Stripe, pass: &mut Pass) -> Result<(), Refusal> {
+    let since = pass.since.to_string();
     let mut filter = EVENTS.map(|kind| ("types[]", kind)).to_vec();
     filter.push(("created[gte]", &since));
-    let events: Vec<Value> = stripe.list(&["events"], &filter).await?;
-    for event in events.iter().rev() {
-        match webhook::apply(&site.shop, stripe, event).await {
-            // It would fail again, and must not hold up the others.
-            Err(Refusal::Invalid(why)) => {
-                warn!(id = event["id"].as_str(), %why, "skipping a Stripe event");
+    if pass.after.is_none() {
+        pass.begun = now();
+    }
+    loop {
+        let page = stripe.page(&["events"], &filter, pass.after.as_deref()).await;
+        if let Err(ApiError::Status { status: 400 | 404, .. }) = page {
+            // Stripe may have forgotten the event at which the pass was interrupted.
+            pass.after = None;
+        }
+        let page = page?;
+        for event in page.data.iter().rev() {
+            match webhook::apply(&site.shop, stripe, event).await {
+                // It would fail again, and must not hold up the others.
+                Err(Refusal::Invalid(why)) => {
+                    warn!(id = event["id"].as_str(), %why, "skipping a Stripe event");
+                }
+                applied => applied?,
             }
-            applied => applied?,
+        }
+        pass.after = page.cursor();
+        if pass.after.is_none() {
+            pass.since = (pass.begun.as_millis() / 1_000).saturating_sub(EVENTS_INTERVAL.as_secs());
+            return Ok(());
         }
     }
-    Ok(())
 }
 
 impl Site {
@@ -168,6 +187,9 @@ impl Site {
         let Some((stripe, session)) = self.unfinished_session(id).await? else {
             return Ok(());
         };
+        if !self.is_live().await? {
+            return Ok(());
+        }
         match stripe.expire_session(&session).await {
             Ok(session) => drop(self.apply_session(id, session, false).await?),
             // Stripe refuses to expire a session that was paid, and its webhook may be lost.

@@ -23,6 +23,7 @@ use super::page_error::{sentence, status};
 pub(super) use super::pictures::small as picture;
 use super::visitor::Visitor;
 use crate::accounts::{ADMIN, SELLER, party_of};
+use crate::site::RESTORED_NOTICE;
 
 tokio::task_local! {
     /// The identity for the request that is being served. An error page is rendered where no state
@@ -101,6 +102,8 @@ pub(super) struct Frame {
     is_admin: bool,
     is_seller: bool,
     is_guest: bool,
+    /// Set for an administrator of a shop that waits for `kontiki market go-live`.
+    is_restored: bool,
     cart: i64,
     news: u64,
     /// The number of the last notice.
@@ -143,6 +146,7 @@ impl Site {
         Ok(Frame {
             name: Some(person.name.clone()),
             is_admin: person.has_role(ADMIN),
+            is_restored: person.has_role(ADMIN) && !self.is_live().await?,
             is_seller: person.has_role(SELLER)
                 || owner.is_some_and(|owner| *owner == party || person.has_role(ADMIN)),
             cart: lines.iter().map(|line| line.quantity).sum(),
@@ -174,7 +178,10 @@ impl Frame {
                 body {
                     a.skip href="#main" { "Skip to content" }
                     (self.top(settings, logo.as_deref()))
-                    main #main { (main) }
+                    main #main {
+                        @if self.is_restored { p.notice { (sentence(RESTORED_NOTICE)) } }
+                        (main)
+                    }
                     footer {
                         p { strong dir="auto" { (settings.name) } " " bdi { (settings.contact) } }
                         nav aria-label="About the shop" {

@@ -12,7 +12,7 @@ use crate::world::{OK, Running, seller_with_item};
 
 pub(crate) async fn admin(market: &Running) -> Browser {
     Browser::join(&market.web, "root").await;
-    let (mut office, name) = (market::client::office(&market.address).unwrap(), "root".to_owned());
+    let (mut office, name) = (market.office().await, "root".to_owned());
     office.appoint(AppointRequest { name }).await.unwrap();
     let mut admin = Browser::new(&market.web);
     admin.post("/sign-in", &[("name", "root"), ("password", "long enough")]).await;
@@ -224,7 +224,7 @@ async fn check_refunds_and_export(
     assert!(csv.contains(",Post,1Z,'=Anna,1 Quay,,Port,,01234,DE,"), "{csv}");
     assert_eq!(shop.get("/desk/orders?csv=yes").await.text, csv);
     assert_eq!(anna.get("/desk/orders?csv=yes").await.text.lines().count(), 1);
-    let mut office = market::client::office(&market.address).unwrap();
+    let mut office = market.office().await;
     let mut chunks = office.orders(OrdersRequest::default()).await.unwrap().into_inner();
     let mut streamed = String::new();
     while let Some(chunk) = chunks.message().await.unwrap() {

@@ -15,7 +15,7 @@ use crate::web::{sell, seller};
 use crate::world::Running;
 
 pub(crate) async fn import(market: &Running, text: &str, is_dry_run: bool) -> Report {
-    let mut office = market::client::office(&market.address).unwrap();
+    let mut office = market.office().await;
     let categories = office.categories(CategoriesRequest {}).await.unwrap();
     let options = Options {
         seller: "ann".to_owned(),
@@ -27,7 +27,7 @@ pub(crate) async fn import(market: &Running, text: &str, is_dry_run: bool) -> Re
 }
 
 pub(crate) async fn exported(market: &Running, as_json: bool) -> String {
-    let office = market::client::office(&market.address).unwrap();
+    let office = market.office().await;
     write(&export(&office).await.unwrap(), as_json)
 }
 
@@ -100,7 +100,7 @@ async fn an_unknown_sku_neither_replaces_an_item_nor_joins_a_product() {
     assert_eq!((report.imported.len(), report.refused), (2, Vec::new()));
     // `Put` replaces all fields, including the SKU.
     let goods = Some(Goods { sku: "C2".to_owned(), ..report.imported[1].1.goods.clone().unwrap() });
-    let mut office = market::client::office(&market.address).unwrap();
+    let mut office = market.office().await;
     assert!(!office.put(PutRequest { goods }).await.unwrap().get_ref().is_new);
     market.assert_sound().await;
     market.stop().await;
@@ -117,7 +117,7 @@ async fn a_lost_connection_is_one_error_and_the_import_can_be_repeated() {
     }
     // A proxy that fails after some hundred replies.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let office = market::client::office(&listener.local_addr().unwrap().to_string()).unwrap();
+    let channel = market::client::channel(&listener.local_addr().unwrap().to_string(), None);
     let (from_server, mut to_server) =
         TcpStream::connect(&market.address).await.unwrap().into_split();
     let proxy = tokio::spawn(async move {
@@ -128,6 +128,7 @@ async fn a_lost_connection_is_one_error_and_the_import_can_be_repeated() {
             _ = copy(&mut replies, &mut to_client) => {}
         }
     });
+    let office = market::client::office(channel.unwrap(), &market.address).await.unwrap();
     let plan = plan(&text, &Options::default()).unwrap();
     let status = run(&office, "ann", plan, false).await.map(drop).unwrap_err();
     assert!(is_outage(&status), "{status:?}");
@@ -148,7 +149,7 @@ async fn created_categories_keep_the_order_of_the_table() {
         writeln!(text, "Bead {number},1.50,1,Kind {}", number % 30).unwrap();
     }
     let options = Options { creates_categories: true, ..Options::default() };
-    let mut office = market::client::office(&market.address).unwrap();
+    let mut office = market.office().await;
     let report = run(&office, "ann", plan(&text, &options).unwrap(), false).await.unwrap();
     assert_eq!((report.imported.len(), report.refused.len()), (300, 1));
     let categories = office.categories(CategoriesRequest {}).await.unwrap();

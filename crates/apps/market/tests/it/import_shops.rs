@@ -16,7 +16,7 @@ const HEADINGS: &str = "Handle,Title,Option1 Value,Variant SKU,Variant Inventory
 
 /// Returns the ids of the imported items, too.
 async fn import(market: &Running, rows: &str) -> (Vec<u64>, Report) {
-    let office = market::client::office(&market.address).unwrap();
+    let office = market.office().await;
     let known = known(&office, "ANN").await.unwrap();
     let plan = plan_update(&format!("{HEADINGS}\n{rows}"), &Options::default(), &known).unwrap();
     let report = run(&office, "ann", plan, false).await.unwrap();
@@ -107,7 +107,7 @@ async fn pictures_come_from_a_folder_beside_the_table_once() {
     let rows = "hat,Hat,,,,,5,https://cdn.example/front%20view.jpg?v=1\nhat,,,,,,,text.jpg\n\
                 hat,,,,,,,back.jpg\nhat,,,,,,,../outside.jpg\n\
                 hat,,,,,,,https://cdn.example/private.jpg\ncap,Cap,,C-1,,,5,";
-    let office = market::client::office(&market.address).unwrap();
+    let office = market.office().await;
     for _ in 0..2 {
         let (ids, report) = import(&market, rows).await;
         let found = Folders::open(Some(&beside), None).unwrap().find(&report);

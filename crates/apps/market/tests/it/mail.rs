@@ -96,7 +96,7 @@ async fn ask_for_link(market: &Running, who: &str) -> (u16, String, String) {
 
 /// Waits until the administrator's page shows a text.
 pub(crate) async fn queues_show(market: &Running, admin: &str, text: &str) -> Browser {
-    let mut office = market::client::office(&market.address).unwrap();
+    let mut office = market.office().await;
     let name = admin.to_owned();
     office.appoint(AppointRequest { name }).await.unwrap();
     let mut browser = Browser::join(&market.web, admin).await;

@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "tests: helpers are not recognised as such")]
 
 mod admin;
+mod admin_secret;
 mod audit;
 mod browser;
 mod classic;

@@ -153,7 +153,7 @@ async fn a_guests_choice_survives_sign_in_and_wishers_hear_when_a_hold_ends() {
     wait_for_news(&guests[2], "Vase is back in stock").await;
 
     assert_eq!(link(&guests[0].get("/items/1").await, "Edit the listing"), None);
-    let mut office = market::client::office(&market.address).unwrap();
+    let mut office = market.office().await;
     let name = "Anna".to_owned();
     office.appoint(AppointRequest { name }).await.unwrap();
     let mut admin = Browser::new(&market.web);

@@ -52,7 +52,7 @@ async fn a_market_of_09b40e6_opens_whole_and_goes_on() {
 }
 
 async fn check_books(market: &Running, expected: &Value) {
-    let mut office = market::client::office(&market.address).unwrap();
+    let mut office = market.office().await;
     let it = office.audit(AuditRequest {}).await.unwrap().into_inner();
     let figures = json!({
         "items": it.items, "orders": it.orders, "notices": it.notices,

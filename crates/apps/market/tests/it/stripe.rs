@@ -386,3 +386,18 @@ async fn a_repetition_in_the_dashboard_counts_once_although_the_failure_was_neve
     assert_eq!(shop.refunded().await, [300, 300]);
     shop.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_finds_a_refund_behind_more_than_ten_thousand_events() {
+    let mut shop = Shop::with_order("USD", &["10"]).await;
+    shop.complete().await;
+    let refund = shop.stripe.lock().refund_in_dashboard(300);
+    let event =
+        |id, object| json!({"id": id, "type": "refund.created", "data": {"object": object}});
+    let foreign =
+        (0..10_100).map(|number| event(format!("evt_{number}"), json!({"charge": "ch_1"})));
+    shop.stripe.lock().events.extend([event("evt_own".into(), refund)].into_iter().chain(foreign));
+    shop = shop.restart().await;
+    shop.anna.wait_for(&shop.page, "$3 refunded").await;
+    shop.end().await;
+}

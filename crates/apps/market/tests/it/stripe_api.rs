@@ -127,7 +127,12 @@ impl Account {
                 )
             }
             ["v1", "events"] => {
-                (200, json!({"data": Vec::from_iter(self.events.iter().rev()), "has_more": false}))
+                let mut all = self.events.iter().rev();
+                if let Some(after) = query.get("starting_after") {
+                    all.find(|event| event["id"] == *after).unwrap();
+                }
+                let data = Vec::from_iter(all.by_ref().take(query["limit"].parse().unwrap()));
+                (200, json!({"data": data, "has_more": all.next().is_some()}))
             }
             // One refund per page, so that the client has to follow the cursor.
             ["v1", "refunds"] => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kv::store::Location;
 use listen::Reach;
-use market::client::{CallbackListener, MarketClient};
+use market::client::{CallbackListener, MarketClient, Office, channel, office};
 use market::{Config, Console, Integrations, Provider, Server, Web};
 use market_core::Currency;
 use market_proto::classic::v1 as pb;
@@ -87,8 +87,12 @@ impl Running {
         market::client::market(&self.address).unwrap()
     }
 
+    pub(crate) async fn office(&self) -> Office {
+        office(channel(&self.address, None).unwrap(), &self.address).await.unwrap()
+    }
+
     pub(crate) async fn assert_sound(&self) {
-        let mut office = market::client::office(&self.address).unwrap();
+        let mut office = self.office().await;
         let report = office.audit(AuditRequest {}).await.unwrap().into_inner();
         assert_eq!(report.findings, [""; 0]);
         assert_eq!(report.sold + report.stock, report.listed);
