@@ -68,7 +68,7 @@ struct TemplateArgs {
     /// input
     #[arg(long, value_name = "FILE", requires = "pay_to", conflicts_with_all = ["header", "job_key"])]
     template: Option<PathBuf>,
-    /// Recipient of the reward: a Bitcoin address, or a complete output script in hex
+    /// Recipient of the reward: a Bitcoin address, a standard output script in hex, or raw(HEX)
     #[arg(long, value_name = "ADDRESS", value_parser = script, requires = "template")]
     pay_to: Option<Script>,
 }
@@ -89,36 +89,13 @@ pub(super) fn script(text: &str) -> Result<Script, String> {
     let what = match ScriptKind::of(&script) {
         ScriptKind::BareHash => "looks like a bare hash or x-only key, not an output script",
         ScriptKind::BareKey => "looks like a bare public key, not an output script",
-        ScriptKind::Other if is_malformed(&script) => "is a truncated or malformed script",
-        ScriptKind::Standard | ScriptKind::Other => return Ok(Script(script)),
+        ScriptKind::Other => "is not a standard output script",
+        ScriptKind::Standard => return Ok(Script(script)),
     };
     Err(format!(
-        "this {what}, so the reward would be lost. Pass an address, or 'raw(HEX)' to pay to \
+        "this {what}, so the reward could be lost. Pass an address, or 'raw(HEX)' to pay to \
          exactly these bytes"
     ))
-}
-
-/// Whether a push runs past the end, or a witness program of version 0 has an invalid length. No
-/// input can spend such a script.
-fn is_malformed(mut script: &[u8]) -> bool {
-    if let [0, length @ 2..=40, program @ ..] = script
-        && program.len() == usize::from(*length)
-    {
-        return !matches!(length, 20 | 32);
-    }
-    while let [opcode, rest @ ..] = script {
-        // `OP_PUSHDATA1`, 2 and 4 have a little-endian length of that many bytes.
-        let (width, direct) = match opcode {
-            0..=0x4b => (0, usize::from(*opcode)),
-            0x4c..=0x4e => (1 << (opcode - 0x4c), 0),
-            _ => (0, 0),
-        };
-        let Some((length, rest)) = rest.split_at_checked(width) else { return true };
-        let length = length.iter().rev().fold(direct, |sum, byte| sum << 8 | usize::from(*byte));
-        let Some(rest) = rest.get(length..) else { return true };
-        script = rest;
-    }
-    false
 }
 
 /// The outcome of a search.
@@ -174,19 +151,8 @@ async fn solve(args: &BlockArgs, header: Header) -> Result<ExitCode> {
     }
 }
 
-/// Warns of a script that no wallet would recognize.
-pub(super) fn warn_of(script: &[u8]) {
-    if ScriptKind::of(script) != ScriptKind::Standard {
-        note!(
-            "warning: --pay-to is not a standard output script. It is used as given, so the \
-             reward may be unspendable, or spendable by anyone: pass an address instead"
-        );
-    }
-}
-
 /// Searches successive headers of a template until one is solved.
 async fn make_block(args: &BlockArgs, path: &Path, Script(pay_to): &Script) -> Result<ExitCode> {
-    warn_of(pay_to);
     let json = if path == Path::new("-") {
         std::io::read_to_string(std::io::stdin()).map(String::into_bytes)
     } else {

@@ -21,7 +21,7 @@ use tokio::process::Command;
 use tokio::sync::{mpsc, watch};
 
 use self::delivery::Delivery;
-use crate::block::{Script, script, warn_of};
+use crate::block::{Script, script};
 
 /// The name of this module in log lines and in `--log-level` filters.
 const LOG_TARGET: &str = "kontiki::miner::stratum";
@@ -50,7 +50,7 @@ pub(super) struct StratumArgs {
     /// Read the template again after this long
     #[arg(long, default_value = "5s", value_name = "DURATION", value_parser = cli_base::span::positive_seconds, help_heading = HEADING)]
     template_interval: u32,
-    /// Recipient of the rewards: a Bitcoin address, or a complete output script in hex
+    /// Recipient of the rewards: a Bitcoin address, a standard output script in hex, or raw(HEX)
     #[arg(long, value_name = "ADDRESS", value_parser = script, requires = "stratum", help_heading = HEADING)]
     pay_to: Option<Script>,
     /// The first and lowest share difficulty; 1 is about 2^32 hashes
@@ -75,11 +75,11 @@ pub(super) struct Pool {
 impl Pool {
     /// `None` without `--stratum`.
     pub(super) async fn open(args: StratumArgs, reach: Reach) -> Result<Option<Self>> {
-        let (Some(address), Some(Script(pay_to))) = (&args.stratum, &args.pay_to) else {
+        let (Some(address), Some(_)) = (&args.stratum, &args.pay_to) else {
             return Ok(None);
         };
         args.check_difficulty()?;
-        warn_of(pay_to);
+
         let json = args.read_template().await?;
         let template = args.parse(&json)?;
         let listener = listen::bind(&super::resolve(address)?[0].to_string(), reach)?.listener()?;

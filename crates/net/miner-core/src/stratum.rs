@@ -30,9 +30,10 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETARGET_SHARES: f64 = 16.0;
 /// The smallest and largest factor of one change.
 const RETARGET_FACTORS: (f64, f64) = (0.25, 256.0);
-/// Shares that are remembered to detect duplicates. With more, all jobs are replaced.
+/// The latest shares that are remembered to detect duplicates.
 const SHARES_MAX: usize = 4_096;
-/// Consecutive refused requests after which the connection is closed.
+/// Consecutive refused requests after which the connection is closed. Stale shares do not count:
+/// a fast miner has any number in flight when a block is found.
 const ERRORS_MAX: u32 = 256;
 /// The limits on a connection's worker names, and on the bytes of each.
 const WORKERS_MAX: usize = 64;
@@ -91,6 +92,18 @@ pub enum Action {
 type Refusal = (u8, &'static str);
 
 const MALFORMED: Refusal = (20, "Invalid parameters");
+const STALE: Refusal = (21, "Job not found");
+
+/// What a new job means for the earlier ones.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Earlier {
+    /// The miner may finish them.
+    Continue,
+    /// The miner should leave them, because they are too easy. Their shares still count.
+    Leave,
+    /// They build on another block.
+    Stale,
+}
 
 #[derive(Debug)]
 struct Job {
@@ -112,6 +125,8 @@ pub struct Session {
     /// Oldest first.
     jobs: VecDeque<Job>,
     shares: BTreeSet<[u8; 32]>,
+    /// The same shares, oldest first.
+    share_order: VecDeque<[u8; 32]>,
     difficulty: f64,
     difficulty_min: f64,
     /// The start of the current measurement, and the summed difficulty of the shares since.
@@ -135,6 +150,7 @@ impl Session {
             work: (work, now),
             jobs: VecDeque::new(),
             shares: BTreeSet::new(),
+            share_order: VecDeque::new(),
             difficulty,
             difficulty_min: difficulty,
             window: (now, 0.0),
@@ -146,10 +162,11 @@ impl Session {
 
     /// Handles new work. If it builds on another block, shares of earlier jobs are stale.
     pub fn on_work(&mut self, now: Instant, work: Arc<Work>) {
-        let is_clean = work.previous != self.work.0.previous;
+        let earlier =
+            if work.previous == self.work.0.previous { Earlier::Continue } else { Earlier::Stale };
         self.work = (work, now);
         if !self.jobs.is_empty() {
-            self.notify(now, is_clean);
+            self.notify(now, earlier);
         }
     }
 
@@ -175,7 +192,11 @@ impl Session {
             "mining.extranonce.subscribe" | "mining.suggest_difficulty" => Ok(json!(true)),
             _ => Err((20, "Unknown method")),
         };
-        self.errors = if result.is_ok() { 0 } else { self.errors.saturating_add(1) };
+        self.errors = match result {
+            Ok(_) => 0,
+            Err(STALE) => self.errors,
+            Err(_) => self.errors.saturating_add(1),
+        };
         let (result, error) = match result {
             Ok(result) => (result, Value::Null),
             Err((code, message)) => (Value::Null, json!([code, message, null])),
@@ -186,12 +207,10 @@ impl Session {
         } else if self.jobs.is_empty() {
             if self.is_subscribed && !self.workers.is_empty() {
                 self.window = (now, 0.0);
-                self.notify(now, true);
+                self.notify(now, Earlier::Stale);
             }
-        } else if self.shares.len() >= SHARES_MAX {
-            self.notify(now, true);
         } else if self.window.1 >= RETARGET_SHARES * self.difficulty && self.retarget(now) {
-            self.notify(now, false);
+            self.notify(now, Earlier::Leave);
         }
     }
 
@@ -209,7 +228,7 @@ impl Session {
         if self.jobs.is_empty() {
             return self.actions.push_back(Action::Close("it did not subscribe and authorize"));
         }
-        self.notify(now, false);
+        self.notify(now, Earlier::Continue);
     }
 
     /// The next action for the shell.
@@ -257,8 +276,7 @@ impl Session {
         let worker = params[0].as_str().filter(|name| self.workers.contains(*name));
         let worker = worker.ok_or((24, "Unauthorized worker"))?;
         let mut jobs = self.jobs.iter();
-        let job =
-            jobs.find(|job| params[1] == format!("{:x}", job.id)).ok_or((21, "Job not found"))?;
+        let job = jobs.find(|job| params[1] == format!("{:x}", job.id)).ok_or(STALE)?;
         let [own, time, nonce] = [2, 3, 4].map(|at| word(&params[at]).ok_or(MALFORMED));
         let (own, time, nonce) = (own?, time?, nonce?);
         if time.checked_sub(job.time).is_none_or(|ahead| ahead > TIME_ROLLING_MAX) {
@@ -289,6 +307,12 @@ impl Session {
         if !self.shares.insert(hash.0) {
             return Err((22, "Duplicate share"));
         }
+        self.share_order.push_back(hash.0);
+        if self.share_order.len() > SHARES_MAX
+            && let Some(oldest) = self.share_order.pop_front()
+        {
+            self.shares.remove(&oldest);
+        }
         self.window.1 += job.difficulty;
         self.actions
             .push_back(Action::Share { worker: worker.to_owned(), difficulty: job.difficulty });
@@ -312,8 +336,8 @@ impl Session {
         core::mem::replace(&mut self.difficulty, next) != next
     }
 
-    /// Sends a new job. A clean one replaces all earlier jobs.
-    fn notify(&mut self, now: Instant, is_clean: bool) {
+    /// Sends a new job.
+    fn notify(&mut self, now: Instant, earlier: Earlier) {
         if now.since(self.window.0) >= JOB_INTERVAL {
             self.retarget(now);
         }
@@ -346,12 +370,11 @@ impl Session {
             version,
             bits,
             shown,
-            is_clean
+            earlier != Earlier::Continue
         ]);
         self.send(&json!({"id": null, "method": "mining.notify", "params": params}));
-        if is_clean {
+        if earlier == Earlier::Stale {
             self.jobs.clear();
-            self.shares.clear();
         } else if self.jobs.len() == JOBS_MAX {
             self.jobs.pop_front();
         }

@@ -288,7 +288,7 @@ fn a_block_is_made_of_a_template() {
     );
     std::fs::write(template.path(), json).unwrap();
     let path = template.path().to_str().unwrap();
-    let words = ["--template", path, "--pay-to", "51"];
+    let words = ["--template", path, "--pay-to", "raw(51)"];
     // One nonce only: if it misses the target, the coinbase has to change.
     let nonce = ["--from", "7", "--to", "7"];
     let words = ["block"].iter().chain(&words).chain(&nonce);
@@ -313,18 +313,18 @@ fn a_block_is_made_of_a_template() {
         (hash.to_owned(), "a bare hash"),
         ("ab".repeat(32), "a bare hash"),
         (format!("02{}", "ab".repeat(32)), "a bare public key"),
-        (paid[2..44].to_owned(), "malformed"),
-        (format!("0013{}", &hash[2..]), "malformed"),
-        ("4d0001ab".to_owned(), "malformed"),
+        (paid[2..44].to_owned(), "not a standard"),
+        (format!("0013{}", &hash[2..]), "not a standard"),
+        ("deadbeef".to_owned(), "not a standard"),
+        ("4d0001ab".to_owned(), "not a standard"),
     ] {
         let output = kontiki(&["block", "--template", path, "--pay-to", &hex]).output().unwrap();
         assert_eq!((output.status.code(), &output.stdout[..]), (Some(2), &b""[..]), "{hex}");
         assert!(String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
     }
-    for (given, hex) in [(&format!("raw({hash})")[..], hash), ("4d0100ab87", "4d0100ab87")] {
+    for (given, hex) in [(&format!("raw({hash})")[..], hash), (&paid[2..46], &paid[2..46])] {
         let output = kontiki(&["block", "--template", path, "--pay-to", given]).output().unwrap();
         assert!(output.stdout.ends_with(format!("{hex}00000000\n").as_bytes()), "{output:?}");
-        assert!(String::from_utf8_lossy(&output.stderr).contains("warning"));
     }
     let typing_error = address.replace("w508", "w580");
     let words = ["block", "--template", path, "--pay-to", &typing_error];

@@ -32,7 +32,7 @@ impl Pool {
     fn start(work: &Workdir, flags: &str) -> Self {
         work.write("template.json", &template(1));
         work.write("next.json", &template(2));
-        let server = "miner server 0 --stratum 0 --template template.json --pay-to 51";
+        let server = "miner server 0 --stratum 0 --template template.json --pay-to raw(51)";
         let mut server = work.start(&format!("{server} {flags}"), "log");
         let line = server.wait_for_line("Stratum listening on ").unwrap();
         let stream = TcpStream::connect(line.rsplit(' ').next().unwrap()).unwrap();

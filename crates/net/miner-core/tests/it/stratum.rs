@@ -191,3 +191,24 @@ fn rolled_bits_may_replace_or_join_those_of_the_job() {
         assert_eq!(miner.submit(&share), 22);
     }
 }
+
+#[test]
+fn a_fast_miner_gets_harder_work_and_keeps_its_connection_and_its_shares() {
+    let mut miner = Miner::ready(HARD);
+    let shares = Vec::from_iter((0..5_000).map(|own| miner.find(own, true, 0).0));
+    for share in &shares {
+        assert_eq!(miner.submit(share), true);
+    }
+    assert!(miner.difficulty >= 256.0 * DIFFICULTY);
+    assert_eq!(miner.job[8], true, "it is told to leave the easy job");
+    assert_eq!(miner.submit(&shares[4_999]), 22);
+    miner.session.on_work(miner.now, work(1, 1, HARD));
+    for share in &shares[..1_000] {
+        assert_eq!(miner.submit(share), 21);
+    }
+    assert!(!miner.others.iter().any(|it| matches!(it, Action::Close(_))));
+    for _ in 0..256 {
+        miner.call("mining.unknown", &json!([]));
+    }
+    assert!(matches!(miner.others.last(), Some(Action::Close(_))));
+}
