@@ -75,7 +75,7 @@ pub(crate) struct ServeArgs {
     /// World file to use. `kontiki mud world` prints one to start from
     #[arg(long, value_name = "FILE")]
     world: Option<PathBuf>,
-    /// Players who may build, moderate and grant roles. Register these names first
+    /// Players who may build, moderate and grant roles. Registering one takes a code that the server prints
     #[arg(long, value_delimiter = ',', value_name = "NAME,..")]
     admin: Vec<String>,
     /// This region's unique name
@@ -243,6 +243,7 @@ async fn options(args: ServeArgs) -> Result<Options> {
     options.geo_advertise = args.advertise;
     options.trusted_proxies = args.trusted_proxy;
     options.admins = args.admin;
+    options.tell_operator = |line| say!("{line}");
     options.reach = Reach::of_flag(args.insecure_listen);
     Ok(options)
 }

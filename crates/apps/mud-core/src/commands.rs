@@ -178,7 +178,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     command(
         &["offer"],
         "offer THING to WHO for COINS",
-        "Sell something to somebody.",
+        "Sell something to somebody who is connected to your region.",
         Topic::Things,
         trading::offer,
     ),

@@ -88,6 +88,8 @@ pub struct Game {
     region: String,
     topology: Topology,
     admins: BTreeSet<String>,
+    /// See [`Self::require_admin_code`].
+    admin_code: Option<String>,
     /// Registered names by their UTS 39 skeletons.
     skeletons: BTreeMap<String, String>,
     rewards: Rewards,
@@ -206,6 +208,7 @@ impl Game {
             region: region.to_owned(),
             topology: Topology::default(),
             admins: admins.iter().map(|name| normalized(name)).collect(),
+            admin_code: None,
             skeletons: BTreeMap::new(),
             rewards: Rewards::default(),
             changing: BTreeMap::new(),

@@ -44,7 +44,7 @@ const fn colour(style: Style) -> &'static str {
 
 impl Look {
     /// Sets the window's width. Some clients report 0.
-    pub fn set_width(&mut self, columns: u16) {
+    pub(crate) fn set_width(&mut self, columns: u16) {
         self.width = match usize::from(columns) {
             0 => WIDTH,
             columns => columns.clamp(WIDTH_MIN, WIDTH_MAX),

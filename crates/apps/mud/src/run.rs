@@ -33,6 +33,8 @@ pub fn run(options: Options, link: UnixStream) -> Boxed<'static, Result<(), Star
         let accounts = Arc::new(Accounts::open(options.accounts, &dir, is_first_start).await?);
 
         let mut game = Game::new(options.world, &options.region, &options.admins, crate::random()?);
+        let code = format!("{:016x}", crate::random()?);
+        game.require_admin_code(&code);
         if !options.joins.is_empty() {
             game.expect_other_regions();
         }
@@ -55,6 +57,11 @@ pub fn run(options: Options, link: UnixStream) -> Boxed<'static, Result<(), Star
         outbox.put(&GameMessage::Ready(geo.address().to_string()));
         let event_loop =
             EventLoop::new(game, store, Arc::clone(&accounts), (inbox, outbox)).await?;
+        for name in event_loop.game().unregistered_admins() {
+            (options.tell_operator)(&format!(
+                "To register the administrator {name}, type the code {code}"
+            ));
+        }
         let migrated = accounts.migrate(&dir, event_loop.game()).await;
         let played = match migrated {
             Ok(()) => tokio::select! {

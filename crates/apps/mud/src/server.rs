@@ -65,6 +65,8 @@ pub struct Options {
     pub trusted_proxies: Vec<IpAddr>,
     /// Names of the administrators.
     pub admins: Vec<String>,
+    /// Shows the operator the code with which an administrator registers.
+    pub tell_operator: fn(&str),
     /// The addresses on which plaintext listeners may be bound.
     pub reach: Reach,
 }
@@ -89,6 +91,7 @@ impl Options {
             geo_tls: None,
             trusted_proxies: Vec::new(),
             admins: Vec::new(),
+            tell_operator: |line| tracing::warn!("{line}"),
             reach: Reach::ThisMachine,
         }
     }

@@ -198,7 +198,9 @@ impl Telnet {
                 if byte == b'\r' {
                     self.state = State::Return;
                 }
-                events.push(TelnetEvent::Line(text_of(&core::mem::take(&mut self.line))));
+                events.push(TelnetEvent::Line(
+                    String::from_utf8_lossy(&core::mem::take(&mut self.line)).into_owned(),
+                ));
             }
             // Character-mode clients leave backspace handling to the server.
             8 | 127 => while self.line.pop().is_some_and(|byte| byte & 0xc0 == 0x80) {},
@@ -313,18 +315,6 @@ pub(crate) fn escape(bytes: &[u8]) -> Vec<u8> {
         }
     }
     escaped
-}
-
-/// Decodes UTF-8, falling back to Latin-1.
-fn text_of(bytes: &[u8]) -> String {
-    match core::str::from_utf8(bytes) {
-        Ok(text) => text.to_owned(),
-        // A long line may be cut inside a character.
-        Err(error) if error.error_len().is_none() && bytes.len() == LINE_MAX => {
-            text_of(&bytes[..error.valid_up_to()])
-        }
-        Err(_) => bytes.iter().copied().map(char::from).collect(),
-    }
 }
 
 #[cfg(test)]

@@ -81,6 +81,7 @@ async fn page() -> impl IntoResponse {
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),
         (header::CONTENT_SECURITY_POLICY, policy),
         (header::CACHE_CONTROL, "no-cache"),
+        (header::SET_COOKIE, "kontiki_mud=1; Path=/; HttpOnly; SameSite=Strict"),
     ];
     (headers, PAGE)
 }
@@ -91,6 +92,9 @@ async fn play(
     headers: HeaderMap,
     upgrade: WebSocketUpgrade,
 ) -> Response {
+    if !is_own(&headers) {
+        return (StatusCode::FORBIDDEN, "Only the game's own page may connect.\n").into_response();
+    }
     let Ok(permit) = Arc::clone(&state.connections).try_acquire_owned() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "The game is full.\n").into_response();
     };
@@ -109,6 +113,22 @@ async fn play(
             relay.send(Input::Gone(id)).await;
             drop(permit);
         })
+}
+
+/// Whether a request comes from the game's own page, or not from a browser.
+///
+/// A proxy may have replaced `Host`. Then the page's cookie decides, which browsers withhold from
+/// requests that other sites make.
+fn is_own(headers: &HeaderMap) -> bool {
+    let text = |name| headers.get(name).map(|it| it.to_str().unwrap_or_default());
+    let Some(origin) = text(header::ORIGIN) else {
+        return true;
+    };
+    let hosts = origin.split_once("://").zip(text(header::HOST));
+    let mut cookies = text(header::COOKIE).unwrap_or_default().split(';');
+    hosts.is_some_and(|((_, origin), host)| origin.eq_ignore_ascii_case(host))
+        || (headers.contains_key("x-forwarded-for")
+            && cookies.any(|it| it.trim() == "kontiki_mud=1"))
 }
 
 /// The client's address, by which password attempts are throttled.

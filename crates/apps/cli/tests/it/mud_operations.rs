@@ -18,21 +18,29 @@ use crate::tls::{Certificates, flag, said};
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A game server and the address of its web listener.
-struct Game {
+pub(crate) struct Game {
     process: Process,
-    web: String,
+    pub(crate) web: String,
+    /// The code with which an administrator registers, if one has yet to.
+    pub(crate) code: Option<String>,
 }
 
 impl Game {
-    fn start(command: Command, data: &Path, more: &str) -> Self {
+    pub(crate) fn start(command: Command, data: &Path, more: &str) -> Self {
         let mut words = words(&format!("mud serve --telnet=off --web=127.0.0.1:0 {more}"));
         words.push(format!("--data-dir={}", data.display()));
         let log = data.with_extension("log");
         let mut process = Process::spawn(command, &words, &log);
-        let ready = process.wait_for_line("ready");
-        let ready = ready.unwrap_or_else(|| panic!("{}", fs::read_to_string(log).unwrap()));
-        let web = ready.rsplit(' ').next().unwrap().to_owned();
-        Self { process, web }
+        let mut code = None;
+        loop {
+            let line = process.wait_for_line("");
+            let line = line.unwrap_or_else(|| panic!("{}", fs::read_to_string(&log).unwrap()));
+            let last = line.rsplit(' ').next().unwrap().to_owned();
+            if line.starts_with("ready") {
+                return Self { process, web: last, code };
+            }
+            code = Some(last);
+        }
     }
 }
 
@@ -48,7 +56,7 @@ fn words(line: &str) -> Vec<String> {
 }
 
 /// A process that is driven line by line.
-struct Dialog {
+pub(crate) struct Dialog {
     child: market::Process,
     lines: Receiver<String>,
 }
@@ -65,7 +73,7 @@ impl Dialog {
         Self { child: market::Process(child), lines }
     }
 
-    fn play(mut command: Command, game: &Game) -> Self {
+    pub(crate) fn play(mut command: Command, game: &Game) -> Self {
         Self::start(command.args(["mud", "play", &game.web]))
     }
 
@@ -75,7 +83,7 @@ impl Dialog {
 
     /// Types lines separated by semicolons, and returns the output up to a line with `answer`.
     #[track_caller]
-    fn say(&mut self, lines: &str, answer: &str) -> String {
+    pub(crate) fn say(&mut self, lines: &str, answer: &str) -> String {
         self.send(format!("{}\n", lines.replace(';', "\n")).as_bytes());
         let (start, mut seen) = (Instant::now(), String::new());
         while !seen.contains(answer) {
@@ -84,6 +92,10 @@ impl Dialog {
             seen.push('\n');
         }
         seen
+    }
+
+    pub(crate) fn sign_up_as_admin(&mut self, name: &str, game: &Game) {
+        self.sign_up(&format!("{name};{}", game.code.as_ref().unwrap()));
     }
 
     fn sign_up(&mut self, name: &str) {
@@ -159,7 +171,7 @@ fn known_players_sign_in_and_the_game_restarts_while_the_accounts_are_unreachabl
     let flags = format!("--admin=ann --accounts={}", cluster.grpc(0));
     let game = Game::start(kontiki(), &dir.path().join("game"), &flags);
     let mut ann = Dialog::play(kontiki(), &game);
-    ann.sign_up("ann");
+    ann.sign_up_as_admin("ann", &game);
     let mut bob = Dialog::play(kontiki(), &game);
     bob.sign_up("bob");
     bob.say("password;secret1;secret2;secret2", "is changed");
@@ -362,7 +374,7 @@ fn regions_on_two_hosts_share_a_world_and_survive_a_partition() {
     let mut ann = Dialog::play(eu.kontiki(), &eu_game);
     ann.sign_up("ann");
     let mut bob = Dialog::play(us.kontiki(), &us_game);
-    bob.sign_up("bob");
+    bob.sign_up_as_admin("bob", &us_game);
     let meet = |player: &mut Dialog, name: &str| {
         wait_until(name, || player.say("who;stats", "steps are left").contains(name));
     };

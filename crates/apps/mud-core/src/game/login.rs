@@ -33,6 +33,7 @@ impl Stage {
         match self {
             Self::Name => "What is your name? ",
             Self::Password(..) | Self::Choose(_) => "Password: ",
+            Self::Code(_) => "Code: ",
             Self::IsNew(_) => "Are you new here? (yes or no) ",
             Self::Repeat(..) => "The same again: ",
             Self::Reader(_) => "Do you use a screen reader? (yes or no) ",
@@ -53,6 +54,18 @@ impl Game {
     /// Declares that a connection about to open draws no maps, so its scenes omit them.
     pub fn without_maps(&mut self, id: SessionId) {
         self.mapless.insert(id);
+    }
+
+    /// Lets only a player who knows `code` register an administrator's name.
+    pub fn require_admin_code(&mut self, code: &str) {
+        self.admin_code = Some(code.to_owned());
+    }
+
+    /// The administrators' names that no character has.
+    #[must_use]
+    pub fn unregistered_admins(&self) -> Vec<&str> {
+        let names = self.admins.iter().map(String::as_str);
+        names.filter(|name| identity::character_for(self, name).is_none()).collect()
     }
 
     /// Handles a new connection. `reader`: the client reports a screen reader.
@@ -173,6 +186,10 @@ pub(super) fn greet(game: &mut Game, id: SessionId, line: &str) {
     };
     match core::mem::replace(&mut session.stage, Stage::Name) {
         Stage::Name => take_name(game, id, line),
+        Stage::Code(name) if game.admin_code.as_deref() == Some(line.trim()) => {
+            ask_for(game, id, Stage::IsNew(name));
+        }
+        Stage::Code(_) => refuse(game, id, "That is not the code. Choose another name."),
         Stage::IsNew(name) => match is_yes(line) {
             Some(true) => {
                 let text = format!("Choose a password of at least {PASSWORD_MIN} characters.");
@@ -233,6 +250,14 @@ fn take_name(game: &mut Game, id: SessionId, line: &str) {
     };
     if is_distinct(game, id, &name) {
         say(game, id, &format!("Nobody here is called {} yet.", person(&shown(&name))));
+        if game.admin_code.is_some() && game.admins.contains(&crate::words::normalized(&name)) {
+            say(
+                game,
+                id,
+                "This name is an administrator's. Type the code that the server has printed.",
+            );
+            return ask_for(game, id, Stage::Code(name));
+        }
         ask_for(game, id, Stage::IsNew(name));
     }
 }

@@ -13,6 +13,8 @@ pub(super) enum Stage {
     Name,
     /// Asks for this player's password, and counts the failed attempts.
     Password(String, u8),
+    /// Asks for the code that registering an administrator's name takes.
+    Code(String),
     /// Asks whether to register this name.
     IsNew(String),
     Choose(String),
