@@ -2,7 +2,7 @@
 
 mod missing;
 
-use sim::replay::{Event, Operation, Status};
+use sim::replay::{Event, Operation, Status, View};
 use sim::sandbox::Sandbox;
 use sim::{Liveness, Run};
 use stdx::Instant;
@@ -121,16 +121,19 @@ fn operations<'a>(run: &'a Run, prefix: &str) -> Vec<&'a Operation> {
     operations.collect()
 }
 
-/// For each node, the texts of its cells at the end.
-fn final_cells(run: &Run) -> impl Iterator<Item = Vec<&str>> {
+/// For each node, its last view.
+fn final_views(run: &Run) -> impl Iterator<Item = &View> {
     run.replay.names().keys().filter_map(|node| {
         run.replay.events().iter().rev().find_map(|(_, event)| match event {
-            Event::View(of, view) if of == node => {
-                Some(view.cells.iter().map(|it| it.text.as_str()).collect())
-            }
+            Event::View(of, view) if of == node => Some(view),
             _ => None,
         })
     })
+}
+
+/// For each node, the texts of its cells at the end.
+fn final_cells(run: &Run) -> impl Iterator<Item = Vec<&str>> {
+    final_views(run).map(|view| view.cells.iter().map(|it| it.text.as_str()).collect())
 }
 
 /// Returns whether most of the nodes that ran at the start are down from `from` to `to`.

@@ -6,10 +6,13 @@
 
 mod consensus;
 mod replica;
+mod sandbox;
 mod services;
 mod stage;
 
 use sim::Run;
+
+pub(crate) use self::sandbox::Bug;
 
 /// A failure and its safeguard.
 #[derive(Debug)]

@@ -10,8 +10,10 @@ use sim::replay::{Event, Status, Topic, View};
 use sim::{Liveness, Run};
 use stdx::{Instant, NodeId};
 
+use crate::gallery::Bug;
 use crate::history::{Drawing, Row, Verdict};
 use crate::narration::sentence;
+use crate::player::play_guarded;
 use crate::script::{DURATION_MAX, Script};
 
 const STYLE: &str = include_str!("page/style.css");
@@ -60,10 +62,19 @@ pub(crate) fn played(script: &Script, run: &Run) -> Value {
         "goal": exercise.map(|it| if (it.is_solved)(run) { json!({"lesson": it.lesson}) } else { json!({"missing": (it.missing)(run)}) }),
         "settings": script.settings(),
         "actions": Value::from_iter(script.actions.iter().map(ToString::to_string)),
-        "requests": system.interactive().requests(),
+        "requests": script.requests(),
+        "bugs": Value::from_iter(Bug::all().map(|it| it.exhibit.name)),
         "secondsMax": DURATION_MAX.as_secs(),
     });
-    chapter["runs"] = vec![encode(run)].into();
+    let mut runs = vec![encode(run)];
+    if let Some(Bug { exhibit, .. }) = script.bug {
+        (chapter["name"], chapter["bug"]) = (exhibit.name.into(), exhibit.name.into());
+        (chapter["title"], chapter["about"]) = (exhibit.title.into(), exhibit.about.into());
+        chapter["safeguard"] = exhibit.safeguard.into();
+        // A malformed action after the violation is reported once the run without it gets there.
+        runs.extend(play_guarded(script).and_then(Result::ok).as_ref().map(encode));
+    }
+    chapter["runs"] = runs.into();
     chapter
 }
 

@@ -28,14 +28,23 @@ struct Player {
 
 /// Runs a script until its end, or until an invariant is violated.
 pub(crate) fn play(script: &Script) -> Result<Run, Malformed> {
-    let system = script.system.interactive();
-    let mut sandbox = match script.exercise.and_then(|it| it.sandbox) {
-        Some(open) => open(script.seed, script.nodes),
-        None => system.open(script.seed, script.nodes),
+    let sandbox = match (script.bug, script.exercise.and_then(|it| it.sandbox)) {
+        (Some(bug), _) => bug.open(false),
+        (None, Some(open)) => open(script.seed, script.nodes),
+        (None, None) => script.system.interactive().open(script.seed, script.nodes),
     };
+    play_in(sandbox, script)
+}
+
+/// Runs the actions of a script that has a bug with that bug's safeguard instead.
+pub(crate) fn play_guarded(script: &Script) -> Option<Result<Run, Malformed>> {
+    Some(play_in(script.bug?.open(true), script))
+}
+
+fn play_in(mut sandbox: Box<dyn Sandbox>, script: &Script) -> Result<Run, Malformed> {
     let (setup, names) = (sandbox.setup(), names(&mut *sandbox));
     let mut player =
-        Player { sandbox, requests: system.requests(), names, liveness: BTreeMap::new() };
+        Player { sandbox, requests: script.requests(), names, liveness: BTreeMap::new() };
     // The page counts microseconds, and an action follows all events that it shows at that time.
     let instant = |at| Instant::EPOCH.after(at + Duration::from_nanos(999));
     let played = catch(|| {

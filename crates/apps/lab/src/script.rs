@@ -14,6 +14,7 @@ use core::time::Duration;
 use sim::scenario::parse_seed;
 
 use crate::exercises::{EXERCISES, Exercise};
+use crate::gallery::Bug;
 use crate::history::{Malformed, decode, lines};
 use crate::systems::{SYSTEMS, System};
 
@@ -28,6 +29,8 @@ const AFTERMATH: Duration = Duration::from_secs(10);
 pub(crate) struct Script {
     pub(crate) system: &'static System,
     pub(crate) exercise: Option<&'static Exercise>,
+    /// Replaces the system by the group of an exhibit.
+    pub(crate) bug: Option<Bug>,
     pub(crate) seed: u64,
     pub(crate) nodes: u32,
     until: Duration,
@@ -45,7 +48,15 @@ pub(crate) struct Action {
 
 impl Script {
     pub(crate) const fn new(system: &'static System) -> Self {
-        Self { system, exercise: None, seed: 2, nodes: 3, until: AFTERMATH, actions: Vec::new() }
+        Self {
+            system,
+            exercise: None,
+            bug: None,
+            seed: 2,
+            nodes: 3,
+            until: AFTERMATH,
+            actions: Vec::new(),
+        }
     }
 
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, Malformed> {
@@ -79,7 +90,14 @@ impl Script {
                 let system = exercise.ok_or_else(|| unknown(name, &names))?.system;
                 Ok(Self { exercise, ..Self::begin(&["system", system])? })
             }
-            _ => Err("a run starts with `system NAME` or `exercise NAME`".to_owned()),
+            ["bug", name] => {
+                let names = Vec::from_iter(Bug::all().map(|it| it.exhibit.name));
+                let bug = Bug::all()
+                    .find(|it| it.exhibit.name == name)
+                    .ok_or_else(|| unknown(name, &names))?;
+                Ok(Self { bug: Some(bug), ..Self::begin(&["system", "raft"])? })
+            }
+            _ => Err("a run starts with `system NAME`, `exercise NAME` or `bug NAME`".to_owned()),
         }
     }
 
@@ -87,6 +105,9 @@ impl Script {
         match *words {
             _ if words.iter().any(|it| it.contains(char::is_control)) => {
                 return Err("it contains a control character".to_owned());
+            }
+            ["seed" | "nodes", _] if self.bug.is_some() => {
+                return Err("the bug decides the group".to_owned());
             }
             ["seed", seed] => self.seed = parse_seed(seed)?,
             ["nodes", size] => {
@@ -114,8 +135,16 @@ impl Script {
         self.until.max(last + AFTERMATH).min(DURATION_MAX)
     }
 
+    /// An example of each kind of request.
+    pub(crate) fn requests(&self) -> &'static [&'static str] {
+        self.bug.map_or_else(|| self.system.interactive().requests(), |_| Bug::REQUESTS)
+    }
+
     /// The lines before the actions.
     pub(crate) fn settings(&self) -> String {
+        if let Some(bug) = self.bug {
+            return format!("bug {}\nuntil {}\n", bug.exhibit.name, seconds(self.until));
+        }
         let (kind, name) =
             self.exercise.map_or(("system", self.system.name), |it| ("exercise", it.name));
         let (seed, nodes, until) = (self.seed, self.nodes, seconds(self.until));

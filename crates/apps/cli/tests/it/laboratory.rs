@@ -73,3 +73,34 @@ fn an_exercise_is_solved_on_the_page_and_shared_and_replayed() {
     assert!(replayed.status.success(), "{replayed:?}");
     assert!(String::from_utf8_lossy(&replayed.stdout).contains("Solved."));
 }
+
+#[test]
+fn the_router_is_preselected_and_a_planted_bug_can_be_switched_off() {
+    let directory = tempfile::tempdir().unwrap();
+    let Some(mut browser) = Chromium::start(directory.path()) else {
+        return;
+    };
+    let args = ["sim", "exercise", "in-doubt", "--serve", "--port=0"].map(str::to_owned);
+    let mut server = Process::start(&args, &directory.path().join("log"));
+    let line = server.wait_for_line("Open").expect("it listens");
+    let tab = browser.person(line.split(' ').nth(1).unwrap());
+    browser
+        .expect(&tab, "node.value == 'router' && !document.body.innerText.includes('S safeguard')");
+
+    browser.ask(&tab, "bug.value = 'torn-write'; bug.dispatchEvent(new Event('change'))");
+    browser.see(&tab, "S safeguard");
+    for (micros, node, request) in
+        [(0, "n1", "campaign"), (1_000_000, "n1", "put 1234"), (1_025_000, "n3", "tear")]
+    {
+        seek(&mut browser, &tab, micros);
+        browser.fill(&tab, &[("node", node), ("request", request)]);
+        browser.press(&tab, "Send request", 1);
+        browser.see(&tab, &format!("request {node} {request}"));
+    }
+    browser.see(&tab, "Violated at");
+    browser.ask(
+        &tab,
+        "document.body.dispatchEvent(new KeyboardEvent('keydown', {key: 's', bubbles: true}))",
+    );
+    browser.see(&tab, "The invariants hold");
+}

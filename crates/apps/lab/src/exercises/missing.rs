@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sim::Run;
 use sim::replay::{Event, Status};
 
-use super::{final_cells, is_first_majority_down, notes, operations};
+use super::{final_cells, final_views, is_first_majority_down, notes, operations};
 
 fn has_note(run: &Run, prefix: &str) -> bool {
     notes(run).any(|it| it.starts_with(prefix))
@@ -20,8 +20,11 @@ fn leaders(run: &Run) -> usize {
 }
 
 pub(super) fn lost_entry(run: &Run) -> String {
-    let writes = ["put", "append", "delete"].map(|it| count(run, it, Status::Unknown));
-    let reason = if writes == [0; 3] {
+    // A write without a reply may be committed all the same, so only the logs tell.
+    let cells = Vec::from_iter(final_views(run).flat_map(|view| &view.cells));
+    let committed =
+        BTreeSet::from_iter(cells.iter().filter(|it| it.is_final).map(|it| (it.index, it.shade)));
+    let reason = if cells.iter().all(|it| committed.contains(&(it.index, it.shade))) {
         "No write was left uncommitted in a leader's log: each was committed or refused, or none \
          was sent."
     } else if leaders(run) < 2 {
@@ -57,6 +60,13 @@ pub(super) fn new_majority(run: &Run) -> String {
 }
 
 pub(super) fn in_doubt(run: &Run) -> String {
+    let mut nodes =
+        operations(run, "transfer").into_iter().filter_map(|it| run.replay.names().get(&it.node?));
+    if let Some(other) = nodes.find(|name| *name != "router") {
+        return format!(
+            "A transfer went to the wrong node: {other} coordinated it. Send it to the router."
+        );
+    }
     let reason = if !has_note(run, "prepares") {
         "No shard has prepared a transfer. Its accounts must be on two shards, and the router must \
          run until its messages have reached them."

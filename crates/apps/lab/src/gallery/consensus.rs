@@ -6,6 +6,19 @@ use sim::Run;
 use super::replica::Machine;
 use super::stage::{Cast, Stage, Step, ms, node};
 
+/// The groups of the exhibits, by their names. A user can act in each.
+pub(super) static CASTS: [(&str, Cast); 9] = [
+    ("figure-8", FIGURE_8),
+    ("membership", MEMBERSHIP),
+    ("double-vote", DOUBLE_VOTE),
+    ("outdated-leader", OUTDATED_LEADER),
+    ("stale-read", STALE_READ),
+    ("lease-transfer", LEASE_TRANSFER),
+    ("early-read", EARLY_READ),
+    ("missing-fsync", MISSING_FSYNC),
+    ("torn-write", TORN_WRITE),
+];
+
 /// Elects n1, and waits until all nodes know that its first entry is committed.
 fn start(stage: &mut Stage) -> Step {
     stage.elect(1)?;
@@ -19,17 +32,18 @@ const fn slow_to_step_down(number: u64, machine: &mut Machine) {
     }
 }
 
+const FIGURE_8: Cast = Cast {
+    // One entry at a time, so that a crash can fall between two.
+    adjust: |_, machine, _| {
+        machine.config.append_bytes_max = 1;
+        machine.config.inflight_messages_max = 1;
+    },
+    ..Cast::of(5, PlantedBug::CommitOldTerm)
+};
+
 pub(super) fn figure_8() -> [Run; 2] {
-    let cast = Cast {
-        // One entry at a time, so that a crash can fall between two.
-        adjust: |_, machine, _| {
-            machine.config.append_bytes_max = 1;
-            machine.config.inflight_messages_max = 1;
-        },
-        ..Cast::of(5, PlantedBug::CommitOldTerm)
-    };
     let held = "x=1 was overwritten, but it had never been committed or applied.";
-    cast.perform(held, |stage| {
+    FIGURE_8.perform(held, |stage| {
         start(stage)?;
         stage.say("(a) n1 appends x=1 at index 2, replicates it to n2 only, and crashes.");
         stage.partition(&[&[1, 2], &[3, 4, 5]]);
@@ -58,11 +72,12 @@ pub(super) fn figure_8() -> [Run; 2] {
     })
 }
 
+const MEMBERSHIP: Cast = Cast { spares: 1, ..Cast::of(4, PlantedBug::SingleServerChanges) };
+
 pub(super) fn membership() -> [Run; 2] {
-    let cast = Cast { spares: 1, ..Cast::of(4, PlantedBug::SingleServerChanges) };
     let held = "n2 refused the second change, so no two disjoint quorums existed. Neither side of \
                 the partition committed anything.";
-    cast.perform(held, |stage| {
+    MEMBERSHIP.perform(held, |stage| {
         start(stage)?;
         stage.say("n1 starts to add n5. The new configuration reaches n5 only.");
         stage.partition(&[&[1, 5], &[2, 3, 4]]);
@@ -82,13 +97,14 @@ pub(super) fn membership() -> [Run; 2] {
     })
 }
 
+const DOUBLE_VOTE: Cast = Cast {
+    adjust: |number, machine, _| slow_to_step_down(number, machine),
+    ..Cast::of(3, PlantedBug::ForgottenVote)
+};
+
 pub(super) fn double_vote() -> [Run; 2] {
-    let cast = Cast {
-        adjust: |number, machine, _| slow_to_step_down(number, machine),
-        ..Cast::of(3, PlantedBug::ForgottenVote)
-    };
     let held = "n2 recovered its vote from disk and denied n3, so term 1 had one leader.";
-    cast.perform(held, |stage| {
+    DOUBLE_VOTE.perform(held, |stage| {
         stage.world.network_mut().cut(node(1), node(3));
         stage.campaign(3, RoleKind::Candidate)?;
         stage.say("n3 asks n2 for its vote in term 1. The request is delayed in the network.");
@@ -106,9 +122,11 @@ pub(super) fn double_vote() -> [Run; 2] {
     })
 }
 
+const OUTDATED_LEADER: Cast = Cast::of(3, PlantedBug::VoteForStaleLog);
+
 pub(super) fn outdated_leader() -> [Run; 2] {
     let held = "n2 denied its vote to n3, whose log was shorter. x=1 survived.";
-    Cast::of(3, PlantedBug::VoteForStaleLog).perform(held, |stage| {
+    OUTDATED_LEADER.perform(held, |stage| {
         start(stage)?;
         stage.say("n3 is partitioned, so only n1 and n2 store the next write.");
         stage.partition(&[&[1, 2]]);
@@ -123,18 +141,18 @@ pub(super) fn outdated_leader() -> [Run; 2] {
     })
 }
 
+const STALE_READ: Cast = Cast {
+    adjust: |number, machine, is_guarded| {
+        slow_to_step_down(number, machine);
+        machine.config.lease = is_guarded.then(|| Lease { duration: ms(280), ..Lease::default() });
+    },
+    ..Cast::of(3, PlantedBug::ReadWithoutRound)
+};
+
 pub(super) fn stale_read() -> [Run; 2] {
-    let cast = Cast {
-        adjust: |number, machine, is_guarded| {
-            slow_to_step_down(number, machine);
-            machine.config.lease =
-                is_guarded.then(|| Lease { duration: ms(280), ..Lease::default() });
-        },
-        ..Cast::of(3, PlantedBug::ReadWithoutRound)
-    };
     let held = "The lease of n1 expired before n2 was elected. Without a lease or a quorum, n1 did \
                 not answer.";
-    cast.perform(held, |stage| {
+    STALE_READ.perform(held, |stage| {
         start(stage)?;
         stage.put(1, "1")?;
         stage.wait(100)?;
@@ -148,17 +166,18 @@ pub(super) fn stale_read() -> [Run; 2] {
     })
 }
 
+const LEASE_TRANSFER: Cast = Cast {
+    adjust: |_, machine, _| {
+        machine.config.election_timeout_min = ms(600);
+        machine.config.election_timeout_max = ms(610);
+        machine.config.lease = Some(Lease { duration: ms(550), ..Lease::default() });
+    },
+    ..Cast::of(3, PlantedBug::LeaseKeptOnTransfer)
+};
+
 pub(super) fn lease_transfer() -> [Run; 2] {
-    let cast = Cast {
-        adjust: |_, machine, _| {
-            machine.config.election_timeout_min = ms(600);
-            machine.config.election_timeout_max = ms(610);
-            machine.config.lease = Some(Lease { duration: ms(550), ..Lease::default() });
-        },
-        ..Cast::of(3, PlantedBug::LeaseKeptOnTransfer)
-    };
     let held = "n1 gave up its lease when the transfer began, so it did not answer the read.";
-    cast.perform(held, |stage| {
+    LEASE_TRANSFER.perform(held, |stage| {
         start(stage)?;
         stage.put(1, "1")?;
         stage.wait(100)?;
@@ -176,9 +195,11 @@ pub(super) fn lease_transfer() -> [Run; 2] {
     })
 }
 
+const EARLY_READ: Cast = Cast::of(3, PlantedBug::ReadBeforeNoop);
+
 pub(super) fn early_read() -> [Run; 2] {
     let held = "n2 delayed the read until its no-op was committed, which also committed x=1.";
-    Cast::of(3, PlantedBug::ReadBeforeNoop).perform(held, |stage| {
+    EARLY_READ.perform(held, |stage| {
         start(stage)?;
         stage.put(1, "1")?;
         stage.say("n1 has replied, but crashes before the followers learn that x=1 is committed.");
@@ -193,9 +214,11 @@ pub(super) fn early_read() -> [Run; 2] {
     })
 }
 
+const MISSING_FSYNC: Cast = Cast::of(3, PlantedBug::AckBeforeDurable);
+
 pub(super) fn missing_fsync() -> [Run; 2] {
     let held = "x=1 was lost, but n2 had not acknowledged it, so the client never got an ok.";
-    Cast::of(3, PlantedBug::AckBeforeDurable).perform(held, |stage| {
+    MISSING_FSYNC.perform(held, |stage| {
         start(stage)?;
         stage.say("n3 is partitioned, so a commit depends on n2.");
         stage.partition(&[&[1, 2]]);
@@ -214,15 +237,16 @@ pub(super) fn missing_fsync() -> [Run; 2] {
     })
 }
 
+const TORN_WRITE: Cast = Cast {
+    voters: 3,
+    spares: 0,
+    bug: None,
+    adjust: |_, machine, is_guarded| machine.verifies_checksums = is_guarded,
+};
+
 pub(super) fn torn_write() -> [Run; 2] {
-    let cast = Cast {
-        voters: 3,
-        spares: 0,
-        bug: None,
-        adjust: |_, machine, is_guarded| machine.verifies_checksums = is_guarded,
-    };
     let held = "n3 discarded the torn record and received the entry again. All replicas agree.";
-    cast.perform(held, |stage| {
+    TORN_WRITE.perform(held, |stage| {
         start(stage)?;
         stage.put_while(1, "1234", |stage| {
             stage.until(100, &|stage| !stage.replica(3).syncing.is_empty())?;

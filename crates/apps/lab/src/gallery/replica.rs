@@ -3,7 +3,7 @@
 //! Its election timer fires only when the script allows it, so the script decides who leads.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
@@ -12,6 +12,7 @@ use raft_planted::{
     wire,
 };
 use raft_sim::Packet;
+use sim::linear::Outcome;
 use sim::replay::{Cell, Topic, View};
 use sim::{Context, DiskError, Process, SyncId};
 use stdx::{Instant, LogIndex, NodeId};
@@ -74,8 +75,8 @@ pub(super) struct Replica {
     pub(super) value: Option<Bytes>,
     /// The entries applied since the start.
     pub(super) applied: Vec<Entry>,
-    /// The outcome of the last read: confirmed or refused.
-    pub(super) is_read_confirmed: Option<bool>,
+    /// The reads that have ended, by token: what each found, or `None` if it was refused.
+    pub(super) reads: BTreeMap<u64, Option<Outcome>>,
     /// Writes whose fsync has not completed.
     pub(super) syncing: VecDeque<Persist>,
     disk: Rc<RefCell<Log>>,
@@ -138,8 +139,9 @@ impl Replica {
 
     fn on_event(&mut self, context: &mut Context<'_, Packet>, event: &Event) {
         let text = match *event {
-            Event::ReadReady { .. } | Event::ReadFailed { .. } => {
-                self.is_read_confirmed = Some(matches!(event, Event::ReadReady { .. }));
+            Event::ReadReady { token, .. } | Event::ReadFailed { token, .. } => {
+                let is_ready = matches!(event, Event::ReadReady { .. });
+                self.reads.insert(token.0, is_ready.then(|| Outcome::Found(self.value.clone())));
                 return;
             }
             Event::RoleChanged { from, to, term, .. } => match (from, to, term.get()) {
@@ -176,7 +178,7 @@ impl Process for Replica {
             may_campaign: false,
             value: None,
             applied: Vec::new(),
-            is_read_confirmed: None,
+            reads: BTreeMap::new(),
             syncing: VecDeque::new(),
             disk: Rc::clone(&machine.disk),
         })

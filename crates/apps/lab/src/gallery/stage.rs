@@ -26,7 +26,7 @@ const LATENCY_MS: u64 = 20;
 const FSYNC_MS: u64 = 10;
 
 /// The time that a candidate gets, which suffices for a second attempt.
-const ELECTION_MS: u64 = 900;
+pub(super) const ELECTION_MS: u64 = 900;
 
 /// The timeout of a client.
 const REPLY_MS: u64 = 300;
@@ -45,6 +45,7 @@ pub(super) const fn node(number: u64) -> NodeId {
 }
 
 /// The group that a script runs on.
+#[derive(Debug)]
 pub(super) struct Cast {
     pub(super) voters: u64,
     pub(super) spares: u64,
@@ -65,16 +66,20 @@ impl Cast {
             let mut stage = Stage::new(self, is_guarded);
             let verdict = catch(|| script(&mut stage)).map(|()| held.to_owned());
             Run {
-                setup: format!(
-                    "{} Raft voters replicate one register, x. A message takes {LATENCY_MS} ms, \
-                     an fsync {FSYNC_MS} ms.",
-                    self.voters
-                ),
+                setup: self.setup(),
                 replay: stage.world.take_replay(),
                 ended: stage.world.now(),
                 verdict,
             }
         })
+    }
+
+    pub(super) fn setup(&self) -> String {
+        format!(
+            "{} Raft voters replicate one register, x. A message takes {LATENCY_MS} ms, an fsync \
+             {FSYNC_MS} ms.",
+            self.voters
+        )
     }
 
     fn machine(&self, number: u64, is_guarded: bool) -> Machine {
@@ -111,7 +116,7 @@ pub(super) struct Stage {
 }
 
 impl Stage {
-    fn new(cast: &Cast, is_guarded: bool) -> Self {
+    pub(super) fn new(cast: &Cast, is_guarded: bool) -> Self {
         let (min, max) = (ms(LATENCY_MS), ms(LATENCY_MS));
         let options = WorldOptions {
             network: NetworkOptions {
@@ -218,7 +223,6 @@ impl Stage {
         input: impl FnOnce(&mut Raft, Instant) -> R,
     ) -> R {
         let result = self.world.act(node(number), |replica, context| {
-            replica.is_read_confirmed = None;
             let result = input(&mut replica.raft, context.now);
             replica.settle(context);
             result
@@ -261,17 +265,12 @@ impl Stage {
 
     /// Reads x: under the node's lease, or else by `ReadIndex`.
     pub(super) fn get(&mut self, number: u64) -> Step {
-        let (called, token) = (self.world.now(), ReadToken(self.calls.len() as u64));
+        let (called, token) = (self.world.now(), ReadToken(self.world.now().as_nanos()));
         let mut outcome = None;
         if (self.input(number, |raft, now| raft.read_index(now, token))).is_ok() {
-            let has_ended = |stage: &Self| stage.replica(number).is_read_confirmed.is_some();
-            self.until(REPLY_MS, &has_ended)?;
-            let replica = self.replica(number);
-            outcome = match replica.is_read_confirmed {
-                Some(true) => Some(Outcome::Found(replica.value.clone())),
-                Some(false) => None,
-                None => Some(Outcome::Unknown),
-            };
+            self.until(REPLY_MS, &|stage| stage.replica(number).reads.contains_key(&token.0))?;
+            outcome =
+                self.replica(number).reads.get(&token.0).cloned().unwrap_or(Some(Outcome::Unknown));
         }
         self.finish(number, called, Operation::Get, outcome)
     }
@@ -284,7 +283,25 @@ impl Stage {
         operation: Operation,
         outcome: Option<Outcome>,
     ) -> Step {
-        let (reply, status) = match &outcome {
+        let reply = self.record(number, called, &operation, outcome.as_ref());
+        let Some(outcome) = outcome else {
+            return Ok(());
+        };
+        // The one client waits for each reply, so its calls are in sequence even within an instant.
+        let moment = Instant::from_nanos(self.calls.len() as u64);
+        self.calls.push(Call { client: 0, operation, outcome, called: moment, returned: moment });
+        check_history(&self.calls, number, &reply)
+    }
+
+    /// Adds an operation to the replay, and returns the text of its reply.
+    pub(super) fn record(
+        &mut self,
+        number: u64,
+        called: Instant,
+        operation: &Operation,
+        outcome: Option<&Outcome>,
+    ) -> String {
+        let (reply, status) = match outcome {
             None => ("refused".to_owned(), Status::Failed),
             Some(it @ Outcome::Unknown) => (it.describe(), Status::Unknown),
             Some(it) => (it.describe(), Status::Ok),
@@ -297,21 +314,10 @@ impl Stage {
             reply: reply.clone(),
             status,
         });
-        let Some(outcome) = outcome else {
-            return Ok(());
-        };
-        // The one client waits for each reply, so its calls are in sequence even within an instant.
-        let moment = Instant::from_nanos(self.calls.len() as u64);
-        self.calls.push(Call { client: 0, operation, outcome, called: moment, returned: moment });
-        let Found::Counterexample(found) = linear::search(&self.calls, STATES_MAX, u64::MAX) else {
-            return Ok(());
-        };
-        let expected = linear::quote(found.value.as_ref());
-        let detail = format!("n{number} returned {reply} after {expected} was acknowledged");
-        Err(Violation::new("linearizability", detail))
+        reply
     }
 
-    fn check(&mut self) -> Step {
+    pub(super) fn check(&mut self) -> Step {
         for (id, replica) in self.world.processes() {
             let term = replica.raft.term();
             if replica.raft.role() == RoleKind::Leader {
@@ -337,4 +343,14 @@ impl Stage {
         }
         Ok(())
     }
+}
+
+/// Checks a history, after the node `number` has given its latest `reply`.
+pub(super) fn check_history(calls: &[Call], number: u64, reply: &str) -> Step {
+    let Found::Counterexample(found) = linear::search(calls, STATES_MAX, u64::MAX) else {
+        return Ok(());
+    };
+    let expected = linear::quote(found.value.as_ref());
+    let detail = format!("n{number} returned {reply} after {expected} was acknowledged");
+    Err(Violation::new("linearizability", detail))
 }

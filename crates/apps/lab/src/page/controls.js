@@ -23,6 +23,7 @@ function submit(script, isNew = false) {
     history.replaceState(null, "", `#${new URLSearchParams({ run: scriptOf() })}`);
     notify("", "");
     if (isNew) return begin();
+    ui.variant = Math.min(ui.variant, CHAPTERS[0].runs.length - 1);
     load();
     showNodes();
     showActions();
@@ -69,7 +70,11 @@ function begin() {
   byId("request").value = CHAPTERS[0].requests[0];
   byId("examples").textContent = `Requests: ${CHAPTERS[0].requests.join("; ")}.`;
   showActions();
-  select(0);
+  // Clients send their requests to a router, if the system has one.
+  select(Math.max(0, ui.run.nodes.findIndex((it) => it.name === "router")));
+  byId("bug").replaceChildren(html("option", { value: "" }, "none"),
+    ...CHAPTERS[0].bugs.map((value) => html("option", { value }, value)));
+  byId("bug").value = CHAPTERS[0].bug ?? "";
 }
 
 // A script names a message by its place among the next arrivals on its link. One that takes no time
@@ -111,6 +116,7 @@ for (const form of document.forms) {
   };
 }
 byId("node").onchange = (event) => select(event.target.selectedIndex);
+byId("bug").onchange = ({ target: { value } }) => submit(() => (value ? `bug ${value}\n` : "system raft\n"), true);
 byId("heal").onclick = () => act(["heal"]);
 byId("save").onclick = () => {
   const download = `${CHAPTERS[0].name}.txt`;

@@ -403,7 +403,7 @@ function load() {
   byId("about").replaceChildren(chapter.about,
     ...(chapter.safeguard ? [" ", html("b", {}, "Safeguard: "), chapter.safeguard] : []));
   byId("setup").textContent = run.setup + (run.isTruncated ? " The recording is incomplete." : "");
-  byId("runs").hidden = chapter.runs.length < 2;
+  byId("runs").hidden = byId("safeguard-key").hidden = chapter.runs.length < 2;
   [...byId("runs").children].forEach((it, at) => it.setAttribute("aria-pressed", at === ui.variant));
   byId("verdict").className = run.violation ? "verdict bad" : "verdict good";
   byId("verdict").replaceChildren(...(run.violation

@@ -2,6 +2,7 @@
 //! safeguard, histories are judged or rejected with a reason, and no server links a planted bug.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
+mod bugs;
 mod gallery;
 mod histories;
 mod isolation;

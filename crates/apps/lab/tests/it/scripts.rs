@@ -49,6 +49,11 @@ fn an_unsolved_run_says_what_it_lacks() {
             "a majority of the current voters",
         ),
         ("in-doubt;3 request router transfer a b 5", "The client got its reply"),
+        ("in-doubt;3 request shard1 transfer a b 5;3.1 crash router", "went to the wrong node"),
+        (
+            "lost-entry;3 request n1 put k1 a;3.045 crash n1;7 restart n1",
+            "No write was left uncommitted",
+        ),
         (
             "earlier-write-wins;3 request region1 put x 1;4 request region2 put x 2",
             "The value \"1\" was stamped 3000 ms. The value \"2\" was stamped 4000 ms.",
@@ -150,6 +155,25 @@ fn the_runs_that_commit_76200ece_saved_have_their_outcomes() {
         &["put k7", "-> ok", "lost", "no reply", "inkwell", "delete k8", "-> ok", "nil", "inkwell"],
     );
     assert_has(&replay(include_str!("../released/run-exercise.txt")), &["Solved."]);
+}
+
+#[test]
+fn the_runs_that_commit_a777df59_saved_have_their_outcomes() {
+    let expected: Value = include_str!("../released/a777df59/runs.expected.json").parse().unwrap();
+    for (name, script, last) in [
+        ("run-members.txt", include_str!("../released/a777df59/run-members.txt"), "OK:"),
+        ("run-exercise.txt", include_str!("../released/a777df59/run-exercise.txt"), "Solved."),
+    ] {
+        let text = replay(script);
+        let mut lines = text.lines();
+        for reply in expected[name]["replies"].as_array().unwrap() {
+            let [request, reply] = [0, 1].map(|at| reply[at].as_str().unwrap());
+            let is_it =
+                |line: &str| line.split_once(request).is_some_and(|it| it.1.contains(reply));
+            assert!(lines.any(is_it), "{request}: {text}");
+        }
+        assert_has(&text, &[last]);
+    }
 }
 
 #[test]
