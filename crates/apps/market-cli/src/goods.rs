@@ -15,7 +15,7 @@ use market::import::pictures::{self, Folders};
 use market::import::{Report, is_outage};
 use market::show::plain;
 use market_core::Moment;
-use market_core::import::{Mapping, Options, Plan, check_file_type, export, plan, plan_update};
+use market_core::import::{Mapping, Options, Plan, check_file_type, export, plan_update};
 use market_core::stock;
 use market_proto::v1::{CategoriesRequest, OrdersRequest};
 use tonic::{Code, Status};
@@ -99,10 +99,6 @@ async fn read_table(args: &ImportArgs, office: &Office) -> Result<Plan> {
         default_quantity: args.quantity.map(i64::from),
         now: Moment::default().after(UNIX_EPOCH.elapsed()?),
     };
-    let plan = plan(&text, &options).with_context(|| name.clone())?;
-    if !plan.entries.iter().any(|(row, _)| row.has_identity()) {
-        return Ok(plan);
-    }
     let known = market::import::known(office, &args.seller).await;
     let known = known.map_err(|status| explained(status, &args.office))?;
     plan_update(&text, &options, &known).context(name)

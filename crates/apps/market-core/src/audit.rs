@@ -275,14 +275,17 @@ impl Audit {
         }
         let taken: i64 = order.payments.iter().map(|it| it.amount.minor).sum();
         let back: i64 = order.payments.iter().map(|it| it.back).sum();
-        let repaid: i64 = order.payments.iter().map(|it| order.repaid(it)).sum();
-        // The ledger has a reversal that was undone as a refund and another payment.
+        let receipts = || order.details.receipts.values();
+        let arrived = taken + receipts().map(|it| it.amount).sum::<i64>();
+        let repaid = order.payments.iter().map(|it| order.returned_of(it));
+        let repaid: i64 = repaid.chain(receipts().map(|it| it.returned)).sum();
+        // Formats up to 5 booked a reversal that was undone as a refund and another payment.
         let is_reversed = !order.details.reversals.all().is_empty();
-        let undone = if is_reversed { (moved.paid - taken).max(0) } else { 0 };
-        if (taken + undone, repaid + undone) != (moved.paid, moved.back) {
+        let undone = if is_reversed { (moved.paid - arrived).max(0) } else { 0 };
+        if (arrived + undone, repaid + undone) != (moved.paid, moved.back) {
             let (paid, returned) = (moved.paid, moved.back);
             findings.push(format!(
-                "order {id}: {taken} charged and {repaid} refunded, in the ledger {paid} and {returned}"
+                "order {id}: {arrived} charged and {repaid} refunded, in the ledger {paid} and {returned}"
             ));
         }
         check_refunds(order, findings);
@@ -324,6 +327,7 @@ impl Audit {
     }
 
     fn check_coupons(&self, findings: &mut Vec<String>) {
+        // By the party that placed the order: moved orders can take an account beyond its limit.
         let mut used: BTreeMap<(String, String), u64> = BTreeMap::new();
         for ((buyer, _), order) in &self.orders {
             if let Some(code) = order.coupon.as_ref().filter(|_| order.is_settled()) {

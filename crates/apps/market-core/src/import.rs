@@ -2,7 +2,7 @@
 //!
 //! The client [`plan`]s a table: each row becomes an [`Entry`], is skipped with a note, or is
 //! refused with its line and column. The server then runs [`apply()`] for each entry, which finds the
-//! seller's item by handle, SKU or name. Every guess is reported in a note, and a field that the table
+//! seller's item by handle, SKU or name. Money is never guessed, other guesses are reported in notes, and a field that the table
 //! lacks keeps its value.
 
 mod apply;
@@ -19,13 +19,13 @@ use thiserror::Error;
 
 pub use self::apply::{Applied, Target, apply, apply_checked};
 pub use self::columns::{Column, Mapping};
-pub use self::entries::plan;
-pub use self::entries::plan_update;
+pub use self::entries::{plan, plan_update};
 pub use self::identity::{Handle, Known, NameOwner};
-pub use self::table::Row;
-pub use self::table::check_file_type;
+pub use self::table::{Row, check_file_type};
 use crate::edit::checked_or_sold_out;
 use crate::goods::{Category, Change, Goods, normal_name};
+use crate::listing::SEPARATOR;
+pub use crate::text::name_key;
 use crate::{Currency, Moment, Money, Refusal};
 
 /// How to read a table.
@@ -117,6 +117,17 @@ impl Fault {
 }
 
 impl Entry {
+    /// The name of its product, if it is a variant.
+    #[must_use]
+    pub fn product(&self) -> Option<&str> {
+        self.name.strip_suffix(self.option.as_deref()?)?.strip_suffix(SEPARATOR)
+    }
+
+    /// Makes it a variant of the product with this name.
+    pub fn set_product(&mut self, product: &str) {
+        self.name = format!("{product}{SEPARATOR}{}", self.option.as_deref().unwrap_or_default());
+    }
+
     /// The name as items store it.
     #[must_use]
     pub fn stored_name(&self) -> String {
@@ -181,6 +192,13 @@ fn price(
     if currency.code() != expected.code() {
         let why = format!("the price is in {currency}, but {owner} in {expected}");
         return Err(Fault::invalid(Column::Currency, why));
+    }
+    // Without a minor unit, three digits can only be thousands.
+    if expected.digits() > 0 && cells::undecided_mark(text) == Some(',') {
+        let why = format!(
+            "{text:?} is not a price: its comma could group thousands or begin the decimals; write it like 1250.00 or 12.50"
+        );
+        return Err(Fault::invalid(Column::Price, why));
     }
     let price = Money::parse(text, expected);
     let price = price.map_err(|why| Fault::invalid(Column::Price, why.to_string()))?;

@@ -11,7 +11,7 @@
 //! | --- | --- |
 //! | `catalogue` | [`goods`], [`edit`], [`listing`], [`category`], [`picture`], [`reserved`], [`wish`] |
 //! | `ordering` | [`cart`], [`checkout`], [`order`], [`coupon`], [`address`], [`shipping`], [`delivery`], [`sale`], [`report`], [`words`], [`classic`] |
-//! | `payments` | [`payment`], [`refund`], [`stripe`], and each order's list of refunds and disputes |
+//! | `payments` | [`balance`], [`payment`], [`refund`], [`stripe`], and each order's list of refunds and disputes |
 //! | `people` | [`member`], [`seller`], guests, numbered [`notice`]s and the [`mail`] outbox |
 //! | `storage` | keys, transactions, the [`journal`] (the ledger) and [`snapshot`]s |
 //! | `values` | money, times, parties, refusals and [`limits`] |
@@ -38,6 +38,7 @@ mod people;
 pub mod search;
 pub mod settings;
 mod storage;
+pub mod upgrade;
 mod values;
 
 pub use batcher::{Action, Batcher, Commit, Decided, Request, request};
@@ -51,8 +52,7 @@ pub use ordering::{
     address, cart, checkout, classic, coupon, delivery, order, report, sale, shipping, words,
 };
 pub use party::Party;
-pub use payments::reversal;
-pub use payments::{payment, refund, stripe};
+pub use payments::{balance, payment, refund, reversal, stripe};
 pub use people::guest;
 pub use people::{mail, member, notice, seller};
 pub use refusal::Refusal;

@@ -1,5 +1,6 @@
 //! Accounts, guests and sellers, and the notifications and e-mail that they get.
 
+pub(crate) mod adopted;
 pub mod guest;
 pub mod mail;
 pub mod member;

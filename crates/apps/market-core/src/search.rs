@@ -28,6 +28,7 @@ use crate::category::CategoryId;
 use crate::goods::{Category, Item};
 use names::Names;
 use spelling::Spelling;
+pub(crate) use words::squeezed;
 use words::words;
 
 /// The number of words of a description that are indexed.
@@ -349,7 +350,9 @@ impl Index {
         let mut found = Vec::new();
         for (word, turn) in wanted.iter().zip(1..) {
             let is_whole = word.len() < BEGINNING_BYTES_MIN && *word != last;
-            count(turn, &self.places(word, is_whole), &mut scores, &mut found);
+            let (mut places, compounds) = (self.places(word, is_whole), self.compounds(word));
+            places.push((&compounds, BEGINS));
+            count(turn, &places, &mut scores, &mut found);
         }
         found.retain(|at| self.facts[*at].is_some_and(|facts| !facts.is_hidden));
         let most = found.iter().map(|at| scores[*at].words).max();
@@ -359,6 +362,21 @@ impl Index {
         let (mut page, counts) = self.page(query, is_wanted, found);
         page.is_near = usize::from(most) < wanted.len();
         (page, counts)
+    }
+
+    /// Returns the items whose name has a query word as two words: `Tea pot` for `teapot`.
+    fn compounds(&self, wanted: &str) -> Vec<Posting> {
+        let mut found = Vec::new();
+        for (at, _) in wanted.char_indices().skip(1) {
+            let (Some(first), Some(second)) =
+                (self.words.get(&wanted[..at]), self.words.get(&wanted[at..]))
+            else {
+                continue;
+            };
+            let named = first.places.iter().filter(|it| it.weight() == IN_NAME);
+            found.extend(named.filter(|it| second.places.binary_search(it).is_ok()));
+        }
+        found
     }
 
     /// Returns the weighted posting lists for a query word. Unless `is_whole`, it also matches by

@@ -232,9 +232,10 @@ pub fn save_page(
     Ok(())
 }
 
-/// Marks a market that was restored from a backup, until its owner declares it the live one. It
-/// may be a trial copy, so it must not act on what it shares with the original: buyers' mailboxes,
-/// payments and picture files.
+/// Marks a market that was restored from a backup, until its owner declares it the live one.
+///
+/// It may be a trial copy, so it must not act on what it shares with the original: buyers'
+/// mailboxes, payments and picture files.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub struct Restored;
 

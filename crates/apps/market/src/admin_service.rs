@@ -147,16 +147,21 @@ impl AdminService {
             let why = format!("a handle has at most {NOTE_CHARS_MAX} characters");
             return Err(Fault::invalid(Column::Handle, why));
         }
-        let entry = as_entry(asked);
+        let mut entry = as_entry(asked);
         let mut named = shop.catalogue.named(&seller, &entry.stored_name()).await?;
+        if let Some(product) =
+            entry.product().and_then(|it| shop.catalogue.product_named(&seller, it))
+        {
+            entry.set_product(&product);
+        }
         // Its handle identifies the item, so the row may change both its name and its SKU.
         let is_identified = item != 0 && (named.is_empty() || named.contains(&item));
         if is_identified {
             named = vec![item];
         }
         let has_sku = entry.sku.as_deref().is_some_and(|sku| !sku.is_empty());
-        let has_variants =
-            named.is_empty() && shop.catalogue.has_variants(&seller, &entry.stored_name());
+        let has_variants = named.is_empty()
+            && shop.catalogue.product_named(&seller, &entry.stored_name()).is_some();
         if has_variants && !has_sku {
             let why = format!("{} has variants: name one by its SKU or option", entry.name);
             return Err(Refusal::invalid(why).into());

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use market_core::category::CategoryId;
 use market_core::goods::{Catalogue as Count, Category, Edit, Item, Shelf};
+use market_core::import::name_key;
 use market_core::listing::Listing;
 use market_core::picture::{Gallery, LOGO, Picture};
 use market_core::search::{Counts, Found, Query};
@@ -248,21 +249,34 @@ impl Catalogue {
         }
     }
 
-    /// Returns the ids of a seller's items with this name, oldest first.
+    /// Returns the ids of a seller's items with this name, oldest first. Case and spacing count
+    /// only if an item has exactly this name.
     pub(crate) async fn named(&self, seller: &Party, name: &str) -> Result<Vec<u64>, Refusal> {
         self.follow().await?;
         let known = self.known.read();
         let stall = known.sellers.get(seller).into_iter();
+        let key: Box<str> = name_key(name).into();
         let found =
-            stall.flat_map(|stall| stall.names.range((name.into(), 0)..=(name.into(), u64::MAX)));
-        Ok(found.map(|(_, id)| *id).collect())
+            stall.flat_map(|stall| stall.names.range((key.clone(), 0)..=(key.clone(), u64::MAX)));
+        let (exact, alike): (Vec<u64>, _) =
+            found.map(|(_, id)| *id).partition(|id| *known.items[id].name == *name);
+        Ok(if exact.is_empty() { alike } else { exact })
     }
 
-    /// Whether a seller has variants of a product with this name.
-    pub(crate) fn has_variants(&self, seller: &Party, name: &str) -> bool {
+    /// Returns the name of a seller's product with variants, given it in any case and spacing.
+    pub(crate) fn product_named(&self, seller: &Party, name: &str) -> Option<String> {
         let known = self.known.read();
-        let stall = known.sellers.get(seller);
-        stall.is_some_and(|stall| stall.products.contains_key(name))
+        let stall = known.sellers.get(seller)?;
+        if stall.products.contains_key(name) {
+            return Some(name.to_owned());
+        }
+        // The names of its variants continue with a dash.
+        let (key, prefix) = (name_key(name), name_key(&format!("{name}-")));
+        let names = stall.names.range((prefix.as_str().into(), 0)..);
+        let variants = names.take_while(|(name, _)| name.starts_with(&prefix));
+        let mut products =
+            variants.filter_map(|(_, id)| known.listings.get(id)?.product(&known.items[id].name));
+        products.find(|product| name_key(product) == key).map(str::to_owned)
     }
 
     /// Returns an item's current state and available units.

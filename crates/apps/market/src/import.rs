@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::error::Error as _;
 
 use market_core::import::export::Exported;
-use market_core::import::{Entry, Known, Plan, Row, comparable};
+use market_core::import::{Entry, Known, Plan, Row, comparable, name_key};
 use market_proto::v1::{Goods, ImportReply, ImportRequest, ItemsRequest};
 use tokio::task::JoinSet;
 use tonic::{Code, Response, Status};
@@ -103,10 +103,9 @@ pub fn is_outage(status: &Status) -> bool {
 fn products(entries: Vec<(Row, Entry)>) -> Vec<Vec<(Row, Entry)>> {
     let (mut products, mut positions) = (Vec::new(), HashMap::new());
     for (row, entry) in entries {
-        let option = entry.option.as_deref();
-        let product = option.and_then(|option| entry.name.strip_suffix(option));
+        let product = entry.product();
         let next = products.len();
-        let at = product.map_or(next, |it| *positions.entry(it.to_owned()).or_insert(next));
+        let at = product.map_or(next, |it| *positions.entry(name_key(it)).or_insert(next));
         if at == next {
             products.push(Vec::new());
         }
@@ -120,9 +119,16 @@ async fn import_product(
     template: ImportRequest,
     variants: Vec<(Row, Entry)>,
 ) -> Replies {
-    let mut replies = Vec::new();
+    let mut replies = Replies::new();
     for (row, entry) in variants {
-        let reply = office.import(request(template.clone(), &row, entry)).await;
+        let mut request = request(template.clone(), &row, entry);
+        // A dry run has not listed the new variant from which the next one inherits.
+        if let Some((_, Ok(ImportReply { is_new: true, goods: Some(first), .. }))) = replies.first()
+            && template.dry_run
+        {
+            request.category.get_or_insert_with(|| first.category.clone());
+        }
+        let reply = office.import(request).await;
         replies.push((row, reply.map(Response::into_inner)));
     }
     replies

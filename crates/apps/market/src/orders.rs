@@ -93,8 +93,7 @@ impl Records {
         filter: &Filter,
         mut visit: impl FnMut(Party, Order) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
-        // The ids of accounts and guests start with `u`, which skips the classic buyers' orders.
-        let mut pages = self.under(Key::prefixes("order").map(|prefix| prefix + "u"));
+        let mut pages = self.under(web_orders());
         while let Some(page) = pages.next().await? {
             let mut orders = Vec::with_capacity(page.len());
             for (key, found) in page {
@@ -112,4 +111,9 @@ impl Records {
         }
         Ok(())
     }
+}
+
+/// The key prefixes of the web shop's orders. The ids of accounts and guests start with `u`.
+pub(crate) fn web_orders() -> Vec<String> {
+    Key::prefixes("order").map(|prefix| prefix + "u").collect()
 }

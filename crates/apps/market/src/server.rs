@@ -82,7 +82,7 @@ pub struct Web {
     pub listen: String,
     /// Whether the market starts without it if the address cannot be bound.
     pub is_optional: bool,
-    /// The currency for new items. [`Server::open`] stores it; [`Server::open_with_currency`]
+    /// The currency for new items. [`Server::open`] stores it; [`Server::open_with`]
     /// ignores it.
     pub currency: Currency,
     /// The payment providers. Buyers can also pay sellers directly.
@@ -186,24 +186,11 @@ impl Server {
     #[must_use]
     pub fn open(config: Config) -> Boxed<'static, Result<Self, ServeError>> {
         let currency = config.web.as_ref().map(|web| web.currency);
-        Self::open_with_currency(config, currency)
-    }
-
-    /// As [`Self::open`], but `currency` replaces [`Web::currency`]. `None` keeps the currency that
-    /// is stored with the market.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::open`].
-    #[must_use]
-    pub fn open_with_currency(
-        config: Config,
-        currency: Option<Currency>,
-    ) -> Boxed<'static, Result<Self, ServeError>> {
         Self::open_with(config, currency, Integrations::default())
     }
 
-    /// As [`Self::open_with_currency`], with Stripe, e-mail or an object store.
+    /// As [`Self::open`], with Stripe, e-mail or an object store. `currency` replaces
+    /// [`Web::currency`]; `None` keeps the currency that is stored with the market.
     ///
     /// # Errors
     ///
@@ -223,11 +210,12 @@ impl Server {
             };
             let (services, payments) = services(integrations, &mut config, web.as_ref())?;
             let store = Store::open(&config.store).await?;
-            format::open(&store).await?;
+
             let name: Arc<str> = format!("{:012x}", config.seed & 0xffff_ffff_ffff).into();
             let (callback_queue, news) = mpsc::channel(NEWS_MAX);
             let notifier = Notifier::new(callback_queue);
             let records = Records::new(store.clone(), &config.store)?;
+            format::open(&records, &name).await?;
             let tasks = Arc::clone(&services.tasks);
             let (counter, committer) =
                 counter::open(records.clone(), &name, notifier.clone(), tasks);

@@ -23,17 +23,11 @@ pub(crate) async fn currency(
         let stored = found.as_ref().map(|found| decode(key, &found.value));
         let stored: Option<ShopCurrency> = stored.transpose().map_err(ServeError::Records)?;
         let before = stored.or_else(|| catalogue.currency()).map(|it| it.0);
-        // A shop that has amounts in hundredths keeps that unit, which its providers expect.
+        // A shop that has amounts in hundredths keeps that unit. Providers get whole units.
         let mut in_hundredths = catalogue.currencies_in_hundredths();
         in_hundredths.extend(before.filter(|it| it.is_in_hundredths()));
         let currency = requested.or(before).unwrap_or(Currency::USD);
         let currency = in_hundredths.iter().copied().fold(currency, Currency::or_unit_of);
-        for old in in_hundredths {
-            warn!(
-                "this shop keeps counting {old} in hundredths, although ISO 4217 gives it no minor \
-                 unit: a --pay provider gets hundredths, and must divide them by 100"
-            );
-        }
         if stored == Some(ShopCurrency(currency)) {
             return Ok(currency);
         }

@@ -12,7 +12,7 @@ use core::time::Duration;
 
 use market_core::order::Order;
 use market_core::stripe::{Checkout, PROVIDER, Session};
-use market_core::{Party, Refusal, guest};
+use market_core::{Party, Refusal};
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, RequestBuilder};
 use serde::Deserialize;
@@ -203,8 +203,8 @@ impl Stripe {
         let mut form: Form = vec![
             ("mode", "payment".to_owned()),
             ("client_reference_id", id.clone()),
-            ("success_url", format!("{public_url}{}", guest::link(buyer, order, "/paid"))),
-            ("cancel_url", format!("{public_url}{}", guest::link(buyer, order, ""))),
+            ("success_url", format!("{public_url}/orders/{id}/paid")),
+            ("cancel_url", format!("{public_url}/orders/{id}")),
             ("expires_at", checkout.expires_at().to_string()),
             ("adaptive_pricing[enabled]", "false".to_owned()),
             ("line_items[0][quantity]", "1".to_owned()),

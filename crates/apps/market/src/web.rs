@@ -23,6 +23,7 @@ mod pay;
 mod pictures;
 mod policy;
 mod routing;
+mod session;
 mod sitemap;
 mod stripe;
 mod variants;
@@ -56,10 +57,9 @@ fn routes() -> Router<Arc<Site>> {
         .route("/robots.txt", get(sitemap::robots))
         .route("/sellers", get(goods::seller))
         .route("/cart", form(cart::show, cart::change))
-        .route("/cart/agree", post(cart::accept))
         .route("/legal/{slug}", get(legal::show))
         .route("/cart/review", form(async || see("/cart"), cart::review))
-        .route("/cart/order", post(cart::order))
+        .route("/cart/order", form(async || see("/cart"), cart::order))
         .route("/orders", get(orders::list))
         .route("/orders/{id}", get(orders::show))
         .route("/orders/{id}/cancel", post(orders::take_back))
@@ -82,7 +82,8 @@ fn routes() -> Router<Arc<Site>> {
         .route("/books", get(books::show))
         .route("/sign-in", form(account::ask_in, account::sign_in))
         .route("/sign-up", form(account::ask_join, account::join))
-        .route("/sign-out", post(account::sign_out))
+        .route("/sign-out", post(session::end))
+        .route(session::QUESTION, form(session::ask, session::answer))
         .route("/me", form(account::me, account::change))
         .route("/me/remove", post(account::leave))
         .route("/demo-pay", form(pay::demo::show, pay::demo::act))

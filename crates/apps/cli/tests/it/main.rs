@@ -47,6 +47,7 @@ mod monitoring;
 mod mr;
 mod mr_steps;
 mod mud;
+mod mud_access;
 mod mud_operations;
 #[cfg(feature = "objects")]
 mod objects;
@@ -64,6 +65,7 @@ mod schedulers;
 mod services;
 mod shards;
 mod shop;
+mod shop_sessions;
 mod stratum;
 mod surroundings;
 mod three_machines;

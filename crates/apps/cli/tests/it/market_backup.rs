@@ -208,3 +208,64 @@ fn a_wrong_configuration_stops_the_start_and_shows_no_secret() {
     let (code, text) = run(dir.path(), &words.split(' ').collect::<Vec<_>>());
     assert!(code == 2 && text.contains("no payment provider"), "{text}");
 }
+
+#[test]
+fn a_restored_shop_sends_no_mail_and_no_refund_until_it_goes_live() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    // A mail server that only counts its connections.
+    let smtp = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    smtp.set_nonblocking(true).unwrap();
+    let port = smtp.local_addr().unwrap().port();
+    let mail =
+        format!("host = '127.0.0.1'\nport = {port}\nsecurity = 'none'\nfrom = 'a@b.example'");
+    fs::write(dir.join("mail.toml"), mail).unwrap();
+    Market::start(kontiki(dir, &["demo"])).run(dir, &["backup", "shop.backup"]);
+    assert_eq!(run(dir, &["restore", "shop.backup", "--data-dir", "new"]).0, 0);
+    let flags = "serve --data-dir new --pay demo --mail mail.toml --public-url https://a.example";
+    let start = || Market::start(kontiki(dir, &Vec::from_iter(flags.split(' '))));
+    let copy = start();
+
+    let ask = |line: &str, cookie: &str, body: &str| {
+        let head = format!(
+            "host: a\r\nconnection: close\r\ncookie: {cookie}\r\ncontent-length: {}",
+            body.len()
+        );
+        testkit::http::exchange(&copy.web, &format!("{line} HTTP/1.1\r\n{head}\r\n\r\n{body}"))
+            .unwrap()
+    };
+    let header = |reply: String, name: &str| {
+        reply
+            .split_once(&format!("{name}: "))
+            .unwrap()
+            .1
+            .split([';', '\r'])
+            .next()
+            .unwrap()
+            .to_owned()
+    };
+    let admin = header(ask("POST /sign-in", "", "name=admin&password=play+money"), "set-cookie");
+    let guest = header(ask("POST /cart", "", "item=1&quantity=1"), "set-cookie");
+    let mut form = "key=k&pay=demo&email=a%40b.example&recipient=A&address=B&city=C&postal-code=53111&country=DE".to_owned();
+    if let Some((_, rate)) = ask("POST /cart/review", &guest, &form).split_once("name=\"rate-") {
+        let parts = Vec::from_iter(rate.split('"').take(3));
+        form += &format!("&rate-{}={}", parts[0].replace("&amp;", "%26"), parts[2]);
+    }
+    let order = header(ask("POST /cart/order", &guest, &form), "location");
+    let link = header(ask(&format!("GET {order}/pay"), &guest, ""), "location");
+    let link =
+        link.split_once('?').unwrap().1.replace('%', "%25").replace('&', "%26").replace('+', "%2B");
+    ask("POST /demo-pay", &guest, &format!("way=pay&link={link}"));
+    ask(&format!("POST {order}/cancel"), &guest, "");
+    assert!(ask("GET /admin/queues", &admin, "").contains("kontiki market go-live"));
+
+    // A start would send whatever is due.
+    drop(copy);
+    let copy = start();
+    let page = || http(&copy.web, &format!("GET {order}"), &format!("cookie: {guest}\r\n"), "").1;
+    assert!(copy.run(dir, &["audit"]).contains("no inconsistency found"));
+    assert!(page().contains("refund pending") && smtp.accept().is_err());
+    copy.run(dir, &["go-live"]);
+    testkit::eventually("the mail is sent", || smtp.accept().is_ok());
+    testkit::eventually("the refund is made", || page().contains(" refunded."));
+}

@@ -118,6 +118,8 @@ fn a_variant_is_bought_with_shipping_then_tracked_refunded_and_exported() {
     browser.fill(&admin, &[("carrier", "Post"), ("number", "1Z")]);
     browser.press(&admin, "Mark as shipped", 1);
     browser.see(&admin, "Tracking: Post 1Z");
+    browser.press(&admin, "Payment received", 1);
+    browser.see(&admin, "$62.50 paid");
     browser.fill(&admin, &[("amount", "2.50")]);
     browser.press(&admin, "Issue the refund", 2);
     browser.see(&admin, "Total $60");
@@ -227,9 +229,14 @@ fn a_guest_and_a_buyer_who_signs_in_by_email_reach_the_providers_page() {
         browser.see(buyer, "Pay $12");
         browser.ask(buyer, "document.querySelector('main a.strong').href")
     });
-    // Both pay on another device.
+    // The account pays on another device.
     for (pay, signs_in) in [(by_guest, false), (by_anna, true)] {
-        let device = browser.redirected_person(pay.as_str().unwrap());
+        let device = if signs_in {
+            browser.redirected_person(pay.as_str().unwrap())
+        } else {
+            browser.tab(&guest.person, pay.as_str().unwrap())
+        };
+        browser.see(&device, if signs_in { "Password" } else { "Leave the bank" });
         if signs_in {
             browser.see(&device, "E-mail address or name");
             browser.fill(&device, &[("name", ADDRESS[0].1), password]);

@@ -82,6 +82,8 @@ impl Categories {
     #[must_use]
     pub fn named(&self, name: &str) -> Option<CategoryId> {
         let found = self.iter().find(|(_, it)| text::is_same(it, name));
+        let found = found
+            .or_else(|| self.iter().find(|(_, it)| text::name_key(it) == text::name_key(name)));
         found.map(|(id, _)| id)
     }
 

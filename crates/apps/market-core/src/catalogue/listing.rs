@@ -22,7 +22,7 @@ use crate::wish::FanId;
 use crate::{Party, Refusal, settings, text};
 
 /// Separates a product's name from the option in a variant's name.
-const SEPARATOR: &str = " - ";
+pub(crate) const SEPARATOR: &str = " - ";
 
 /// The web shop's additions to an item. An item without this record has the default.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -74,7 +74,7 @@ impl Listing {
     }
 
     /// Sets the category. The item's own must be set to [`CategoryId::classic`].
-    pub fn set_category(&mut self, id: CategoryId) {
+    pub(crate) fn set_category(&mut self, id: CategoryId) {
         self.category = Some(id).filter(|id| *id != id.classic().into());
     }
 
@@ -151,6 +151,29 @@ fn variants(txn: &mut Transaction<'_>, id: &(Party, Box<str>)) -> Result<Vec<Lis
         variants.extend(found.filter(|(item, it)| it.product(&item.name) == Some(&id.1)));
     }
     Ok(variants)
+}
+
+/// Reads the variants of a seller's product, oldest first.
+pub(crate) fn variants_named(
+    txn: &mut Transaction<'_>,
+    seller: &Party,
+    product: &str,
+) -> Result<Vec<Listed>, Halt> {
+    let mut found = variants(txn, &(seller.clone(), product.into()))?;
+    found.sort_by_key(|(item, _)| item.id);
+    Ok(found)
+}
+
+/// Returns the ids of an item and of the other variants of its product.
+pub(crate) fn product_items(txn: &mut Transaction<'_>, item: &Item) -> Result<Vec<u64>, Halt> {
+    let mut ids = vec![item.id];
+    // Classic items have no listing.
+    if item.seller.address().is_none()
+        && let Some(product) = txn.get::<Listing>(&item.id)?.unwrap_or_default().product(&item.name)
+    {
+        ids.extend(variants_named(txn, &item.seller, product)?.iter().map(|it| it.0.id));
+    }
+    Ok(ids)
 }
 
 /// Stores the listing of an item that already has its final name, and indexes it.

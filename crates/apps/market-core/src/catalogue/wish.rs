@@ -9,8 +9,8 @@ mod rating;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::rating::retract_rating;
 pub use self::rating::{Rated, rate};
+pub(crate) use self::rating::{move_rating, retract_rating};
 
 use crate::goods::{Item, item_on_sale};
 use crate::key::{Key, digits};

@@ -5,7 +5,7 @@ use crate::category::CategoryId;
 use crate::edit::{checked_or_sold_out, fields_of};
 use crate::goods::{self, Category, Goods, shelf};
 use crate::listing::{self, Listed, Listing};
-use crate::text::is_same;
+use crate::text::{is_same, name_key, normal_name};
 use crate::transaction::{Halt, Transaction};
 use crate::wish::FanId;
 use crate::{Currency, Party, Refusal, settings};
@@ -142,10 +142,25 @@ fn attempt(txn: &mut Transaction<'_>, entry: &Entry, target: &Target) -> Result<
         fields = Some(fields_of(item, shelf(txn, item.id)?.stock));
     }
     let (mut goods, mut change) = resolve(entry, fields, target.currency)?;
-    // A row that is matched by its SKU renames the item, unless it lacks the variant's option.
+    if existing.is_none()
+        && let Some(product) = entry.product()
+        && let Some((first, its)) =
+            listing::variants_named(txn, seller, &normal_name(product))?.first()
+    {
+        // A new variant starts with its product's description and category.
+        let category = settings::current(txn)?.categories.resolve(its.category_of(first));
+        listing.set_category(category);
+        goods.category = category.classic();
+        goods.description = first.description.to_string();
+    }
+    // A row that is matched by its SKU renames the item, unless it lacks the variant's option, or
+    // differs only in case and spacing.
     let name = entry.stored_name();
     let is_complete = !given.option.is_empty() || listing.option.is_empty();
-    if !name.is_empty() && is_complete {
+    let is_respelt =
+        existing.as_ref().is_some_and(|(item, _)| name_key(&item.name) == name_key(&name))
+            && given.option.is_empty() == listing.option.is_empty();
+    if !name.is_empty() && is_complete && !is_respelt {
         change.name = Some(name);
         if !given.option.is_empty() {
             listing.option = given.option;

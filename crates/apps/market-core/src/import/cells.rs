@@ -78,10 +78,49 @@ fn narrow(c: char) -> char {
     }
 }
 
-/// Adds the leading zero that `WooCommerce` omits in `.75`.
-pub(super) fn price(text: &str) -> String {
-    let zero = if text.starts_with(['.', ',']) { "0" } else { "" };
-    format!("{zero}{text}")
+/// Returns the decimal mark of a table, if its prices show one and agree on it.
+pub(super) fn decimal_mark<'a>(prices: impl Iterator<Item = &'a str>) -> Option<char> {
+    let mut marks = prices.filter(|it| undecided_mark(it).is_none()).filter_map(|price| {
+        let mut marks = figures(price).chars().filter(|c| matches!(c, '.' | ',')).rev();
+        match (marks.next()?, marks.next()) {
+            // Only the mark that groups thousands is repeated.
+            ('.', Some('.')) => Some(','),
+            (',', Some(',')) => Some('.'),
+            (last, _) => Some(last),
+        }
+    });
+    let first = marks.next()?;
+    marks.all(|mark| mark == first).then_some(first)
+}
+
+/// Returns the mark of a price such as `5,355`, which could group thousands or begin the decimals.
+pub(super) fn undecided_mark(price: &str) -> Option<char> {
+    let figures = figures(price);
+    let (whole, part) = figures.split_once(['.', ','])?;
+    let is_number = |text: &str| text.chars().all(|c| narrow(c).is_ascii_digit());
+    let fits =
+        (1..=3).contains(&whole.chars().count()) && part.chars().count() == 3 && !is_zero(whole);
+    figures[whole.len()..].chars().next().filter(|_| fits && is_number(whole) && is_number(part))
+}
+
+/// A price without its currency.
+fn figures(price: &str) -> &str {
+    price.trim_matches(|c: char| !c.is_numeric())
+}
+
+/// Writes a price of a table with this `decimal` mark so that it has one reading, if it can. Also
+/// adds the leading zero that `WooCommerce` omits in `.75`.
+pub(super) fn price(text: &str, decimal: Option<char>) -> String {
+    if text.starts_with(['.', ',']) {
+        return format!("0{text}");
+    }
+    let figures = figures(text);
+    match undecided_mark(text).zip(decimal) {
+        Some((mark, decimal)) => {
+            text.replace(figures, &figures.replace(mark, if mark == decimal { "." } else { "" }))
+        }
+        None => text.to_owned(),
+    }
 }
 
 /// The days that a date can mean, as `2026-01-31`: two for `01/02/2026`, and none if it is not a

@@ -69,7 +69,8 @@ pub enum Column {
     VariantPicture,
 }
 
-/// The headings of each column, best first. The first one is also the column's name.
+/// The headings of each column, best first. The first one is also the column's name. `cost` and
+/// `amount` are missing, because they often mean what the seller paid.
 const HEADINGS: &[(Column, &[&str])] = &[
     (Column::Name, &["name", "title", "product", "product name"]),
     (Column::Category, &["category", "categories", "product category", "kind"]),
@@ -83,20 +84,11 @@ const HEADINGS: &[(Column, &[&str])] = &[
             "selling price",
             "sales price",
             "unit price",
-            "cost",
         ],
     ),
     (
         Column::Quantity,
-        &[
-            "quantity",
-            "stock",
-            "qty",
-            "inventory quantity",
-            "variant inventory qty",
-            "inventory",
-            "amount",
-        ],
+        &["quantity", "stock", "qty", "inventory quantity", "variant inventory qty", "inventory"],
     ),
     (Column::Description, &["description", "body (html)", "body html", "text", "details", "body"]),
     (Column::ShortDescription, &["short description"]),
@@ -148,9 +140,6 @@ const HEADINGS: &[(Column, &[&str])] = &[
     ),
     (Column::VariantPicture, &["variant picture", "variant image", "variant image url"]),
 ];
-
-/// Headings that often mean something else; using one is worth a note.
-const DOUBTFUL: [&str; 2] = ["cost", "amount"];
 
 impl Column {
     fn headings(self) -> &'static [&'static str] {
@@ -204,13 +193,6 @@ impl FromStr for Mapping {
     }
 }
 
-impl Mapping {
-    /// Returns whether the heading often means something other than this column.
-    pub(super) fn is_doubtful(&self) -> bool {
-        DOUBTFUL.contains(&&*fold(&self.heading))
-    }
-}
-
 /// Makes headings comparable: case, separators and Unicode normalization do not count.
 fn fold(heading: &str) -> String {
     normal_name(&heading.replace(['_', '-'], " ")).to_lowercase()
@@ -231,8 +213,8 @@ pub(super) fn locate(headings: &[String], mappings: &[Mapping]) -> BTreeMap<Colu
         };
         found.extend(at.map(|at| (*column, at)));
     }
-    let has_no_better_price = mapping(Column::Price).is_none()
-        && found.get(&Column::Price).is_none_or(|at| DOUBTFUL.contains(&&*headings[*at]));
+    let has_no_better_price =
+        mapping(Column::Price).is_none() && !found.contains_key(&Column::Price);
     if has_no_better_price && let Some(at) = found.remove(&Column::SalePrice) {
         found.insert(Column::Price, at);
     }

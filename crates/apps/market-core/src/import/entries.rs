@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use super::columns::Column;
 use super::export::UNLIMITED;
-use super::identity::{Known, identify};
+use super::identity::{Known, Untouched, identify};
 use super::table::{Row, read};
 use super::{Entry, Options, Plan, TableError, cells, pictures};
 use crate::goods::Category;
 use crate::limits::LABEL_CHARS_MAX;
 use crate::listing::Listing;
 use crate::stock::UNCOUNTED;
-use crate::text::is_same;
+use crate::text::{is_same, name_key};
 
 /// Names of the summary rows below a table.
 const SUMS: [&str; 5] = ["total", "totals", "grand total", "sum", "subtotal"];
@@ -53,20 +53,24 @@ pub fn plan(text: &str, options: &Options) -> Result<Plan, TableError> {
 pub fn plan_update(text: &str, options: &Options, known: &[Known]) -> Result<Plan, TableError> {
     let rows = read(text, &options.mappings)?;
     let products = products(&rows);
+    let prices =
+        rows.iter().flat_map(|row| [Column::Price, Column::SalePrice].map(|it| row.get(it)));
+    let decimal_mark = cells::decimal_mark(prices.flatten());
     let mut notes = Notes::default();
     let outcomes = rows.iter().map(|row| {
         let product = product_key(row).and_then(|key| products.get(&key).copied());
-        let reader = Reader { row, product: product.unwrap_or(row), options };
+        let reader = Reader { row, product: product.unwrap_or(row), options, decimal_mark };
         (reader.identity(), reader.read(&mut notes))
     });
     let outcomes: Vec<_> = outcomes.collect();
     let mut plan = Plan { creates_categories: options.creates_categories, ..Plan::default() };
     plan.columns.extend(rows.first().into_iter().flat_map(Row::mappings));
-    let (mut entries, mut parts) = (Vec::new(), Vec::new());
+    let (mut entries, mut parts, mut hidden) = (Vec::new(), Vec::new(), Vec::new());
     for (mut row, (product, outcome)) in rows.into_iter().zip(outcomes) {
         row.product = product;
         match outcome {
             Ok(Outcome::Part) => parts.push(row),
+            Ok(Outcome::Hidden(entry)) => hidden.push((row, *entry)),
             Ok(Outcome::Skipped(why)) => {
                 plan.skipped += 1;
                 notes.add(why, row.name());
@@ -77,6 +81,18 @@ pub fn plan_update(text: &str, options: &Options, known: &[Known]) -> Result<Pla
     }
     for row in identify(&mut entries, known) {
         notes.add(NOTE_TITLE, row);
+    }
+    let left = Untouched::new(known, &entries);
+    for (row, entry) in hidden {
+        if let Some(item) = left.find(&row, &entry) {
+            let why = format!(
+                "the table has it as draft, archived or unpublished, but it is on sale as item {item}: withdraw it on its page"
+            );
+            plan.refused.push((row.place(), row.error(None, &why)));
+        } else {
+            plan.skipped += 1;
+            notes.add(SKIP_DRAFT, row.name());
+        }
     }
     add_distinct(&mut plan, entries, &mut notes);
     pictures::assign(&mut plan.entries, &parts);
@@ -95,7 +111,7 @@ fn add_distinct(plan: &mut Plan, entries: Vec<(Row, Entry)>, notes: &mut Notes) 
         let (column, text, first) = if name.is_empty() {
             (Column::Sku, entry.sku.as_ref(), skus.get(&sku))
         } else {
-            (Column::Name, Some(&name), names.get(&name))
+            (Column::Name, Some(&name), names.get(&name_key(&name)))
         };
         if let Some((text, first)) = text.zip(first) {
             let why = format!("{text:?} is a duplicate of {first}");
@@ -107,20 +123,14 @@ fn add_distinct(plan: &mut Plan, entries: Vec<(Row, Entry)>, notes: &mut Notes) 
             notes.add(NOTE_SKU, row.name());
         }
         skus.entry(sku).or_insert_with(|| row.name());
-        names.insert(name, row.name());
+        names.insert(name_key(&name), row.name());
         plan.entries.push((row, entry));
     }
 }
 
 fn column_notes(plan: &Plan, options: &Options) -> Vec<String> {
     let is_mapped = |column| options.mappings.iter().any(|it| it.column == column);
-    let doubtful = plan.columns.iter().filter(|it| it.is_doubtful() && !is_mapped(it.column));
-    let mut notes: Vec<String> = doubtful
-        .map(|it| {
-            let (heading, column) = (&it.heading, it.column);
-            format!("column {heading:?} is used as the {column} (--column {column}=HEADING chooses another)")
-        })
-        .collect();
+    let mut notes = Vec::new();
     let has = |column| plan.columns.iter().any(|it| it.column == column);
     // WooCommerce translates all headings but ID.
     if has(Column::Id) && is_mapped(Column::Name) && !has(Column::Published) {
@@ -194,6 +204,8 @@ impl Notes {
 enum Outcome {
     Entry(Box<Entry>),
     Skipped(&'static str),
+    /// A row that is not on sale. The entry has only what identifies its item.
+    Hidden(Box<Entry>),
     /// A row that only adds to a product: a Shopify picture, or a `WooCommerce` variable product.
     Part,
 }
@@ -206,6 +218,7 @@ struct Reader<'a> {
     /// The row of the product that `row` is a variant of; otherwise `row` itself.
     product: &'a Row,
     options: &'a Options,
+    decimal_mark: Option<char>,
 }
 
 impl Reader<'_> {
@@ -222,8 +235,15 @@ impl Reader<'_> {
         if row.get(Column::Handle).is_some() && own.iter().all(|it| row.get(*it).is_none()) {
             return Ok(Outcome::Part);
         }
-        if let Some(why) = self.reason_to_skip() {
-            return Ok(Outcome::Skipped(why));
+        if row.get(Column::Seller).is_some_and(|seller| !is_same(seller, &self.options.seller)) {
+            return Ok(Outcome::Skipped(SKIP_SELLER));
+        }
+        if row.is_hidden() || self.product.is_hidden() {
+            let ((name, option), sku) = (self.name().unwrap_or_default(), self.sku(notes));
+            return Ok(Outcome::Hidden(Box::new(Entry { name, option, sku, ..Entry::default() })));
+        }
+        if has_type(row, "grouped") || has_type(row, "external") {
+            return Ok(Outcome::Skipped(SKIP_KIND));
         }
         if has_type(row, "variable") {
             return Ok(Outcome::Part);
@@ -262,20 +282,6 @@ impl Reader<'_> {
         // A variation whose product is not in the table has only its name.
         let id = id.filter(|_| !has_type(self.product, "variation")).map(cells::whole);
         self.row.handle().or(id).map(str::to_owned)
-    }
-
-    fn reason_to_skip(&self) -> Option<&'static str> {
-        let seller = self.row.get(Column::Seller);
-        if seller.is_some_and(|seller| !is_same(seller, &self.options.seller)) {
-            return Some(SKIP_SELLER);
-        }
-        if self.row.is_hidden() || self.product.is_hidden() {
-            Some(SKIP_DRAFT)
-        } else if has_type(self.row, "grouped") || has_type(self.row, "external") {
-            Some(SKIP_KIND)
-        } else {
-            None
-        }
     }
 
     /// A text cell; refuses characters that were lost in decoding.
@@ -374,7 +380,8 @@ impl Reader<'_> {
         // Only WooCommerce lists several categories. Elsewhere a comma is part of a name.
         let is_separator = |c: char| c == ',' && self.row.is_woocommerce();
         let paths = texts.iter().flat_map(|text| text.split(is_separator));
-        let is_known = |name: &&str| self.options.categories.iter().any(|it| is_same(it, name));
+        let is_known =
+            |name: &&str| self.options.categories.iter().any(|it| name_key(it) == name_key(name));
         let mut names = paths.flat_map(cells::category_names);
         let own = names.find(|name| self.options.creates_categories || is_known(name));
         if let Some(own) = own {
@@ -416,13 +423,13 @@ impl Reader<'_> {
             && self.is_on_sale()?
         {
             notes.add(NOTE_SALE, row.name());
-            return Ok(Some(cells::price(price)));
+            return Ok(Some(cells::price(price, self.decimal_mark)));
         }
         if row.has(Column::Price) && row.get(Column::Price).is_none() {
             let why = "there is no price: write it like 12.50";
             return Err((Some(Column::Price), why.to_owned()));
         }
-        Ok(row.get(Column::Price).map(cells::price))
+        Ok(row.get(Column::Price).map(|price| cells::price(price, self.decimal_mark)))
     }
 
     fn quantity(&self, notes: &mut Notes) -> Result<Option<i64>, RowError> {

@@ -15,6 +15,7 @@ use crate::Party;
 use crate::goods::normal_name;
 use crate::key::{Key, digits};
 use crate::listing::{Listing, listed};
+use crate::text::name_key;
 use crate::transaction::{Entity, Halt, Transaction};
 
 /// The handle of the product that an item was imported from.
@@ -57,7 +58,7 @@ impl Entity for NameOwner {
     type Id = (Party, Box<str>);
 
     fn key((seller, name): &Self::Id) -> Key {
-        Key::of("name", &[seller.id(), name])
+        Key::of("name", &[seller.id(), &name_key(name)])
     }
 }
 
@@ -69,7 +70,8 @@ impl NameOwner {
     /// Only [`Halt::Missing`], and when a record is damaged.
     pub fn find(txn: &mut Transaction<'_>, id: &(Party, Box<str>)) -> Result<Option<u64>, Halt> {
         let Some(owner) = txn.get::<Self>(id)? else { return Ok(None) };
-        let item = listed(txn, owner.0)?.filter(|(item, _)| *item.name == *id.1);
+        let item =
+            listed(txn, owner.0)?.filter(|(item, _)| name_key(&item.name) == name_key(&id.1));
         Ok(item.map(|(item, _)| item.id))
     }
 }
@@ -121,11 +123,11 @@ impl Owners {
             let product = current.or_else(|| by_sku.get(&item.sku.to_lowercase()).copied());
             let product = product.or(stored);
             let name = product_name(&item.name, &item.option);
-            let owner = owners.by_name.entry(name).or_default();
+            let owner = owners.by_name.entry(name_key(&name)).or_default();
             *owner = owner.take().or_else(|| product.cloned());
             if let Some(product) = product {
                 owners.products.insert(product.clone());
-                owners.items.entry((product.clone(), item.option.clone())).or_insert(item.id);
+                owners.items.entry((product.clone(), name_key(&item.option))).or_insert(item.id);
             }
         }
         owners
@@ -134,16 +136,16 @@ impl Owners {
     /// Gives a product its title, unless that is another product's name.
     fn name(&mut self, product: &str, title: String) -> String {
         let distinct = normal_name(&format!("{title} ({product})"));
-        let is_taken = match self.by_name.get(&title) {
+        let is_taken = match self.by_name.get(&name_key(&title)) {
             Some(Some(owner)) => owner != product,
             // A new product takes over items of its name that were listed without a handle.
             Some(None) => self.products.contains(product),
             None => false,
         };
-        if is_taken || self.by_name.contains_key(&distinct) {
+        if is_taken || self.by_name.contains_key(&name_key(&distinct)) {
             return distinct;
         }
-        self.by_name.insert(title.clone(), Some(product.to_owned()));
+        self.by_name.insert(name_key(&title), Some(product.to_owned()));
         title
     }
 }
@@ -165,8 +167,50 @@ pub(super) fn identify(entries: &mut [(Row, Entry)], known: &[Known]) -> Vec<Str
         }
         // Without a handle, the SKU finds the item.
         if row.handle().is_some() {
-            row.item = owners.items.get(&(product, normal_name(option))).copied();
+            row.item = owners.items.get(&(product, name_key(option))).copied();
         }
     }
     renamed
+}
+
+/// The seller's items on sale that no entry of a table updates.
+pub(super) struct Untouched<'a> {
+    by_sku: BTreeMap<String, &'a Known>,
+    by_name: BTreeMap<String, &'a Known>,
+    /// By handle and option.
+    by_handle: BTreeMap<(&'a str, String), &'a Known>,
+}
+
+impl<'a> Untouched<'a> {
+    pub(super) fn new(known: &'a [Known], entries: &[(Row, Entry)]) -> Self {
+        let names = BTreeSet::from_iter(entries.iter().map(|it| name_key(&it.1.name)));
+        let skus = BTreeSet::from_iter(
+            entries.iter().filter_map(|it| Some(it.1.sku.as_ref()?.to_lowercase())),
+        );
+        let ids = BTreeSet::from_iter(entries.iter().filter_map(|it| it.0.item));
+        let is_updated = |it: &Known| {
+            ids.contains(&it.id)
+                || skus.contains(&it.sku.to_lowercase())
+                || names.contains(&name_key(&it.name))
+        };
+        let left = Vec::from_iter(known.iter().filter(|it| !is_updated(it)));
+        Self {
+            by_sku: left.iter().map(|it| (it.sku.to_lowercase(), *it)).collect(),
+            by_name: left.iter().map(|it| (name_key(&it.name), *it)).collect(),
+            by_handle: left.iter().map(|it| ((&*it.handle, name_key(&it.option)), *it)).collect(),
+        }
+    }
+
+    /// Returns the item that a row describes.
+    pub(super) fn find(&self, row: &Row, entry: &Entry) -> Option<u64> {
+        let option = name_key(entry.option.as_deref().unwrap_or_default());
+        let by_handle =
+            row.handle().and_then(|handle| self.by_handle.get(&(handle, option)).copied());
+        let by_sku =
+            entry.sku.as_ref().and_then(|sku| self.by_sku.get(&sku.to_lowercase()).copied());
+        // Products with different handles may have one title.
+        let by_name = self.by_name.get(&name_key(&entry.name)).copied();
+        let by_name = by_name.filter(|it| row.handle().is_none() || it.handle.is_empty());
+        by_handle.or(by_sku).or(by_name).map(|it| it.id)
+    }
 }

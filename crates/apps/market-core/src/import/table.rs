@@ -1,13 +1,18 @@
 //! Parses CSV with any common delimiter, and JSON, into rows.
 
+use core::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use delimited::sniff;
 use serde_json::Value;
 
 use super::TableError;
 use super::columns::{Column, Mapping, check, continuations, locate};
 use super::export::{HEADINGS, unescape_formula};
+
+/// The delimiters, most likely first.
+const DELIMITERS: [u8; 4] = *b",;\t|";
+/// The lines, apart from blank ones, among which the headings are.
+const HEAD_LINES_MAX: usize = 20;
 
 /// A row of a table.
 #[derive(Debug)]
@@ -49,12 +54,6 @@ impl Row {
             Some((heading, _)) => format!("{row}, {kind} {heading:?}: {reason}"),
             None => format!("{row}: {reason}"),
         }
-    }
-
-    /// Whether the table identifies its product, so that [`super::plan_update`] applies.
-    #[must_use]
-    pub const fn has_identity(&self) -> bool {
-        self.product.is_some()
     }
 
     /// The handle of its product.
@@ -162,7 +161,7 @@ pub(super) fn read(text: &str, mappings: &[Mapping]) -> Result<Vec<Row>, TableEr
         return read_json(text, mappings);
     }
     // Excel for Mac ends lines with a lone CR.
-    read_csv(&text.replace("\r\n", "\n").replace('\r', "\n"), mappings)
+    read_csv(&(text.replace("\r\n", "\n").replace('\r', "\n") + "\n"), mappings)
 }
 
 /// Whether a text is meant as JSON, valid or not. A CSV title such as `[Export 2026]` is not.
@@ -175,88 +174,70 @@ fn is_json(text: &str) -> bool {
         || serde_json::from_str::<Value>(text).is_ok()
 }
 
-/// Splits CSV text that starts at line `first` into records, each with its starting line. Quoted
-/// cells may contain delimiters and line breaks.
+/// Splits CSV text that starts at line `first` and ends with a line break into the records that are
+/// not blank, each with its starting line. Quoted cells may contain delimiters and line breaks.
 fn records(
     text: &str,
     first: usize,
-    delimiter: char,
-) -> Result<Vec<(usize, Vec<String>)>, TableError> {
-    let (mut records, mut record, mut cell) = (Vec::new(), Vec::new(), String::new());
-    let (mut line, mut begin, mut quoted) = (first, first, None);
-    let mut letters = text.chars().peekable();
-    while let Some(c) = letters.next() {
-        line += usize::from(c == '\n');
-        match c {
-            '"' if quoted.is_some() => {
-                if letters.next_if_eq(&'"').is_some() {
-                    cell.push('"');
-                    continue;
-                }
-                // Text after the quote shows that it belongs to another row than the opening one.
-                let next = letters.clone().find(|next| *next != ' ');
-                if quoted != Some(line) && next.is_some_and(|it| it != delimiter && it != '\n') {
-                    break;
-                }
-                quoted = None;
-            }
-            c if quoted.is_some() => cell.push(c),
-            '"' if cell.trim().is_empty() => {
-                cell.clear();
-                quoted = Some(line);
-            }
-            '\n' => {
-                record.push(std::mem::take(&mut cell));
-                records.push((begin, std::mem::take(&mut record)));
-                begin = line;
-            }
-            c if c == delimiter => record.push(std::mem::take(&mut cell)),
-            c => cell.push(c),
+    delimiter: u8,
+) -> impl Iterator<Item = Result<(usize, Vec<String>), TableError>> {
+    let mut builder = csv::ReaderBuilder::new();
+    builder.has_headers(false).flexible(true).delimiter(delimiter);
+    let (mut reader, mut record) = (builder.from_reader(text.as_bytes()), csv::StringRecord::new());
+    let (mut rest, mut line) = (text, first);
+    let records = core::iter::from_fn(move || {
+        if !reader.read_record(&mut record).expect("a text in memory is readable and UTF-8") {
+            return None;
         }
-    }
-    if let Some(line) = quoted {
-        return Err(TableError(format!("line {line}: a quote is opened and never closed")));
-    }
-    if !cell.is_empty() || !record.is_empty() {
-        record.push(cell);
-        records.push((begin, record));
-    }
-    records.retain(|(_, record)| record.iter().any(|cell| !cell.trim().is_empty()));
-    Ok(records)
+        let end = usize::try_from(reader.position().byte()).expect("a position within the text");
+        let (written, after) = rest.split_at(end - (text.len() - rest.len()));
+        let begin = line + written.bytes().take_while(|it| *it == b'\n').count();
+        (rest, line) = (after, line + written.matches('\n').count());
+        // The reader lets a stray quote swallow the rows up to the next quote, or all of them.
+        let is_closed = |cell: &str| {
+            written.contains(&format!("\"{}\"", cell.trim_end_matches(' ').replace('"', "\"\"")))
+                || written.contains(&format!("\"{}\"", cell.replace('"', "\"\"")))
+        };
+        if !record.iter().filter(|cell| cell.contains('\n')).all(is_closed) {
+            return Some(Err(TableError(format!(
+                "line {begin}: a quote is opened and never closed"
+            ))));
+        }
+        Some(Ok((begin, Vec::from_iter(record.iter().map(unquoted)))))
+    });
+    records.filter(|it| {
+        !it.as_ref().is_ok_and(|(_, cells)| cells.iter().all(|it| it.trim().is_empty()))
+    })
 }
 
-/// The first records that are not blank, each on one line and with the index of its first line.
-fn first_records(text: &str) -> (Vec<usize>, Vec<String>) {
-    const LINES_MAX: usize = 100;
-    let filled = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
-    let (places, lines): (Vec<_>, Vec<_>) = filled.take(LINES_MAX).unzip();
-    let (mut found, mut at) = (Vec::new(), 0);
-    while at < lines.len() {
-        let is_whole = |last, with| records(&lines[at..=last].join("\n"), 1, with).is_ok();
-        let closing =
-            |with| (at + 1..lines.len()).find(|it| lines[*it].contains('"') && is_whole(*it, with));
-        let open = sniff::DELIMITERS.map(char::from).into_iter().filter(|it| !is_whole(at, *it));
-        // A quote that is never closed may be part of a title.
-        let last = open.filter_map(closing).min().unwrap_or(at);
-        found.push((places[at], lines[at..=last].join(" ")));
-        at = last + 1;
-    }
-    found.into_iter().unzip()
+/// Removes the quotes that the reader keeps if a space precedes them, as in `Lamp, "red"`.
+fn unquoted(cell: &str) -> String {
+    let inner =
+        cell.strip_prefix(' ').and_then(|it| it.trim().strip_prefix('"')?.strip_suffix('"'));
+    inner.map_or_else(|| cell.to_owned(), |it| it.replace("\"\"", "\""))
 }
 
-/// Finds the line with the headings, and the delimiter.
-fn find_headings(text: &str, mappings: &[Mapping]) -> Result<(usize, char), TableError> {
-    let (places, lines) = first_records(text);
-    let best = sniff::best_header(&lines.join("\n"), |line, delimiter| {
+/// Returns the text from the headings on, their line, and the delimiter.
+fn find_headings<'a>(
+    text: &'a str,
+    mappings: &[Mapping],
+) -> Result<(&'a str, usize, u8), TableError> {
+    let starts = text
+        .split_inclusive('\n')
+        .scan(text, |rest, line| Some((core::mem::replace(rest, &rest[line.len()..]), line)));
+    let starts =
+        starts.zip(1..).filter(|((_, line), _)| !line.trim().is_empty()).take(HEAD_LINES_MAX);
+    let candidates = starts.flat_map(|((rest, _), line)| DELIMITERS.map(|it| (rest, line, it)));
+    let scored = candidates.filter_map(|(rest, line, delimiter)| {
         // A line that does not parse with this delimiter is not a candidate.
-        let (_, headings) = records(line, 1, delimiter).ok()?.pop()?;
+        let (_, headings) = records(rest, line, delimiter).next()?.ok()?;
         let found = locate(&headings, mappings);
         let main = [Column::Name, Column::Price, Column::Quantity];
         let main = main.iter().filter(|it| found.contains_key(it)).count();
         // Without any known heading, the error shows the first line that has several cells.
-        Some((main, found.len(), headings.len() > 1))
+        Some(((main, found.len(), headings.len() > 1), (rest, line, delimiter)))
     });
-    best.map(|(at, delimiter)| (places[at], delimiter)).ok_or_else(empty)
+    scored.min_by_key(|(score, _)| Reverse(*score)).map(|(_, best)| best).ok_or_else(empty)
 }
 
 fn empty() -> TableError {
@@ -264,14 +245,13 @@ fn empty() -> TableError {
 }
 
 fn read_csv(text: &str, mappings: &[Mapping]) -> Result<Vec<Row>, TableError> {
-    let (at, delimiter) = find_headings(text, mappings)?;
-    let start = text.split_inclusive('\n').take(at).map(str::len).sum();
-    let mut records = records(&text[start..], at + 1, delimiter)?.into_iter();
+    let (text, line, delimiter) = find_headings(text, mappings)?;
+    let mut records = records(text, line, delimiter).collect::<Result<Vec<_>, _>>()?.into_iter();
     let (_, headings) = records.next().ok_or_else(empty)?;
     check(&headings, mappings)?;
     let width = headings.len();
     // A decimal comma can push a cell under an empty last heading.
-    let named = headings.iter().rposition(|it| delimiter != ',' || !it.trim().is_empty());
+    let named = headings.iter().rposition(|it| delimiter != b',' || !it.trim().is_empty());
     let named = named.map_or(0, |last| last + 1);
     let layout = Layout::new(headings, mappings, false);
     // Some programs end every row with a delimiter. A surplus in some rows only means that their

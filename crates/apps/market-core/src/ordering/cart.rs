@@ -169,10 +169,7 @@ pub fn set(
         };
         match cart.lines.iter().position(|line| line.item == item) {
             Some(at) => cart.lines[at] = line,
-            None if cart.lines.len() == LINES_MAX => {
-                let why = format!("a cart has at most {LINES_MAX} lines");
-                return Err(Refusal::Limit(why.into()).into());
-            }
+            None if cart.lines.len() == LINES_MAX => return Err(too_many_lines().into()),
             None => cart.lines.push(line),
         }
         cart.ordered = None;
@@ -180,6 +177,44 @@ pub fn set(
     put_shelf(txn, item, shelf);
     txn.put(buyer, cart);
     Ok(())
+}
+
+/// Moves a guest's cart into that of an account. A line keeps the price that the guest saw, and a
+/// line that is no longer available stays without a reservation, so the cart's page shows both.
+///
+/// # Errors
+///
+/// When the two carts together have too many lines.
+pub fn merge(
+    txn: &mut Transaction<'_>,
+    guest: &Party,
+    account: &Party,
+    hold_for: Duration,
+) -> Result<(), Halt> {
+    for line in &txn.get::<Cart>(guest)?.unwrap_or_default().lines {
+        set(txn, guest, line.item, 0, hold_for)?;
+        let is_held = match add(txn, account, line.item, line.quantity, hold_for) {
+            Ok(()) => true,
+            Err(Halt::Refused(_)) => false,
+            Err(Halt::Missing) => return Err(Halt::Missing),
+        };
+        let mut cart = Cart::clone(&*txn.get::<Cart>(account)?.unwrap_or_default());
+        match cart.lines.iter().position(|it| it.item == line.item) {
+            Some(at) => {
+                let own = &mut cart.lines[at];
+                own.seen = own.seen.min(line.seen);
+                own.quantity += if is_held { 0 } else { line.quantity };
+            }
+            None if cart.lines.len() == LINES_MAX => return Err(too_many_lines().into()),
+            None => cart.lines.push(CartLine { until: txn.now(), ..line.clone() }),
+        }
+        txn.put(account, cart);
+    }
+    Ok(())
+}
+
+fn too_many_lines() -> Refusal {
+    Refusal::Limit(format!("a cart has at most {LINES_MAX} lines").into())
 }
 
 /// Accepts the current prices of the cart's items.

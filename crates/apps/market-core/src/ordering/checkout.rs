@@ -10,6 +10,7 @@ use crate::mail::check_address;
 use crate::order::{Method, Order};
 use crate::settings::seller_name;
 use crate::shipping::{Charge, Rates};
+use crate::stripe::smallest_charge;
 use crate::transaction::{Entity as _, Halt, Transaction};
 use crate::words::{Home, send_to};
 use crate::{Money, Party, Refusal};
@@ -36,6 +37,8 @@ pub struct Checkout {
     pub method: Method,
     /// The lines that the page showed.
     pub shown: Option<Shown>,
+    /// The total that the page showed.
+    pub total: Option<i64>,
     /// The delivery address.
     pub destination: Destination,
     /// For each seller, the id of the chosen rate and the price that the page showed for it.
@@ -46,7 +49,7 @@ pub struct Checkout {
 ///
 /// # Errors
 ///
-/// When the cart, a price or a shipping charge is not what the page showed, the address is invalid,
+/// When the cart, a price or the total is not what the page showed, the address is invalid,
 /// or a seller does not ship there; and as [`cart::check_out`](crate::cart::check_out).
 pub fn place(txn: &mut Transaction<'_>, checkout: &Checkout) -> Result<Order, Halt> {
     place_with_email(txn, checkout, None, "")
@@ -77,10 +80,28 @@ pub fn place_with_email(
     if let Some(shown) = &checkout.shown {
         shown.check(&order)?;
     }
+    if let Some(shown) = checkout.total {
+        check_total(&order, method, shown)?;
+    }
     if let Destination::Text(text) = &checkout.destination {
         send_to(txn, &(buyer.clone(), order.id.clone()), text)?;
     }
     Ok(order)
+}
+
+/// Refuses a total that the page did not show. Each part may have been rounded down for a provider.
+fn check_total(order: &Order, method: &Method, shown: i64) -> Result<(), Refusal> {
+    let step = match method {
+        Method::Later { provider, .. } => smallest_charge(provider, order.currency),
+        Method::Direct | Method::Taken { .. } => 1,
+    };
+    let (total, rounding) = (order.total(), order.sellers().iter().map(|_| step - 1).sum::<i64>());
+    if (total.minor..=total.minor + rounding).contains(&shown) {
+        return Ok(());
+    }
+    let why =
+        format!("nothing was ordered, because the total is now {total}: check it and order again");
+    Err(Refusal::State(why.into()))
 }
 
 /// Adds the address, the SKUs and the shipping charges to a new order, before it is paid.

@@ -11,7 +11,7 @@ use crate::limits::{COUPONS_MAX, HOLDS_MAX, WORD_BYTES_MAX};
 use crate::mail::Contact;
 use crate::order::{Order, OrderId};
 use crate::transaction::{Entity, Halt, Transaction};
-use crate::{Moment, Money, Party, Refusal};
+use crate::{Currency, Moment, Money, Party, Refusal};
 
 /// A coupon's discount.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -264,6 +264,7 @@ pub(crate) fn claim(
     let Some(code) = order.coupon.clone() else {
         return Ok(());
     };
+    let buyer = &order.owner(buyer).clone();
     let user = &(code, buyer.clone());
     txn.need([Coupon::key(&user.0), CouponUse::key(user), Contact::key(buyer)])?;
     assign_addresses(order, &txn.get::<Contact>(buyer)?.unwrap_or_default().address);
@@ -274,7 +275,7 @@ pub(crate) fn claim(
     };
     let mut coupon = Coupon::clone(&found);
     let now = txn.now();
-    // A corrected address or a migration can take an address over its limit. An order that holds a
+    // A corrected address or a moved order can take a buyer over the limit. An order that holds a
     // use keeps it nevertheless, because its buyer may be paying.
     let holds_use = coupon.pending.iter().any(|it| it.until > now && it.order == *order);
     coupon.pending.retain(|pending| pending.until > now && pending.order != *order);
@@ -288,16 +289,14 @@ pub(crate) fn claim(
     for id in addresses {
         let mut uses = AddressUse::clone(&*txn.get(&id)?.unwrap_or_default());
         uses.pending.retain(|order| coupon.pending.iter().any(|it| it.order == *order));
-        if !holds_use {
-            most = most.max(uses.used + uses.pending.len() as u64);
-        }
+        most = most.max(uses.used + uses.pending.len() as u64);
         match until {
             Some(_) => uses.pending.push(order.clone()),
             None => uses.used += 1,
         }
         by_address.push((id, uses));
     }
-    if most >= coupon.buyer_uses_max {
+    if !holds_use && most >= coupon.buyer_uses_max {
         let why = format!("coupon {}: you have used it", user.0);
         return Err(Refusal::State(why.into()).into());
     }
@@ -318,6 +317,50 @@ pub(crate) fn claim(
     txn.put(user, used);
     for (id, uses) in by_address {
         txn.put(&id, uses);
+    }
+    Ok(())
+}
+
+/// Checks that a checkout with the address `email` could use a coupon once more. Changes nothing.
+///
+/// # Errors
+///
+/// When the coupon, or the buyer's share of it, is used up.
+pub fn check_limits(
+    txn: &mut Transaction<'_>,
+    buyer: &Party,
+    email: &str,
+    code: &str,
+) -> Result<(), Halt> {
+    let mut order = Order::empty(buyer, "", Currency::USD, txn.now());
+    (order.coupon, order.details.email) = (Some(code.trim().to_uppercase().into()), email.into());
+    claim(txn, buyer, &mut order, None)?;
+    txn.discard();
+    Ok(())
+}
+
+/// Counts the coupon of a guest's order under the account into which the order moves.
+pub(crate) fn move_use(
+    txn: &mut Transaction<'_>,
+    order: &Order,
+    guest: &Party,
+    account: &Party,
+) -> Result<(), Halt> {
+    let Some(code) = &order.coupon else {
+        return Ok(());
+    };
+    if order.is_settled() {
+        for (party, change) in [(guest, -1), (account, 1)] {
+            let user = (code.clone(), party.clone());
+            let used = txn.get::<CouponUse>(&user)?.map_or(0, |it| it.used);
+            txn.put(&user, CouponUse { used: used.saturating_add_signed(change) });
+        }
+    } else if let Some(found) = txn.get::<Coupon>(code)? {
+        let mut coupon = Coupon::clone(&found);
+        for pending in coupon.pending.iter_mut().filter(|it| it.order == order.id) {
+            pending.buyer = account.clone();
+        }
+        txn.put::<Coupon>(code, coupon);
     }
     Ok(())
 }
@@ -368,7 +411,7 @@ pub(crate) fn return_use(
     let Some(code) = &order.coupon else {
         return Ok(());
     };
-    let user = (code.clone(), buyer.clone());
+    let user = (code.clone(), order.owner(buyer).clone());
     txn.need([Coupon::key(code), CouponUse::key(&user)])?;
     let found = txn.get::<Coupon>(code)?;
     let Some(found) = found.filter(|coupon| cancelled.contains(&coupon.seller)) else {

@@ -1,5 +1,6 @@
 //! Shipping and cancelling orders, per seller.
 
+use crate::balance::Balance;
 use crate::coupon;
 use crate::goods::{Item, Shelf, announce_back, shelf};
 use crate::journal::What;
@@ -112,6 +113,7 @@ fn cancel_parts(
     cause: Option<&str>,
 ) -> Result<Vec<FanId>, Halt> {
     let mut order = existing(txn, id)?;
+    let owner = order.owner(&id.0).clone();
     let mine: Vec<(Party, PartState)> = order
         .sellers()
         .into_iter()
@@ -133,11 +135,11 @@ fn cancel_parts(
     if order.is_settled() {
         let items = order.lines.iter().map(|line| line.item);
         txn.need(items.flat_map(|item| {
-            let rating = (item, id.0.clone());
+            let rating = (item, owner.clone());
             [Item::key(&item), Shelf::key(&item), Rated::key(&rating)]
         }))?;
         for line in order.lines.iter().filter(|line| open.contains(&line.seller)) {
-            retract_rating(txn, &id.0, line.item, &order.id)?;
+            retract_rating(txn, &owner, line.item, &order.id)?;
             fans.extend(restock(txn, &id.0, &order, line, line.quantity)?);
         }
         let back = open.iter().map(|seller| order.part_total(seller).minor);
@@ -155,11 +157,12 @@ fn cancel_parts(
         sale::end(txn, seller, &id.0, &order)?;
         order.parts.insert(seller.clone(), PartState::Cancelled);
         if only != Some(by) && order.is_settled() {
-            let news = News::Returned { buyer: id.0.clone(), order: id.1.clone() };
+            let news = News::Returned { buyer: owner.clone(), order: id.1.clone() };
             txn.notify(seller, news)?;
         }
-        if order.details.received.contains_key(seller) {
-            let (name, amount) = (seller_name(txn, seller)?, order.part_total(seller));
+        let amount = Balance::of_part(&order, seller).pending;
+        if order.pay == Pay::Direct && amount.minor > 0 {
+            let name = seller_name(txn, seller)?;
             tell_buyer(txn, id, &format!("{name} refunds {amount} directly"))?;
         }
     }
@@ -194,11 +197,14 @@ pub(crate) fn restock(
     announce_back(txn, line.item, left)
 }
 
+/// Notifies an order's owner.
 pub(crate) fn tell_buyer(
     txn: &mut Transaction<'_>,
     id: &(Party, OrderId),
     what: &str,
 ) -> Result<(), Halt> {
     let news = News::Order { order: id.1.clone(), what: what.into() };
-    txn.notify(&id.0, news)
+    // The caller has read the order, or is creating it.
+    let order = txn.get_new::<Order>(id)?;
+    txn.notify(order.as_ref().map_or(&id.0, |order| order.owner(&id.0)), news)
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::id::OrderId;
 pub(crate) use self::id::{HOLDER_PREFIX, holder};
-pub use self::record::{Details, Latest, Line, Order, PartState, Pay};
+pub use self::record::{Details, Latest, Line, Order, PartState, Pay, Receipt};
 use crate::coupon;
 use crate::goods::{Hold, Item, ReserveFailure, Shelf, check_quantity, item_on_sale, shelf};
 use crate::journal::{Entry, What};
@@ -107,20 +107,7 @@ pub(crate) fn buy_with(
         return Ok(Order::clone(&order));
     }
     let (lines, currency) = agreed(txn, &wanted)?;
-    let mut order = Order {
-        id: id.1.clone(),
-        request: request.as_str().into(),
-        at: txn.now(),
-        lines,
-        parts: BTreeMap::new(),
-        currency,
-        coupon: None,
-        pay: Pay::Direct,
-        payments: Vec::new(),
-        address: "".into(),
-        before: None,
-        details: Details::default(),
-    };
+    let mut order = Order { lines, ..Order::empty(buyer, request, currency, txn.now()) };
     let until = match &purchase.method {
         Method::Later { patience: hold, .. } => Some(txn.now().after(*hold)),
         Method::Direct | Method::Taken { .. } => None,
@@ -294,7 +281,7 @@ pub(crate) fn fulfil(
             quantity: line.quantity,
             left,
             price,
-            buyer: buyer.clone(),
+            buyer: order.owner(buyer).clone(),
             order: order.id.clone(),
         };
         txn.notify(&line.seller, news)?;
@@ -308,7 +295,7 @@ pub(crate) fn fulfil(
 /// # Errors
 ///
 /// When a record is damaged.
-pub fn can_be_had(txn: &mut Transaction<'_>, order: &Order) -> Result<bool, Halt> {
+pub(crate) fn can_be_had(txn: &mut Transaction<'_>, order: &Order) -> Result<bool, Halt> {
     let keys = order.lines.iter();
     txn.need(keys.flat_map(|line| {
         [Item::key(&line.item), Shelf::key(&line.item), Inbox::key(&line.seller)]

@@ -6,14 +6,18 @@
 use core::str::FromStr;
 
 use crate::address::Address;
+use crate::balance::Balance;
 use crate::order::{Order, PartState, Pay};
-use crate::reversal::State;
+use crate::search::squeezed;
 use crate::{Moment, Money, Party, Refusal};
 
 /// The export's first line. The byte order mark tells spreadsheets that the file is UTF-8.
 pub const HEADER: &str = "\u{feff}order,date,status,payment,buyer,seller,type,id,sku,name,quantity,\
     unit_price,discount,amount,currency,coupon,carrier,tracking_number,recipient,street,street2,\
     city,region,postal_code,country,phone,address,email,payment_status\r\n";
+
+/// Fewer digits would occur in many phone numbers by chance.
+const PHONE_DIGITS_MIN: usize = 4;
 
 /// A spreadsheet evaluates a cell that starts with one of these; some also take full-width forms.
 const FORMULA_STARTS: [char; 8] =
@@ -90,12 +94,15 @@ pub struct Filter {
     to: String,
     /// In lower case.
     text: String,
+    /// The text's letters and digits, without accents.
+    letters: String,
 }
 
 impl Filter {
     /// Parses a filter; empty arguments select everything. `from` and `to` are inclusive UTC dates
     /// or their prefixes, such as `2026-03`. `text` is searched in the order number, the buyer, the
-    /// addresses, the items' names and SKUs, and the tracking numbers.
+    /// addresses, the phone number, the items' names and SKUs, and the tracking numbers, regardless of
+    /// case, accents, spaces and punctuation.
     ///
     /// # Errors
     ///
@@ -112,6 +119,7 @@ impl Filter {
             from,
             to,
             text: text.trim().to_lowercase(),
+            letters: squeezed(text),
         })
     }
 
@@ -133,9 +141,16 @@ impl Filter {
         let skus = order.details.skus.values().map(|sku| &**sku);
         let parcels = order.details.tracking.values().map(|it| &*it.number);
         let texts =
-            [order.id.as_str(), buyer.name(), &order.details.email, &order.address].into_iter();
-        let mut texts = texts.chain(names).chain(skus).chain(parcels);
-        self.text.is_empty() || texts.any(|text| text.to_lowercase().contains(&self.text))
+            [order.id.as_str(), order.owner(buyer).name(), &order.details.email, &order.address];
+        let mut texts = texts.into_iter().chain(names).chain(skus).chain(parcels);
+        if self.letters.is_empty() {
+            return texts.any(|text| text.to_lowercase().contains(&self.text));
+        }
+        // A national number has a 0 where an international one has the country's code.
+        let number = self.letters.trim_start_matches('0');
+        let phone = order.details.destination.as_ref().map(|it| squeezed(&it.phone));
+        texts.any(|text| squeezed(text).contains(&self.letters))
+            || (number.len() >= PHONE_DIGITS_MIN && phone.is_some_and(|it| it.contains(number)))
     }
 }
 
@@ -168,7 +183,7 @@ pub fn rows(buyer: &Party, order: &Order, seller: &Party) -> String {
         (Pay::Due { provider, .. }, None) => provider,
         (Pay::Paid | Pay::Off, None) => "",
     };
-    let head = [status.name(), payment, buyer.name(), seller.name()].map(cell);
+    let head = [status.name(), payment, order.owner(buyer).name(), seller.name()].map(cell);
     let (head, tail) = (head.join(","), tail(order, seller));
     let mut rows = String::new();
     let mut row = |at: Moment, texts: [&str; 4], numbers: [String; 4]| {
@@ -202,20 +217,6 @@ pub fn rows(buyer: &Party, order: &Order, seller: &Party) -> String {
     rows
 }
 
-/// Says whether the money for a seller's part has arrived, and whether a bank has taken it back.
-fn payment_status(order: &Order, seller: &Party) -> &'static str {
-    let has = |state| order.details.reversals.all().iter().any(|it| it.state == state);
-    match order.pay {
-        Pay::Direct if order.details.received.contains_key(seller) => "paid",
-        Pay::Due { .. } if order.details.is_processing => "processing",
-        Pay::Direct | Pay::Due { .. } => "unpaid",
-        Pay::Off if order.payments.is_empty() => "unpaid",
-        Pay::Paid | Pay::Off if has(State::Disputed) => "disputed",
-        Pay::Paid | Pay::Off if has(State::Lost) => "charged_back",
-        Pay::Paid | Pay::Off => "paid",
-    }
-}
-
 /// The cells from `currency` on.
 fn tail(order: &Order, seller: &Party) -> String {
     let tracking = order.details.tracking.get(seller);
@@ -238,7 +239,7 @@ fn tail(order: &Order, seller: &Party) -> String {
         field(|it| &it.phone),
         &order.address.replace('\n', ", "),
         &order.details.email,
-        payment_status(order, seller),
+        Balance::of_part(order, seller).payment_status(),
     ];
     cells.map(cell).join(",")
 }

@@ -11,6 +11,7 @@
 //!
 //! [`machine`] adds what happens before and after a payment.
 
+pub mod direct;
 pub mod machine;
 mod record;
 pub(crate) mod repayment;
@@ -38,17 +39,16 @@ const PRICE_TTL: Duration = Duration::from_hours(24);
 impl Message {
     /// Returns the amount in the unit of the order's currency, if the codes are the same.
     fn amount_for(&self, order: &Order) -> Money {
-        if *self.provider == *PROVIDER {
-            return self.amount.rescaled(order.currency);
-        }
-        // Other providers repeat the number that the shop gave them.
-        Money::new(self.amount.minor, self.amount.currency.or_unit_of(order.currency))
+        // A total in hundredths is rounded for the provider.
+        let total = order.total();
+        if self.amount == total.standard() { total } else { self.amount.rescaled(order.currency) }
     }
 }
 
 /// The limit on messages stored for an order that does not exist yet.
 const EARLY_MAX: usize = 16;
 
+/// Writes a movement of money into the ledger, unless it is 0. A negative one corrects an earlier one.
 pub(crate) fn note(
     txn: &mut Transaction<'_>,
     what: What,
@@ -56,6 +56,9 @@ pub(crate) fn note(
     order: &OrderId,
     amount: Money,
 ) {
+    if amount.minor == 0 {
+        return;
+    }
     txn.note(Entry {
         at: txn.now(),
         what,
@@ -223,13 +226,15 @@ fn apply(
     }
     let amount = message.amount_for(order);
     let (provider, reference) = (&message.provider, &message.reference);
-    let payment = Payment::new(provider, reference, amount, txn.now());
+    let mut payment = Payment::new(provider, reference, amount, txn.now());
+    payment.pending = order.books(&payment).debt();
     note(txn, What::Paid, buyer, &order.id, amount);
     // A bank debit can be refunded while it is processed, so its refunds may be known already.
     let (repaid, is_gone) = (order.repaid(&payment), order.books(&payment).is_gone());
     if repaid > 0 {
+        let returned = Money::new(order.returned_of(&payment), amount.currency);
+        note(txn, What::Refunded, buyer, &order.id, returned);
         let repaid = Money::new(repaid, amount.currency);
-        note(txn, What::Refunded, buyer, &order.id, repaid);
         tell_buyer(txn, &id, &format!("you get {repaid} back"))?;
     }
     let is_gone = is_gone && repaid > 0;
@@ -311,6 +316,18 @@ pub(crate) fn give_back(
 ///
 /// Only [`Halt::Missing`], and when the record is damaged.
 pub fn refunded(txn: &mut Transaction<'_>, key: &Key) -> Result<(), Halt> {
+    let Some(task) = txn.get::<Refund>(&Refund::id_of(key)?)? else {
+        return Ok(());
+    };
+    let id = (task.buyer.clone(), task.order.clone());
+    let damaged = || Refusal::Damaged(key.as_str().into());
+    let mut order = Order::clone(&*txn.get(&id)?.ok_or_else(damaged)?);
+    let mut payments = order.payments.iter_mut();
+    let payment =
+        payments.find(|it| (&it.provider, &it.reference) == (&task.provider, &task.reference));
+    payment.ok_or_else(damaged)?.pending -= task.amount.minor;
+    note(txn, What::Refunded, &id.0, &id.1, task.amount);
+    txn.put(&id, order);
     txn.remove_at(key);
     Ok(())
 }

@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::delivery::{existing_part, restock, tell_buyer};
+use crate::balance::Balance;
+use crate::delivery::{existing_part, restock};
 use crate::limits::{NOTE_CHARS_MAX, REFUNDS_PER_PART_MAX};
 pub use crate::order::record::Credit;
 use crate::order::{Order, OrderId, PartState, Pay};
-use crate::settings::seller_name;
+
 use crate::stripe::smallest_charge;
 use crate::transaction::{Halt, Transaction};
 use crate::wish::FanId;
@@ -33,7 +34,7 @@ pub struct Request {
 ///
 /// # Errors
 ///
-/// When the part is not shipped, the amount or the units exceed what is left, or another refund
+/// When the part is not shipped or paid, the amount or the units exceed what is left, or another refund
 /// was granted after the form was shown.
 pub fn grant(
     txn: &mut Transaction<'_>,
@@ -68,9 +69,8 @@ pub fn grant(
     let amount = Money::new(credit.amount, order.currency);
     if order.pay == Pay::Paid {
         payment::give_back(txn, &id.0, &mut order, amount, None)?;
-    } else if amount.minor > 0 {
-        let seller = seller_name(txn, seller)?;
-        tell_buyer(txn, id, &format!("{seller} refunds {amount} directly"))?;
+    } else {
+        payment::direct::give_back(txn, seller, id, &mut order, amount)?;
     }
     order.details.refunds.push(credit);
     txn.put(id, order);
@@ -92,13 +92,16 @@ fn check(order: &Order, credit: &Credit, shown: usize) -> Result<(), Refusal> {
     if credit.amount < 0 || (credit.amount == 0 && credit.returned.is_empty()) {
         return Err(Refusal::invalid("enter an amount above 0, or units to restock"));
     }
+    if credit.amount > 0 && Balance::of_part(order, seller).due.minor > 0 {
+        return refuse("nothing can be refunded, because its payment has not been received");
+    }
     let left = order.refundable(seller);
     if credit.amount > left.minor {
         return Err(Refusal::invalid(format!("at most {left} can be refunded")));
     }
-    let provider = order.payments.first().map_or("", |it| &it.provider);
-    let step = Money::new(smallest_charge(provider, order.currency), order.currency);
-    if credit.amount % step.minor != 0 {
+    let step = order.payments.first().map_or(1, |it| smallest_charge(&it.provider, order.currency));
+    let step = Money::new(step, order.currency);
+    if credit.amount % step.minor != 0 && credit.amount != left.minor {
         return Err(Refusal::invalid(format!("the provider refunds only multiples of {step}")));
     }
     // The rest can always be refunded in one go.

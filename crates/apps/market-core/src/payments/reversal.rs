@@ -322,7 +322,8 @@ impl<'a> Books<'a> {
         self.entries().map(|it| it.by_hand).sum()
     }
 
-    fn debt(self) -> i64 {
+    /// What the buyer is promised, and the list does not show as returned.
+    pub(crate) fn debt(self) -> i64 {
         (self.promised() - self.sum(State::is_with_buyer) - self.by_hand()).max(0)
     }
 

@@ -12,8 +12,9 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+pub(crate) use self::amount::from_amount;
 pub(crate) use self::amount::smallest_charge;
-pub use self::amount::{PROVIDER, from_amount, to_amount};
+pub use self::amount::{PROVIDER, to_amount};
 use crate::delivery::tell_buyer;
 use crate::key::Key;
 use crate::mail::queue_failed_refund;
@@ -247,7 +248,7 @@ fn message(session: &Session, event: Event) -> Result<Message, Refusal> {
 /// Returns the id of the refund task under `key`. It is sent to Stripe as the idempotency key
 /// and in the refund's metadata.
 #[must_use]
-pub fn refund_id(key: &Key, refund: &Refund) -> String {
+pub(crate) fn refund_id(key: &Key, refund: &Refund) -> String {
     // After a restore from a backup, the same key can stand for another amount.
     let digest = Sha256::digest(format!("{}/{}", key.as_str(), refund.amount.minor));
     format!("refund-{}", &format!("{digest:x}")[..32])
@@ -266,7 +267,7 @@ pub struct FailedRefund {
 }
 
 impl Entity for FailedRefund {
-    /// Its [`refund_id`], or Stripe's id for a refund that began in the Dashboard.
+    /// The id of its task, or Stripe's id for a refund that began in the Dashboard.
     type Id = str;
 
     fn key(id: &str) -> Key {
@@ -320,5 +321,6 @@ pub fn settle(txn: &mut Transaction<'_>, id: &str) -> Result<(), Halt> {
     for (_, owed) in failures.filter(|(it, _)| it.name() == id) {
         order.details.reversals.settle(id, owed);
     }
+    repayment::book(txn, &key, &found, &mut order)?;
     repayment::store(txn, &key, order)
 }

@@ -1,26 +1,28 @@
 //! Buyers without an account.
 //!
 //! A guest's browser keeps a random secret, whose digest is the guest's [`Party`]. Each order also
-//! has a token of its own, so that its link opens that order, and no other, on any device.
+//! has a token of its own, so that its link opens that order, and no other, on any device. Only
+//! e-mails have that link.
 
 use core::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::address::Address;
-use crate::cart::{Cart, add, set};
+use crate::cart::{Cart, set};
 use crate::delivery::tell_buyer;
 use crate::key::{Key, kind};
 use crate::mail::{check_address, redirect_order};
-use crate::order::{Order, OrderId};
+use crate::order::{Latest, Order, OrderId};
 use crate::party::GUEST;
-use crate::transaction::{Entity, Halt, Transaction};
+pub use crate::people::adopted::Adopted;
+use crate::transaction::{Halt, Transaction};
+use crate::wish::move_rating;
 use crate::words::Home;
-use crate::{Moment, Party, Refusal, coupon};
+use crate::{Party, Refusal, coupon};
 
-/// Guest orders that an account lists. Older ones still open by their links.
-pub const ADOPTED_MAX: usize = 1_000;
+/// The orders that guests can move into one account. Further ones still open by their links.
+const ADOPTED_MAX: usize = 1_000;
 
 /// How long a guest's cookie, cart and saved address are kept.
 pub const LIFE: Duration = Duration::from_hours(30 * 24);
@@ -28,8 +30,7 @@ pub const LIFE: Duration = Duration::from_hours(30 * 24);
 /// Returns the guest who has this secret.
 #[must_use]
 pub fn party(secret: &str) -> Party {
-    let digest = hex::encode(&Sha256::digest(secret)[..16]);
-    Party::of_id(&format!("{GUEST}{digest}")).expect("a guest has the id of an account")
+    Party::guest(&hex::encode(&Sha256::digest(secret)[..16]))
 }
 
 /// Returns whether a record expires after [`LIFE`]. Any visitor can create one.
@@ -40,11 +41,11 @@ pub fn is_temporary(key: &Key) -> bool {
         && key.split('/').nth(2).is_some_and(|party| party.starts_with(GUEST))
 }
 
-/// Returns the path of an order's page, or of the page `below` it. A guest's includes the key.
+/// Returns the path by which an e-mail links to an order. It includes the key while a guest owns it.
 #[must_use]
-pub fn link(buyer: &Party, order: &Order, below: &str) -> String {
-    let path = format!("/orders/{}{below}", order.id);
-    match buyer.id().strip_prefix(GUEST) {
+pub fn link(placed_by: &Party, order: &Order) -> String {
+    let path = format!("/orders/{}", order.id);
+    match order.owner(placed_by).id().strip_prefix(GUEST) {
         Some(guest) => format!("{path}?key={guest}.{}", order.details.token),
         None => path,
     }
@@ -65,64 +66,60 @@ pub fn opens(key: &str, order: &Order) -> bool {
     !token.is_empty() && Sha256::digest(token) == Sha256::digest(&*order.details.token)
 }
 
-/// Moves a guest's cart into that of the account to which the guest has signed in. Lines that are
-/// no longer available are dropped.
+/// Makes an account the owner of a guest's order, with its ratings, its coupon use and, if it is the
+/// account's newest order, its address. An order moves only once.
 ///
 /// # Errors
 ///
-/// When a record is damaged.
-pub fn merge_cart(
+/// When the account has too many such orders.
+pub fn adopt(
     txn: &mut Transaction<'_>,
-    guest: &Party,
+    id: &(Party, OrderId),
     account: &Party,
-    hold_for: Duration,
 ) -> Result<(), Halt> {
-    for line in &txn.get::<Cart>(guest)?.unwrap_or_default().lines {
-        set(txn, guest, line.item, 0, hold_for)?;
-        if let Err(Halt::Missing) = add(txn, account, line.item, line.quantity, hold_for) {
-            return Err(Halt::Missing);
+    let Some(found) = txn.get::<Order>(id)?.filter(|order| order.owner(&id.0).is_guest()) else {
+        return Ok(());
+    };
+    let mut adopted = Adopted::clone(&*txn.get(account)?.unwrap_or_default());
+    if adopted.find(&id.1).is_none() {
+        if adopted.orders.len() >= ADOPTED_MAX {
+            let why = format!("an account takes at most {ADOPTED_MAX} orders of guests");
+            return Err(Refusal::Limit(why.into()).into());
         }
+        adopted.orders.push((found.at, id.clone()));
+        adopted.orders.sort_by(|a, b| b.cmp(a));
     }
+    let own = match txn.get::<Latest>(account)? {
+        Some(latest) => txn.get::<Order>(&(account.clone(), latest.order.clone()))?,
+        None => None,
+    };
+    if adopted.orders[0].1 == *id
+        && own.is_none_or(|own| own.at <= found.at)
+        && let Some(address) = &found.details.destination
+    {
+        txn.put_counted(account, Address::clone(address));
+        txn.remove::<Home>(account);
+    }
+    txn.put(account, adopted);
+    coupon::move_use(txn, &found, &id.0, account)?;
+    for line in &found.lines {
+        move_rating(txn, line.item, id, account)?;
+    }
+    let mut order = Order::clone(&found);
+    order.details.owner = Some(account.clone());
+    txn.put(id, order);
     Ok(())
 }
 
-/// The orders that an account's browsers placed as guests before they signed in.
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Adopted {
-    /// The time of each order, with its guest and its number, newest first.
-    pub orders: Vec<(Moment, (Party, OrderId))>,
-}
-
-impl Entity for Adopted {
-    /// The account.
-    type Id = Party;
-
-    fn key(account: &Party) -> Key {
-        Key::of("adopted", &[account.id()])
-    }
-}
-
-/// Lists a guest's `orders` in the account to which the guest has signed in, and erases the guest's
-/// saved address. The orders keep their buyer, so their links and payments stay valid.
+/// Erases a guest's cart and saved address. The guest's orders still open by their links.
 ///
 /// # Errors
 ///
 /// When a record is damaged.
-pub fn adopt(
-    txn: &mut Transaction<'_>,
-    guest: &Party,
-    account: &Party,
-    orders: &[(Moment, OrderId)],
-) -> Result<(), Halt> {
-    if orders.is_empty() {
-        return Ok(());
+pub fn forget(txn: &mut Transaction<'_>, guest: &Party) -> Result<(), Halt> {
+    for line in &txn.get::<Cart>(guest)?.unwrap_or_default().lines {
+        set(txn, guest, line.item, 0, Duration::ZERO)?;
     }
-    let mut adopted = Adopted::clone(&*txn.get(account)?.unwrap_or_default());
-    adopted.orders.extend(orders.iter().map(|(at, order)| (*at, (guest.clone(), order.clone()))));
-    adopted.orders.sort_by(|a, b| b.cmp(a));
-    adopted.orders.dedup();
-    adopted.orders.truncate(ADOPTED_MAX);
-    txn.put(account, adopted);
     txn.remove::<Address>(guest);
     txn.remove::<Home>(guest);
     Ok(())

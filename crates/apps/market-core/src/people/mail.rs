@@ -24,7 +24,7 @@ pub const OUTBOX: &str = "market/{outbox}/";
 pub const QUEUED_MAX: u32 = 1_000;
 
 /// How long delivery is attempted.
-pub const DELIVERY_TIME_MAX: Duration = Duration::from_hours(72);
+const DELIVERY_TIME_MAX: Duration = Duration::from_hours(72);
 
 /// The pause after the first failure; it doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_secs(1);

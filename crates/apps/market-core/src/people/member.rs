@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::address::Address;
 use crate::cart::{Cart, set};
-use crate::guest::Adopted;
+
 use crate::key::Key;
 use crate::listing::Submitted;
 use crate::shipping::Rates;
@@ -54,7 +54,7 @@ pub fn leave(txn: &mut Transaction<'_>, party: &Party) -> Result<(), Halt> {
     }
     check_may_leave(&*settings::current(txn)?, party)?;
     txn.remove::<Address>(party);
-    txn.remove::<Adopted>(party);
+
     txn.remove::<Rates>(party);
     txn.remove::<Submitted>(party);
     txn.need([Cart::key(party), Home::key(party), Terms::key(party)])?;

@@ -18,8 +18,7 @@ pub(super) fn words(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word = String::new();
     let mut length = 0;
-    let plain = text.nfkd().filter(|c| !is_combining_mark(*c));
-    for c in plain.flat_map(char::to_lowercase).flat_map(base_letters) {
+    for c in folded(text) {
         let stands_alone = matches!(c, '\u{3040}'..='\u{30ff}' | '\u{3400}'..='\u{9fff}');
         if !c.is_alphanumeric() || stands_alone {
             if !word.is_empty() {
@@ -38,6 +37,16 @@ pub(super) fn words(text: &str) -> Vec<String> {
         words.push(word);
     }
     words
+}
+
+/// Returns a text's letters and digits, without case and accents.
+pub(crate) fn squeezed(text: &str) -> String {
+    folded(text).filter(|c| c.is_alphanumeric()).collect()
+}
+
+fn folded(text: &str) -> impl Iterator<Item = char> {
+    let plain = text.nfkd().filter(|c| !is_combining_mark(*c));
+    plain.flat_map(char::to_lowercase).flat_map(base_letters)
 }
 
 /// Folds the lower-case letters that Unicode does not decompose into a base letter and an accent.

@@ -60,9 +60,9 @@ pub enum What {
     Sold,
     /// Units were returned.
     Returned,
-    /// A buyer paid.
+    /// A buyer paid. A negative amount corrects an earlier entry.
     Paid,
-    /// A buyer was refunded.
+    /// Money went back to a buyer. A negative amount corrects an earlier entry.
     Refunded,
 }
 
@@ -114,7 +114,8 @@ impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { at, item, name, money, who, .. } = self;
         let left = stock::describe(self.left, "left");
-        let units = self.by.unsigned_abs();
+        let (units, taken_back) =
+            (self.by.unsigned_abs(), Money::new(-money.minor, money.currency));
         write!(f, "{at}  ")?;
         match self.what {
             What::Listed if !stock::is_counted(self.left) => {
@@ -133,6 +134,12 @@ impl fmt::Display for Entry {
             }
             What::Returned => {
                 write!(f, "returned   {units} x {name} (item {item}) from {who}, {left}")?;
+            }
+            What::Paid if money.minor < 0 => {
+                write!(f, "corrected  {taken_back} not paid by {who}")?;
+            }
+            What::Refunded if money.minor < 0 => {
+                write!(f, "corrected  {taken_back} not refunded to {who}")?;
             }
             What::Paid => write!(f, "paid       {money} by {who}")?,
             What::Refunded => write!(f, "refunded   {money} to {who}")?,

@@ -373,7 +373,7 @@ impl<'a> Transaction<'a> {
     /// # Errors
     ///
     /// When it is damaged.
-    pub fn get_new<E: Entity>(&mut self, id: &E::Id) -> Result<Option<Arc<E>>, Halt> {
+    pub(crate) fn get_new<E: Entity>(&mut self, id: &E::Id) -> Result<Option<Arc<E>>, Halt> {
         let key = E::key(id);
         if self.written(&key).is_none() && !self.book.has(&key) {
             self.round.reads.insert(key, 0);
@@ -394,7 +394,7 @@ impl<'a> Transaction<'a> {
 
     /// As [`Self::put`], for a record that was not read. Another record that was read counts it,
     /// which excludes concurrent writers.
-    pub fn put_counted<E: Entity>(&mut self, id: &E::Id, record: E) {
+    pub(crate) fn put_counted<E: Entity>(&mut self, id: &E::Id, record: E) {
         self.own.writes.insert(E::key(id), Some(Record::new(record)));
     }
 

@@ -198,7 +198,7 @@ impl Money {
     /// Converts it to the unit of `target`, if that has the same code. Hundredths are rounded to
     /// the nearest whole unit.
     #[must_use]
-    pub fn rescaled(self, target: Currency) -> Self {
+    pub(crate) fn rescaled(self, target: Currency) -> Self {
         let currency = self.currency.or_unit_of(target);
         let minor = match (self.currency.1, currency.1) {
             (Unit::Standard, Unit::Hundredths) => self.minor.saturating_mul(100),

@@ -66,6 +66,10 @@ impl Party {
         Self(format!("{ACCOUNT}{generation}:{name}").into())
     }
 
+    pub(crate) fn guest(digest: &str) -> Self {
+        Self(format!("{GUEST}{digest}").into())
+    }
+
     /// Returns whether it is a buyer without an account.
     #[must_use]
     pub fn is_guest(&self) -> bool {

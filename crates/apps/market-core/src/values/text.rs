@@ -33,6 +33,20 @@ pub(crate) fn required(text: &str, what: &str, chars_max: usize) -> Result<Box<s
     Ok(text)
 }
 
+/// The form in which the names of items, options and categories are matched: in lower case, and
+/// with spaces only between letters and digits.
+#[must_use]
+pub fn name_key(name: &str) -> String {
+    let mut key = String::with_capacity(name.len());
+    for word in normal_name(name).to_lowercase().split(' ') {
+        if key.ends_with(char::is_alphanumeric) && word.starts_with(char::is_alphanumeric) {
+            key.push(' ');
+        }
+        key.push_str(word);
+    }
+    key
+}
+
 /// Compares names, ignoring case, spacing and Unicode normalization.
 pub(crate) fn is_same(one: &str, other: &str) -> bool {
     normal_name(one).to_lowercase() == normal_name(other).to_lowercase()

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use market_core::cart::Cart;
+use market_core::cart::{Cart, merge};
 use market_core::checkout::{Checkout, Destination, place_with_email};
 use market_core::goods::withdraw;
-use market_core::guest::{is_temporary, link, merge_cart, named_by, opens, party};
+use market_core::guest::{is_temporary, link, named_by, opens, party};
 use market_core::order::Method;
 use market_core::{Entity as _, Key};
 
@@ -26,6 +26,7 @@ fn a_guests_order_has_an_address_and_a_link_and_outlives_the_cart() {
             coupon: None,
             method: Method::Direct,
             shown: None,
+            total: None,
             destination: Destination::Address(Box::new(address("DE"))),
             rates: BTreeMap::new(),
         };
@@ -34,7 +35,7 @@ fn a_guests_order_has_an_address_and_a_link_and_outlives_the_cart() {
     place(None, "first").unwrap_err();
     let order = place(Some("gil@example.com"), "first").unwrap();
     assert_eq!(place(Some("gil@example.com"), "second").unwrap(), order);
-    let page = link(&guest, &order, "");
+    let page = link(&guest, &order);
     let (_, key) = page.split_once("?key=").unwrap();
     assert_eq!(named_by(key), Some(guest));
     assert!(opens(key, &order) && !opens(&key.replace("first", "second"), &order));
@@ -47,7 +48,7 @@ fn a_guests_order_has_an_address_and_a_link_and_outlives_the_cart() {
 }
 
 #[test]
-fn signing_in_adds_what_is_still_on_sale_to_the_accounts_cart() {
+fn signing_in_adds_every_line_to_the_accounts_cart() {
     let (mut market, guest) = (Market::new(), party("secret"));
     let (gone, lamp) = (market.sell(&shop(), "Vase", 1), market.sell(&shop(), "Lamp", 3));
     put(&mut market, guest.clone(), gone, 1).unwrap();
@@ -55,9 +56,12 @@ fn signing_in_adds_what_is_still_on_sale_to_the_accounts_cart() {
     put(&mut market, anna(), lamp, 1).unwrap();
     market.run(move |txn| withdraw(txn, &shop(), gone)).unwrap();
     for _ in 0..2 {
-        market.run(|txn| merge_cart(txn, &party("secret"), &anna(), HOLD)).unwrap();
+        market.run(|txn| merge(txn, &party("secret"), &anna(), HOLD)).unwrap();
         let lines = market.database.get::<Cart>(&anna()).unwrap().lines;
-        assert_eq!(Vec::from_iter(lines.iter().map(|it| (it.item, it.quantity))), [(lamp, 3)]);
+        assert_eq!(
+            Vec::from_iter(lines.iter().map(|it| (it.item, it.quantity))),
+            [(lamp, 3), (gone, 1)]
+        );
     }
     market.assert_sound();
 }

@@ -193,3 +193,23 @@ fn the_pictures_of_a_product_go_to_its_first_variant() {
         assert_eq!(found, expected, "{table}");
     }
 }
+
+#[test]
+fn an_archived_product_that_is_on_sale_is_refused() {
+    let item = |id, name: &str, sku: &str, handle: &str| Known {
+        id,
+        name: name.into(),
+        sku: sku.into(),
+        handle: handle.into(),
+        ..Known::default()
+    };
+    let known =
+        [item(1, "Old name", "", "bowl"), item(2, "Cup", "C-1", ""), item(3, "Jug", "", "jug")];
+    let table = "Handle,Title,Variant SKU,Variant Price,Status\nbowl,Bowl,,5,archived\nmug,Mug,c-1,5,draft\n\
+                 jug,Jug,,5,active\njug-copy,Jug,,5,draft\nnew,New,,5,draft";
+    let plan = plan_update(table, &Options::default(), &known).unwrap();
+    assert_eq!((plan.entries.len(), plan.skipped, plan.refused.len()), (1, 2, 2));
+    for ((_, why), item) in plan.refused.iter().zip(1..) {
+        assert!(why.contains(&format!("is on sale as item {item}")), "{why}");
+    }
+}

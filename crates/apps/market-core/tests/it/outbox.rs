@@ -9,7 +9,7 @@ use market_core::mail::reset::{self, LINK_LIFE, LINKS_MAX};
 use market_core::mail::{self, Mail, Mailbox, OUTBOX, QUEUED_MAX, check_address, queue_notices};
 use market_core::order::Method;
 use market_core::payment::Refund;
-use market_core::payment::machine::mark_received;
+use market_core::payment::direct::mark_received;
 use market_core::picture::{self, Format, GRACE, Gallery, PICTURES_MAX, Picture, UNUSED};
 use market_core::stripe::refund_failed;
 use market_core::{Party, Refusal, decode, member, settings};

@@ -197,6 +197,7 @@ impl World {
                 Method::Later { provider, patience: HOLD }
             },
             shown: None,
+            total: None,
             destination: Destination::Address(Box::new(address)),
             rates,
         };

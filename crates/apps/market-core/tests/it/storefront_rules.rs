@@ -66,6 +66,7 @@ fn order(market: &mut Market, address: Address) -> Order {
         coupon: None,
         method: Method::Direct,
         shown: None,
+        total: None,
         destination: Destination::Address(Box::new(address)),
         rates: [].into(),
     };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use market_core::Party;
 use market_core::goods::Item;
+use market_core::import::name_key;
 use market_core::listing::Listing;
 use market_core::picture::Picture;
 use market_core::search::{Index, Placement};
@@ -28,7 +29,7 @@ pub(super) struct Cache {
 #[derive(Debug, Default)]
 pub(super) struct SellerItems {
     pub(super) items: BTreeSet<u64>,
-    /// The same items by name; several can share one.
+    /// The same items by [`name_key`]; several can share one.
     pub(super) names: BTreeSet<(Box<str>, u64)>,
     /// Each product's number in the search index, and its variants.
     pub(super) products: HashMap<Box<str>, (u64, BTreeSet<u64>)>,
@@ -68,7 +69,7 @@ impl Cache {
     fn insert(&mut self, item: &Item, listing: Option<Listing>) {
         let seller = self.sellers.entry(item.seller.clone()).or_default();
         seller.items.insert(item.id);
-        seller.names.insert((item.name.clone(), item.id));
+        seller.names.insert((name_key(&item.name).into(), item.id));
         let none = Listing::default();
         let known = listing.as_ref().unwrap_or(&none);
         let product = known.product(&item.name).map(|name| {
@@ -98,7 +99,7 @@ impl Cache {
             return;
         };
         seller.items.remove(&id);
-        seller.names.remove(&(item.name.clone(), id));
+        seller.names.remove(&(name_key(&item.name).into(), id));
         if let Some(name) = listing.and_then(|listing| listing.product(&item.name))
             && let Some((_, variants)) = seller.products.get_mut(name)
         {

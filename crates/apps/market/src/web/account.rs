@@ -1,10 +1,10 @@
-//! Sign-up, sign-in, sign-out, password changes and account deletion.
+//! Sign-up, sign-in, password changes and account deletion.
 
 use std::sync::Arc;
 
 use axum::extract::{ConnectInfo, State};
 use axum::http::HeaderMap;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use kv::accounts::{PeopleError, Session};
 use listen::http::Client;
 use market_core::goods::withdraw;
@@ -18,8 +18,9 @@ use super::fields::{Fields, QueryFields, in_address};
 use super::frame::Frame;
 use super::page_error::{PageError, sentence};
 use super::policy;
-use super::visitor::{Member, Visitor, forget_guest, keep, known_guest, refresh_token, source};
-use super::{Page, Site, email, see};
+use super::session::{self, next};
+use super::visitor::{Member, source};
+use super::{Page, Site, email};
 use crate::accounts::{PASSWORD_CHARS_MIN, check_password, party_of};
 
 /// Selects the sign-up or the sign-in form.
@@ -27,13 +28,6 @@ use crate::accounts::{PASSWORD_CHARS_MIN, check_password, party_of};
 enum AccountForm {
     Join,
     SignIn,
-}
-
-/// The page to redirect to afterwards; never one on another site.
-fn next(fields: &Fields) -> &str {
-    let to = fields.text("to");
-    let is_ours = to.starts_with('/') && !to[1..].starts_with(['/', '\\']);
-    if is_ours && !to.contains(char::is_control) { to } else { "/" }
 }
 
 fn form(site: &Site, way: AccountForm, fields: &Fields, trouble: Option<&str>) -> Response {
@@ -88,35 +82,6 @@ pub(super) async fn ask_join(
     Ok(form(&site, AccountForm::Join, &asked, None))
 }
 
-/// Takes over the browser's guest, and continues where the visitor was before signing in.
-async fn resume(site: &Site, session: &Session, headers: &HeaderMap, to: &str) -> Page {
-    let person = site.visitors.people.who(&session.access_token).await?;
-    let member = Member { party: party_of(&person), person };
-    if let Some(guest) = known_guest(headers) {
-        site.take_over(guest, member.party.clone()).await?;
-    }
-    let mut response = complete_choice(site, member, to).await.into_response();
-    forget_guest(&mut response, headers);
-    Ok(response)
-}
-
-/// Completes what the visitor chose before signing in: `/items/ID?add=N` or `/items/ID?wish=yes`.
-async fn complete_choice(site: &Site, member: Member, to: &str) -> Page {
-    let choice = to.strip_prefix("/items/").and_then(|it| it.split_once('?'));
-    let Some((Ok(item), query)) = choice.map(|(item, query)| (item.parse(), query)) else {
-        return Ok(see(to));
-    };
-    let choice = Fields::read(query.as_bytes());
-    if choice.has("add") {
-        let quantity = choice.number("add", "Quantity");
-        return site.add_to_cart(&member.visitor(), member.party, item, quantity).await;
-    }
-    if choice.text("wish") == "yes" {
-        site.set_wish(&member, item, true).await?;
-    }
-    Ok(see(&format!("/items/{item}")))
-}
-
 /// Sets the session's cookies and continues, or shows the form again with the error.
 async fn enter(
     site: &Site,
@@ -126,12 +91,7 @@ async fn enter(
     outcome: Result<Session, PeopleError>,
 ) -> Page {
     match outcome {
-        Ok(session) => {
-            // The visitor is signed in even if resuming the pending action fails.
-            let mut response = resume(site, &session, headers, next(fields)).await.into_response();
-            keep(&mut response, Some(&session), headers);
-            Ok(response)
-        }
+        Ok(session) => Ok(session::begin(site, &session, headers, next(fields)).await),
         Err(error @ PeopleError::Store(_)) => Err(error.into()),
         Err(error) => {
             let why = error.to_string();
@@ -206,24 +166,6 @@ pub(super) async fn join(
     enter(&site, AccountForm::Join, &fields, &headers, session).await
 }
 
-pub(super) async fn sign_out(
-    State(site): State<Arc<Site>>,
-    visitor: Visitor,
-    headers: HeaderMap,
-) -> Page {
-    // The browser still has a guest if taking it over failed at sign-in.
-    if let Some((account, guest)) = visitor.party().zip(visitor.guest) {
-        site.take_over(guest, account).await?;
-    }
-    if let Some(token) = refresh_token(&headers) {
-        site.visitors.people.sign_out(&token).await?;
-    }
-    let mut response = see("/");
-    keep(&mut response, None, &headers);
-    forget_guest(&mut response, &headers);
-    Ok(response)
-}
-
 fn account(name: &str, email: &Markup) -> Markup {
     html! {
         div.narrow-page {
@@ -272,10 +214,7 @@ pub(super) async fn leave(
     people.sign_in_from(&source, name, fields.raw("password")).await?;
     site.clear(&member.party).await?;
     people.remove(name).await?;
-    let mut response = see("/");
-    keep(&mut response, None, &headers);
-    forget_guest(&mut response, &headers);
-    Ok(response)
+    session::end(State(site), headers).await
 }
 
 impl Site {
@@ -346,9 +285,7 @@ pub(super) async fn change(
     people.change_password(name, old, new).await?;
     site.password_changed(member.party.clone()).await?;
     let session = people.sign_in(name, new).await?;
-    let mut response = see("/me");
-    keep(&mut response, Some(&session), &headers);
-    Ok(response)
+    Ok(session::begin(&site, &session, &headers, "/me").await)
 }
 
 #[cfg(test)]

@@ -8,7 +8,8 @@ use market_core::journal::Entry;
 use maud::{Markup, html};
 
 use super::admin::{Admin, tabs};
-use super::fields::QueryFields;
+use super::fields::{QueryFields, in_address};
+use super::frame::more;
 use super::{Page, Site};
 use crate::audit::audit;
 use crate::counter::now;
@@ -26,7 +27,10 @@ pub(super) async fn show(
         "" => &today[..10],
         date => date,
     };
-    let entries = site.entries(date).await?;
+    let from = asked.text("from").parse().unwrap_or(0_usize);
+    let mut entries = site.entries(date, from).await?;
+    let next = (entries.len() > SHOWN_MAX).then(|| from + SHOWN_MAX);
+    entries.truncate(SHOWN_MAX);
     let sums = if asked.has("audit") {
         site.sums().await?
     } else {
@@ -40,29 +44,28 @@ pub(super) async fn show(
             label { "Date " input type="date" name="date" value=(date); }
             button { "Show" }
         }
-        @if entries.is_empty() { p.empty { "No stock movements." } }
-        ol.ledger { @for entry in &entries { li dir="auto" { (entry) } } }
-        @if entries.len() == SHOWN_MAX {
-            p.quiet { "Showing the first " (SHOWN_MAX) ". For all entries, run: kontiki market log " (date) }
-        }
+        @if entries.is_empty() { p.empty { "No movements." } }
+        ol.ledger start=(from.saturating_add(1)) { @for entry in &entries { li dir="auto" { (entry) } } }
+        (more(&format!("/books?date={}&from=", in_address(date)), next, "Later entries"))
     };
     let frame = site.frame(&member.visitor()).await?;
     Ok(frame.page("Ledger", &main))
 }
 
 impl Site {
-    async fn entries(&self, date: &str) -> Result<Vec<String>, Refusal> {
+    /// Returns more than a page of the entries after the first `skipped`, if there are as many.
+    async fn entries(&self, date: &str, mut skipped: usize) -> Result<Vec<String>, Refusal> {
         let mut pages = self.shop.records.ledger(date).await?;
         let mut entries = Vec::new();
-        while entries.len() < SHOWN_MAX
+        while entries.len() <= SHOWN_MAX
             && let Some(page) = pages.next().await?
         {
             for (key, found) in page {
                 let read = Entry::read(&String::from_utf8_lossy(&key), &found.value)?;
-                entries.extend(read.iter().map(Entry::to_string));
+                entries.extend(read.iter().skip(skipped).map(Entry::to_string));
+                skipped = skipped.saturating_sub(read.len());
             }
         }
-        entries.truncate(SHOWN_MAX);
         Ok(entries)
     }
 

@@ -1,7 +1,8 @@
-//! The cart and its idempotent checkout.
+//! The cart and its idempotent checkout. They are one form, so every button keeps what was typed.
 
 mod delivery;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,11 +12,11 @@ use market_core::cart::{Cart, CartLine, Shown, add, agree, set};
 use market_core::checkout::{Checkout, place_with_email};
 use market_core::goods::{Item, Shelf};
 use market_core::order::Method;
-use market_core::{Currency, Entity as _, Party, Refusal, Transaction, guest};
+use market_core::{Currency, Entity as _, Party, Refusal, Transaction};
 use maud::{Markup, html};
 
 use self::delivery::Quote;
-use super::fields::Fields;
+use super::fields::{self, Fields};
 use super::frame::{minutes_until, picture};
 use super::goods::times;
 use super::visitor::{Visitor, as_guest, sign_in_first};
@@ -26,6 +27,9 @@ use crate::integrations::random_id;
 /// The reservation time of a cart, and that of an unpaid order.
 pub(super) const HOLD: Duration = Duration::from_mins(15);
 pub(super) const PAYMENT_TIMEOUT: Duration = Duration::from_mins(30);
+
+/// The prefix of the field with an item's quantity.
+const QUANTITY: &str = "quantity-";
 
 /// A line of a cart, with the item as it is now.
 struct Row {
@@ -57,8 +61,7 @@ pub(super) async fn show(State(site): State<Arc<Site>>, visitor: Visitor) -> Pag
     cart_page(&site, &visitor, None, &Fields::default()).await
 }
 
-/// Adds units from an item's page, or sets the quantity from the cart's page. A visitor who is not
-/// signed in becomes a guest.
+/// Adds units from an item's page. A visitor who is not signed in becomes a guest.
 pub(super) async fn change(
     State(site): State<Arc<Site>>,
     mut visitor: Visitor,
@@ -74,34 +77,19 @@ pub(super) async fn change(
         visitor.guest = Some(guest.clone());
         (guest, Some(cookie))
     };
-    let mut response = if !fields.has("in-cart") && quantity != Ok(0) {
-        site.add_to_cart(&visitor, party, id, quantity).await?
-    } else {
-        let rule = move |txn: &mut Transaction<'_>| set(txn, &party, id, quantity.clone()?, HOLD);
-        match site.shop.counter.run(rule).await {
-            Ok(()) => see("/cart"),
-            Err(refusal) => cart_page(&site, &visitor, Some(&refusal), &Fields::default()).await?,
-        }
-    };
+    let mut response = site.add_to_cart(&visitor, party, id, quantity).await?;
     response.headers_mut().extend(cookie.map(|cookie| (header::SET_COOKIE, cookie)));
     Ok(response)
 }
 
-/// Accepts the current prices.
-pub(super) async fn accept(State(site): State<Arc<Site>>, visitor: Visitor) -> Page {
-    if let Some(party) = visitor.buyer() {
-        site.shop.counter.run(move |txn| agree(txn, &party)).await?;
-    }
-    Ok(see("/cart"))
-}
-
-/// Shows the checkout again, with the shipping rates and totals for what was typed.
+/// Applies the changes to the cart, and shows it with the rates and totals for what was typed.
 pub(super) async fn review(
     State(site): State<Arc<Site>>,
     visitor: Visitor,
     fields: Fields,
 ) -> Page {
-    cart_page(&site, &visitor, None, &fields).await
+    let edited = site.edit_cart(&visitor, &fields).await;
+    cart_page(&site, &visitor, edited.as_ref().err(), &fields).await
 }
 
 /// Orders the cart.
@@ -121,12 +109,17 @@ pub(super) async fn order(State(site): State<Arc<Site>>, visitor: Visitor, field
         patience: PAYMENT_TIMEOUT,
     });
     let placed = async {
+        if site.edit_cart(&visitor, &fields).await? {
+            let why = "nothing was ordered, because a quantity has changed: check the total and order again";
+            return Err(Refusal::State(why.into()));
+        }
         let checkout = Checkout {
             buyer: buyer.clone(),
             request: fields.text("key").to_owned(),
             coupon: Some(fields.text("coupon").to_owned()).filter(|code| !code.is_empty()),
             method,
             shown,
+            total: fields.has("total").then(|| fields.number("total", "Total")).transpose()?,
             destination: delivery::destination(&fields)?,
             rates: delivery::chosen_rates(&fields),
         };
@@ -139,7 +132,7 @@ pub(super) async fn order(State(site): State<Arc<Site>>, visitor: Visitor, field
         site.shop.counter.run(rule).await
     };
     match placed.await {
-        Ok(order) => Ok(see(&guest::link(&buyer, &order, ""))),
+        Ok(order) => Ok(see(&format!("/orders/{}", order.id))),
         Err(refusal) => cart_page(&site, &visitor, Some(&refusal), &fields).await,
     }
 }
@@ -158,6 +151,33 @@ impl Site {
             Ok(()) => Ok(see("/cart")),
             Err(refusal) => self.item_page(visitor, id, Some(&refusal)).await,
         }
+    }
+
+    /// Applies the form's edited quantities, its **Remove** and its **Accept**. Returns whether it had
+    /// any.
+    async fn edit_cart(&self, visitor: &Visitor, fields: &Fields) -> Result<bool, Refusal> {
+        let mut edits = BTreeMap::new();
+        for (item, typed) in fields.with_prefix(QUANTITY) {
+            let name = format!("{QUANTITY}{item}");
+            if typed != fields.raw(&format!("shown-{name}")) {
+                let item = item.parse().map_err(|_| Refusal::Unknown("such item".into()))?;
+                edits.insert(item, fields.number(&name, "Quantity"));
+            }
+        }
+        if fields.has("remove") {
+            edits.insert(fields.id("remove")?, Ok(0));
+        }
+        let agrees = fields.has("agree");
+        let Some(buyer) = visitor.buyer().filter(|_| agrees || !edits.is_empty()) else {
+            return Ok(false);
+        };
+        let rule = move |txn: &mut Transaction<'_>| {
+            for (item, quantity) in &edits {
+                set(txn, &buyer, *item, quantity.clone()?, HOLD)?;
+            }
+            if agrees { agree(txn, &buyer) } else { Ok(()) }
+        };
+        self.shop.counter.run(rule).await.map(|()| true)
     }
 
     async fn rows(&self, buyer: &Party) -> Result<Vec<Row>, Refusal> {
@@ -211,18 +231,14 @@ impl Site {
                         }
                     }
                 }
-                form method="post" action="/cart" {
-                    input type="hidden" name="item" value=(item);
-                    input type="hidden" name="in-cart" value="yes";
+                span.buttons {
                     @if !row.is_gone() {
-                        input type="number" name="quantity" value=(quantity) min="0" required aria-label="Quantity";
-                        button { "Change" }
+                        @let name = format!("{QUANTITY}{item}");
+                        input type="number" name=(name) value=(quantity) min="0" required aria-label="Quantity";
+                        (fields::shown(&name, &quantity.to_string()))
+                        button formaction="/cart/review" formnovalidate { "Change" }
                     }
-                }
-                form method="post" action="/cart" {
-                    input type="hidden" name="item" value=(item);
-                    input type="hidden" name="in-cart" value="yes";
-                    button name="quantity" value="0" { "Remove" }
+                    button formaction="/cart/review" formnovalidate name="remove" value=(item) { "Remove" }
                 }
                 @if !row.is_gone() { p.price { (times(price, quantity, currency).to_string()) } }
             }
@@ -243,7 +259,7 @@ impl Site {
         let chosen = chosen.filter(|name| is_direct(name) || self.payments.named(name).is_some());
         let chosen = chosen.unwrap_or_else(|| providers.first().map_or("", |it| &*it.name));
         html! {
-            form.checkout.columns method="post" action="/cart/order" {
+            div.checkout.columns {
                 input type="hidden" name="key" value=(key);
                 input type="hidden" name="shown" value=(shown.to_string());
                 div.goods { (quote.contact()) h2 { "Delivery address" } (quote.address()) }
@@ -254,7 +270,6 @@ impl Site {
                             "Coupon code"
                             input name="coupon" value=(typed.text("coupon")) maxlength="100" autocomplete="off" data-review;
                         }
-                        // As the first button, it also keeps Enter from placing the order.
                         button formaction="/cart/review" formnovalidate data-review { "Update total" }
                     }
                     (quote.totals(&settings.price_note))
@@ -301,16 +316,22 @@ async fn cart_page(
         @if rows.is_empty() {
             p.empty { "Your cart is empty. " a href="/" { "Browse items" } }
         } @else {
-            ul.lines { @for row in &rows { (site.row(row)) } }
-            @if is_mixed {
-                p.notice { "These items are sold in different currencies: order them one after the other." }
-            } @else if is_dearer {
-                form.notice.apart method="post" action="/cart/agree" {
-                    p { "A price has increased since you added the item to your cart." }
-                    button.strong { "Accept the new prices" }
+            form method="post" action="/cart/order" {
+                // As the first button, it keeps Enter from removing a line or placing the order.
+                button hidden formaction="/cart/review" formnovalidate {}
+                ul.lines { @for row in &rows { (site.row(row)) } }
+                @if is_mixed {
+                    p.notice { "These items are sold in different currencies: order them one after the other." }
+                    (delivery::kept(typed))
+                } @else if is_dearer {
+                    div.notice.apart {
+                        p { "A price has increased since you added the item to your cart." }
+                        button.strong formaction="/cart/review" formnovalidate name="agree" value="yes" { "Accept the new prices" }
+                    }
+                    (delivery::kept(typed))
+                } @else if let Some(buyer) = &buyer {
+                    (site.checkout(&rows, typed, &site.quote(buyer, &rows, typed).await?))
                 }
-            } @else if let Some(buyer) = &buyer {
-                (site.checkout(&rows, typed, &site.quote(buyer, &rows, typed).await?))
             }
         }
     };

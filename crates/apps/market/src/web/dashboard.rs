@@ -10,6 +10,7 @@ use std::sync::Arc;
 use axum::extract::{FromRequestParts, State};
 use axum::http::request::Parts as RequestParts;
 use axum::response::Response;
+use market_core::balance::Balance;
 use market_core::coupon::{Coupon, Issued};
 use market_core::order::{Order, PartState, Pay};
 use market_core::payment::machine::{DISPUTES, OrderRef};
@@ -23,7 +24,7 @@ pub(super) use goods::{add_variant, blank, change, edit, remove, sell};
 
 use super::fields::{Fields, QueryFields};
 use super::frame::{self, date, more};
-use super::orders::destination;
+use super::orders::{destination, money};
 use super::visitor::Member;
 use super::{Page, Site, see};
 use crate::accounts::ADMIN;
@@ -217,11 +218,7 @@ impl Site {
 /// Renders the amount, the payment status and the delivery details of a seller's part.
 fn payment_and_address(order: &Order, seller: &Party) -> Markup {
     html! {
-        p { strong { (order.refundable(seller).to_string()) } " "
-            @if order.details.received.contains_key(seller) { "Payment received." }
-            @else if order.pay == Pay::Direct { span.few { "The buyer pays you directly." } }
-            @else if !order.details.reversals.is_disputed() { "Paid." }
-        }
+        (money(&Balance::of_part(order, seller)))
         (order::reversals(order))
         @if let Some(charge) = order.details.shipping.get(seller) { p { "Shipping: " bdi { (charge.method) } } }
         (destination(order))
@@ -234,6 +231,8 @@ fn sent(part: &Part, seller: &Party) -> Markup {
             (part_lines(part, seller))
             @if part.order.part(seller) == PartState::Shipped {
                 div { (payment_and_address(&part.order, seller)) }
+            } @else {
+                (money(&Balance::of_part(&part.order, seller)))
             }
         }
     }
@@ -264,7 +263,7 @@ fn part_lines(part: &Part, seller: &Party) -> Markup {
     let Part { buyer, order } = part;
     html! {
         div {
-            p { a.name href=(order::link(buyer, &order.id)) { (order.id.as_str()) } " for " bdi { (buyer.name()) } ", " (date(order.at))
+            p { a.name href=(order::link(buyer, &order.id)) { (order.id.as_str()) } " for " bdi { (order::customer(buyer, order)) } ", " (date(order.at))
                 " " (order::badge(order, seller))
             }
             ul {

@@ -18,8 +18,8 @@ use tracing::warn;
 use super::fields::{Fields, QueryFields, in_address};
 use super::frame::Frame;
 use super::page_error::PageError;
-use super::visitor::{Member, keep, source};
-use super::{Page, Site, see};
+use super::visitor::{Member, source};
+use super::{Page, Site, see, session};
 use crate::accounts::{PASSWORD_CHARS_MIN, check_password, party_of};
 use crate::counter::now;
 use crate::integrations::random_id;
@@ -145,9 +145,7 @@ pub(super) async fn reset(
         Err(PeopleError::Busy(_)) => return Ok(see("/sign-in")),
         Err(error) => return Err(error.into()),
     };
-    let mut response = see("/me");
-    keep(&mut response, Some(&session), &headers);
-    Ok(response)
+    Ok(session::begin(&site, &session, &headers, "/me").await)
 }
 
 impl Site {

@@ -102,8 +102,8 @@ pub(super) struct Frame {
     is_admin: bool,
     is_seller: bool,
     is_guest: bool,
-    /// Set for an administrator of a shop that waits for `kontiki market go-live`.
-    is_restored: bool,
+    /// Shown above every page.
+    notice: Option<&'static str>,
     cart: i64,
     news: u64,
     /// The number of the last notice.
@@ -146,7 +146,7 @@ impl Site {
         Ok(Frame {
             name: Some(person.name.clone()),
             is_admin: person.has_role(ADMIN),
-            is_restored: person.has_role(ADMIN) && !self.is_live().await?,
+            notice: (person.has_role(ADMIN) && !self.is_live().await?).then_some(RESTORED_NOTICE),
             is_seller: person.has_role(SELLER)
                 || owner.is_some_and(|owner| *owner == party || person.has_role(ADMIN)),
             cart: lines.iter().map(|line| line.quantity).sum(),
@@ -179,7 +179,7 @@ impl Frame {
                     a.skip href="#main" { "Skip to content" }
                     (self.top(settings, logo.as_deref()))
                     main #main {
-                        @if self.is_restored { p.notice { (sentence(RESTORED_NOTICE)) } }
+                        @if let Some(notice) = self.notice { p.notice { (sentence(notice)) } }
                         (main)
                     }
                     footer {

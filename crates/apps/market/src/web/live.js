@@ -1,6 +1,27 @@
 // What pages gain with a script: dates in the reader's own time, and news while the page is open.
 'use strict';
 
+// A page must not outlast the sign-in that it was made for: not in another tab, and not in the cache
+// of the Back button. The server changes this cookie at every sign-in and sign-out.
+const visit = () => document.cookie.match(/market_visit=(\w*)/)?.[1];
+const ownVisit = visit();
+const leaveIfStale = () => {
+  if (visit() === ownVisit) return;
+  document.body.replaceChildren();
+  location.replace(location.pathname + location.search);
+};
+const tabs = new BroadcastChannel('visit');
+tabs.onmessage = leaveIfStale;
+tabs.postMessage('');
+window.addEventListener('pageshow', leaveIfStale);
+document.addEventListener('visibilitychange', leaveIfStale);
+
+// A stock that is not counted cannot be typed.
+for (const box of document.querySelectorAll('[name$=-uncounted]')) {
+  box.onchange = () => (box.closest('div').querySelector('[type=number]').disabled = box.checked);
+  box.onchange();
+}
+
 for (const time of document.querySelectorAll('time[datetime]')) {
   const date = new Date(time.dateTime);
   if (!Number.isNaN(date.getTime())) {
@@ -9,7 +30,7 @@ for (const time of document.querySelectorAll('time[datetime]')) {
 }
 
 // Updates the checkout's shipping rates and totals in place. If that fails, the server still
-// refuses an order whose charges the page did not show.
+// refuses an order whose total the page did not show.
 let reviews = 0;
 const review = async (form) => {
   const turn = ++reviews;
@@ -18,7 +39,7 @@ const review = async (form) => {
   const page = new DOMParser().parseFromString(await reply.text(), 'text/html');
   if (turn !== reviews) return;
   const shown = (root) => root.querySelector('.checkout [name=shown]')?.value;
-  if (shown(page) !== shown(document)) {
+  if (!reply.ok || shown(page) !== shown(document)) {
     // The cart has changed, so its lines need updating too.
     form.action = '/cart/review';
     form.submit();

@@ -3,6 +3,7 @@
 use core::convert::Infallible;
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
@@ -17,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::fields::{Fields, QueryFields};
 use super::frame::{date, more, stars};
-use super::visitor::{Member, Visitor, sign_in_first};
+use super::visitor::{AccessToken, Member, Visitor, sign_in_first};
 use super::{Page, Site, see};
 use crate::shop::Shop;
 
@@ -118,10 +119,12 @@ struct Line {
     page: String,
 }
 
-/// Streams the notices after a sequence number.
+/// Streams the notices after a sequence number, while the access token is valid. A browser whose
+/// token has only expired reconnects.
 pub(super) async fn live(
     State(site): State<Arc<Site>>,
     member: Member,
+    Extension(access): Extension<AccessToken>,
     QueryFields(asked): QueryFields,
     headers: HeaderMap,
 ) -> Page {
@@ -135,7 +138,7 @@ pub(super) async fn live(
         tokio::select! {
             () = sender.closed() => {}
             () = shop.closing() => {}
-            ended = follow(&shop, &member.party, after, &sender) => if let Err(refusal) = ended {
+            ended = follow(&site, &access, &member.party, after, &sender) => if let Err(refusal) = ended {
                 // The browser reconnects by itself.
                 tracing::debug!(%refusal, "the notification stream ended");
             },
@@ -148,16 +151,21 @@ pub(super) async fn live(
 }
 
 async fn follow(
-    shop: &Shop,
+    site: &Site,
+    AccessToken(access): &AccessToken,
     party: &Party,
     mut after: u64,
     sender: &mpsc::Sender<Result<Event, Infallible>>,
 ) -> Result<(), Refusal> {
+    let shop = &site.shop;
     let mut subscription = shop.notifier.subscribe(party);
     let last = shop.records.get::<Inbox>(party).await?;
     after = after.min(last.unwrap_or_default().last);
     let mut notices = shop.records.notices(party, after).await?;
     loop {
+        if site.visitors.people.who(access.as_deref().unwrap_or_default()).await.is_err() {
+            return Ok(());
+        }
         for notice in notices {
             after = notice.number;
             let NoticeText { text, page } = shop.notice_text(&notice).await?;

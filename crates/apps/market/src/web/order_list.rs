@@ -5,13 +5,14 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse as _;
+use market_core::balance::Balance;
 use market_core::order::{Order, OrderId};
 use market_core::report::{Filter, HEADER, Status};
-use market_core::{Moment, Money, Party, Refusal};
+use market_core::{Moment, Party, Refusal};
 use maud::{Markup, html};
 
 use super::admin::{self, Admin};
-use super::dashboard::order::{badge, link};
+use super::dashboard::order::{badge, customer, link};
 use super::dashboard::{self, Seller};
 use super::fields::{Fields, QueryFields, in_address};
 use super::frame::{date, more};
@@ -88,7 +89,7 @@ fn position(text: &str) -> Result<(Moment, OrderId), Refusal> {
 fn filters(path: &str, asked: &Fields) -> Markup {
     html! {
         form.filters action=(path) {
-            label.wide { "Number, buyer, address, e-mail or SKU" input type="search" name="q" value=(asked.text("q")) dir="auto"; }
+            label.wide { "Number, buyer, address, phone, e-mail or SKU" input type="search" name="q" value=(asked.text("q")) dir="auto"; }
             label { "From (UTC)" input type="date" name="from" value=(asked.text("from")); }
             label { "To" input type="date" name="to" value=(asked.text("to")); }
             label {
@@ -105,20 +106,21 @@ fn filters(path: &str, asked: &Fields) -> Markup {
 
 fn row(buyer: &Party, order: &Order, filter: &Filter) -> Markup {
     let sellers = filter.parts(buyer, order);
-    let kept = sellers.iter().filter(|it| Status::of(order, it) != Status::Cancelled);
-    let total = kept.map(|it| order.refundable(it).minor).sum();
+    let total = Balance::of_parts(order, &sellers).remaining;
     let lines = sellers.iter().flat_map(|seller| order.lines_of(seller));
     let lines = lines.map(|line| format!("{} \u{d7} {}", line.quantity, line.name));
-    let with = |status| sellers.iter().find(|it| Status::of(order, it) == status);
+    let mut badges = Vec::from_iter(sellers.iter().map(|seller| badge(order, seller)));
+    badges.sort_by(|a, b| a.0.cmp(&b.0));
+    badges.dedup_by(|a, b| a.0 == b.0);
     html! {
         li {
             div {
-                p { a.name href=(link(buyer, &order.id)) { (order.id.as_str()) } " \u{b7} " bdi { (buyer.name()) } }
+                p { a.name href=(link(buyer, &order.id)) { (order.id.as_str()) } " \u{b7} " bdi { (customer(buyer, order)) } }
                 p.clip dir="auto" { (Vec::from_iter(lines).join(" \u{b7} ")) }
                 p.quiet.small { (date(order.at)) }
             }
-            p { @for seller in Status::ALL.into_iter().filter_map(with) { (badge(order, seller)) " " } }
-            p.price { (Money::new(total, order.currency).to_string()) }
+            p { @for badge in &badges { (badge) " " } }
+            p.price { (total.to_string()) }
         }
     }
 }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use axum::extract::State;
+use market_core::balance::{Balance, Standing};
 use market_core::delivery::cancel;
-use market_core::guest::{ADOPTED_MAX, Adopted, adopt, merge_cart};
+use market_core::guest::Adopted;
 use market_core::order::{Latest, Line, Order, OrderId, PartState, Pay};
 use market_core::payment::Declined;
 use market_core::payment::machine::Phase;
@@ -13,10 +14,10 @@ use market_core::words::Terms;
 use market_core::{Entity as _, Money, Party, Refusal, Transaction};
 use maud::{Markup, html};
 
-use super::cart::HOLD;
 use super::fields::{Fields, QueryFields, in_address};
 use super::frame::{date, minutes_until};
-use super::own_order::OwnOrder;
+use super::own_order::{OwnOrder, Placed};
+use super::session::{QUESTION, forget_button};
 use super::stripe::PROCESSING;
 use super::visitor::{Member, Visitor, sign_in_first};
 use super::{Page, Site, see};
@@ -36,13 +37,16 @@ pub(super) async fn list(
     let (orders, next) = site.orders_with_adopted(&buyer, &asked).await?;
     let main = html! {
         h1 { "Your orders" }
+        @if visitor.person.is_some() && visitor.guest.is_some() {
+            p.notice { "A guest ordered in this browser. " a href=(format_args!("{QUESTION}?to=%2Forders")) { "Was that you?" } }
+        }
         @if orders.is_empty() { p.empty { "None yet. " a href="/" { "Browse items" } } }
         ul.lines {
             @for order in &orders {
                 li {
                     div {
                         a.name dir="auto" href=(format_args!("/orders/{}", order.id)) { (summary(order)) }
-                        p { (state(order)) }
+                        p { (state(order)) " \u{b7} " (Balance::of(order).standing.label()) }
                         p.quiet { (order.id.as_str()) ", " (date(order.at)) }
                     }
                     p.price { (amount(order)) }
@@ -52,6 +56,7 @@ pub(super) async fn list(
         @if let Some(next) = next {
             p.more { a.button rel="next" href=(format_args!("/orders?{next}")) { "Earlier orders" } }
         }
+        @if visitor.person.is_none() { (forget_button()) }
     };
     let frame = site.frame(&visitor).await?;
     Ok(frame.page("Your orders", &main))
@@ -65,7 +70,7 @@ fn summary(order: &Order) -> String {
 
 /// The order's total, struck through where cancellations or refunds have changed it.
 fn amount(order: &Order) -> Markup {
-    let (total, remaining) = (order.total(), net(order));
+    let Balance { total, remaining, .. } = Balance::of(order);
     html! {
         @if order.is_cancelled() {
             s { (total.to_string()) }
@@ -76,28 +81,15 @@ fn amount(order: &Order) -> Markup {
     }
 }
 
-/// The total after cancellations and refunds.
-fn net(order: &Order) -> Money {
-    let kept = order.sellers().into_iter().filter(|(_, part)| *part != PartState::Cancelled);
-    Money::new(kept.map(|(seller, _)| order.refundable(seller).minor).sum(), order.currency)
-}
-
-/// The order's status, in a few words.
+/// The state of the order's goods, in a few words.
 fn state(order: &Order) -> &'static str {
     let parts = order.sellers();
     let has = |state| parts.iter().any(|(_, part)| *part == state);
     if order.is_cancelled() {
         return "Cancelled";
     }
-    match Phase::of(order) {
-        Phase::Unpaid => return "Not paid yet",
-        Phase::Processing => return "Payment being processed",
-        Phase::Disputed => return "Payment disputed",
-        Phase::Direct | Phase::Paid | Phase::Off => {}
-    }
-    if net(order) != order.remaining() && !has(PartState::Open) {
-        let is_full = net(order).minor == 0;
-        return if is_full { "Refunded" } else { "Shipped, partly refunded" };
+    if !order.is_settled() {
+        return "Awaiting payment";
     }
     match (has(PartState::Open), has(PartState::Cancelled)) {
         (true, false) => "Being prepared",
@@ -113,7 +105,7 @@ pub(super) async fn show(State(site): State<Arc<Site>>, own: OwnOrder) -> Page {
 
 /// Cancels an order.
 pub(super) async fn take_back(State(site): State<Arc<Site>>, own: OwnOrder) -> Page {
-    match cancel_order(&site, &own.id.0, &own.id.1).await {
+    match cancel_order(&site, &own.id).await {
         Ok(()) => Ok(see(&own.link(""))),
         Err(refusal) => order_page(&site, &own, Some(&refusal)).await,
     }
@@ -126,7 +118,7 @@ pub(super) async fn give_stars(
     fields: Fields,
 ) -> Page {
     let (item, stars) = (fields.id("item")?, fields.number("stars", "Stars")?);
-    let (party, bought) = own.id.clone();
+    let (party, bought) = (own.owner().clone(), own.id.1.clone());
     let rule = move |txn: &mut Transaction<'_>| rate(txn, &party, item, stars, Some(&bought));
     match site.shop.counter.run(rule).await {
         // A repeated click is idempotent.
@@ -159,7 +151,9 @@ impl Site {
             && let Some(order) = records.get::<Order>(&(party.clone(), id)).await?
         {
             next.clone_from(&order.before);
-            orders.push(order);
+            if order.owner(party) == party {
+                orders.push(order);
+            }
         }
         Ok((orders, next))
     }
@@ -185,7 +179,8 @@ impl Site {
             if let Some(order) = own.next_if(|it| other.is_none_or(|(at, _)| it.at >= *at)) {
                 orders.push(order);
             } else if let Some((_, id)) = other {
-                orders.extend(records.get::<Order>(id).await?);
+                orders
+                    .extend(records.get::<Order>(id).await?.filter(|it| it.owner(&id.0) == party));
                 count += 1;
             }
         }
@@ -196,69 +191,70 @@ impl Site {
         Ok((orders, has_more.then(|| format!("from={from}{count}"))))
     }
 
-    /// Gives the cart and the orders of a browser's guest to the account that it is signed in to.
-    pub(super) async fn take_over(&self, guest: Party, account: Party) -> Result<(), Refusal> {
-        let (mut placed, mut from) = (Vec::new(), None);
+    /// Returns every order that a party owns.
+    pub(super) async fn all_orders(&self, owner: &Party) -> Result<Vec<Placed>, Refusal> {
+        let (records, mut all, mut from) = (&self.shop.records, Vec::new(), None);
         loop {
-            let (orders, next) = self.orders(&guest, from).await?;
-            placed.extend(orders.into_iter().map(|it| (it.at, it.id)));
-            if next.is_none() || placed.len() >= ADOPTED_MAX {
+            let (orders, next) = self.orders(owner, from).await?;
+            all.extend(orders.into_iter().map(|it| ((owner.clone(), it.id.clone()), it)));
+            if next.is_none() {
                 break;
             }
             from = next;
         }
-        let rule = move |txn: &mut Transaction<'_>| {
-            merge_cart(txn, &guest, &account, HOLD)?;
-            adopt(txn, &guest, &account, &placed)
-        };
-        self.shop.counter.run(rule).await
+        for (_, id) in records.get::<Adopted>(owner).await?.unwrap_or_default().orders {
+            let order = records.get::<Order>(&id).await?.filter(|it| it.owner(&id.0) == owner);
+            all.extend(order.map(|order| (id, order)));
+        }
+        Ok(all)
     }
 
     /// Cancels every order of a buyer that waits for a payment.
     pub(super) async fn cancel_unpaid(&self, buyer: &Party) -> Result<(), Refusal> {
-        let mut from = None;
-        loop {
-            let (orders, next) = self.orders(buyer, from).await?;
-            for order in orders {
-                if matches!(order.pay, Pay::Due { .. }) {
-                    cancel_order(self, buyer, &order.id).await?;
-                }
+        for (id, order) in self.all_orders(buyer).await? {
+            if matches!(order.pay, Pay::Due { .. }) {
+                cancel_order(self, &id).await?;
             }
-            if next.is_none() {
-                return Ok(());
-            }
-            from = next;
         }
+        Ok(())
+    }
+
+    /// Returns the stars that a buyer has given each line's product.
+    async fn stars(&self, buyer: &Party, order: &Order) -> Result<Vec<Option<u64>>, Refusal> {
+        let (catalogue, mut products) = (&self.shop.catalogue, Vec::new());
+        for line in &order.lines {
+            let variants = catalogue.item(line.item).await?.map(|it| catalogue.variants(&it));
+            let keys = variants.into_iter().flatten().map(|it| Rated::key(&(it.id, buyer.clone())));
+            products.push(Vec::from_iter(keys));
+        }
+        let rated = self.shop.records.many::<Rated>(products.concat()).await?;
+        let given = products.iter().map(|keys| rated.iter().find(|(key, _)| keys.contains(key)));
+        Ok(given.map(|it| it.map(|(_, rated)| rated.stars)).collect())
     }
 
     fn payment(&self, own: &OwnOrder) -> Markup {
-        let (order, total) = (&own.order, net(&own.order));
-        let kept = order.sellers().into_iter().filter(|(_, part)| *part != PartState::Cancelled);
-        let unpaid = kept.filter(|(seller, _)| !order.details.received.contains_key(*seller));
-        let unpaid = unpaid.map(|(seller, _)| order.refundable(seller).minor).sum();
-        let notice = match Phase::of(order) {
-            Phase::Off if order.details.has_lapsed => {
+        let (order, balance) = (&own.order, Balance::of(&own.order));
+        let notice = match balance.standing {
+            _ if order.details.has_lapsed => {
                 "This order has lapsed, as its prices or its coupon have changed. Please order again."
             }
             _ if order.is_cancelled() => "This order is cancelled. There is nothing to pay.",
-            Phase::Processing => {
+            Standing::Processing => {
                 return html! { p.notice { strong { "Your payment is being processed." } " " (PROCESSING) } };
             }
-            Phase::Disputed => "The payment is disputed with your bank.",
-            _ if total.minor == 0 && total != order.remaining() => {
-                "This order has been refunded in full."
-            }
-            Phase::Direct if unpaid == 0 && !order.details.received.is_empty() => {
-                "Order confirmed and paid."
-            }
-            Phase::Direct | Phase::Unpaid | Phase::Paid | Phase::Off => "",
+            Standing::Disputed => "The payment is disputed with your bank.",
+            Standing::ChargedBack => "Your bank has taken the payment back.",
+            Standing::Refunded => "This order has been refunded in full.",
+            Standing::RefundPending | Standing::RefundFailed => "Your refund is pending.",
+            Standing::NothingToPay => "There is nothing to pay.",
+            Standing::Paid | Standing::PartlyRefunded => "Order confirmed and paid.",
+            Standing::Unpaid => "",
         };
         html! {
             @match &order.pay {
                 _ if !notice.is_empty() => p.notice { (notice) },
-                Pay::Direct => p.notice { "Order confirmed. Pay " strong { (Money::new(unpaid, order.currency).to_string()) } " directly to the seller." },
-                Pay::Paid => p.notice { "Order confirmed and paid." },
-                Pay::Off => {},
+                Pay::Direct => p.notice { "Order confirmed. Pay " strong { (balance.due.to_string()) } " directly to the seller." },
+                Pay::Paid | Pay::Off => {},
                 Pay::Due { provider, until } => div.notice {
                     @if let Some(minutes) = minutes_until(*until, now()) {
                         p { "Your items are reserved for " (minutes) "." }
@@ -266,7 +262,7 @@ impl Site {
                         p { "Your reservation has expired. You can still pay while all its items are available at these prices." }
                     }
                     @if self.payments.named(provider).is_some() {
-                        a.button.strong href=(own.link("/pay")) { "Pay " (total.to_string()) }
+                        a.button.strong href=(own.link("/pay")) { "Pay " (balance.due.to_string()) }
                     } @else {
                         p.out { "This payment method is currently unavailable." }
                     }
@@ -276,25 +272,18 @@ impl Site {
     }
 }
 
-async fn cancel_order(site: &Site, buyer: &Party, order: &OrderId) -> Result<(), Refusal> {
-    let id = (buyer.clone(), order.clone());
-    let rule = move |txn: &mut Transaction<'_>| cancel(txn, &id.0, &id);
+async fn cancel_order(site: &Site, id: &(Party, OrderId)) -> Result<(), Refusal> {
+    let key = id.clone();
+    let rule = move |txn: &mut Transaction<'_>| cancel(txn, &key.0, &key);
     for fan in site.shop.counter.run(rule).await? {
         site.shop.tell(Some(fan));
     }
-    site.expire_checkout(&(buyer.clone(), order.clone())).await
+    site.expire_checkout(id).await
 }
 
 async fn order_page(site: &Site, own: &OwnOrder, trouble: Option<&Refusal>) -> Page {
-    let (records, order, (buyer, id)) = (&site.shop.records, &own.order, &own.id);
-    let rated = order.lines.iter();
-    let rated = rated.map(|line| Rated::key(&(line.item, buyer.clone())));
-    let rated = records.many::<Rated>(rated.collect()).await?;
-    let stars_of = |line: &Line| {
-        let key = Rated::key(&(line.item, buyer.clone()));
-        let found = rated.iter().find(|(rated, _)| *rated == key);
-        found.map(|(_, rated)| rated.stars)
-    };
+    let (records, order, id) = (&site.shop.records, &own.order, &own.id.1);
+    let stars = site.stars(own.owner(), order).await?;
     let is_due = Phase::of(order) == Phase::Unpaid;
     let was_declined = is_due && records.get::<Declined>(&own.id).await?.is_some();
     let (mut terms, settings) = (Vec::new(), site.shop.catalogue.settings());
@@ -308,28 +297,24 @@ async fn order_page(site: &Site, own: &OwnOrder, trouble: Option<&Refusal>) -> P
         p.quiet { (date(order.at)) }
         @if was_declined { p.trouble { "The payment was declined. You can try again." } }
         (site.payment(own))
-        @if buyer.is_guest() {
-            p.quiet { "Keep " a href=(own.link("")) { "the link to this page" } " to follow your order. Anyone who has it can see and cancel the order." }
-        }
         (failed)
         @for ((seller, part), terms) in order.sellers().into_iter().zip(&terms) {
             section.part {
                 @if settings.owner.as_ref() != Some(seller) { h2 dir="auto" { (seller.name()) } }
                 p { (part_state(order, part)) }
                 ul.lines {
-                    @for line in order.lines.iter().filter(|line| line.seller == *seller) {
-                        (row(own, line, stars_of(line)))
+                    @for (line, stars) in order.lines.iter().zip(&stars).filter(|it| it.0.seller == *seller) {
+                        (row(own, line, *stars))
                     }
                 }
                 (part_details(order, seller))
-                @if pays_each && part != PartState::Cancelled && !order.details.received.contains_key(seller) {
-                    p { "Pay this seller " strong { (order.refundable(seller).to_string()) } "." }
+                @let Balance { due, pending, .. } = Balance::of_part(order, seller);
+                @if pays_each && due.minor > 0 { p { "Pay this seller " strong { (due.to_string()) } "." } }
+                @if order.pay == Pay::Direct && pending.minor > 0 {
+                    p { "The seller refunds " strong { (pending.to_string()) } " directly." }
                 }
-                @if part == PartState::Cancelled && order.details.received.contains_key(seller) {
-                    p { "The seller refunds " strong { (order.part_total(seller).to_string()) } " directly." }
-                }
-                @if !terms.is_empty() && part != PartState::Cancelled {
-                    details open[order.pay == Pay::Direct] {
+                @if order.pay == Pay::Direct && due.minor > 0 && !terms.is_empty() {
+                    details open {
                         summary { "The seller's instructions" }
                         p.text dir="auto" { (terms) }
                     }
@@ -342,9 +327,10 @@ async fn order_page(site: &Site, own: &OwnOrder, trouble: Option<&Refusal>) -> P
         }
         @if can_be_taken_back(order) {
             form method="post" action=(own.link("/cancel")) {
-                button { "Cancel the whole order" }
+                button data-confirm="Cancel the whole order?" { "Cancel the whole order" }
             }
         }
+        @if own.visitor.person.is_none() { (forget_button()) }
     };
     let frame = site.frame(&own.visitor).await?;
     Ok(frame.page_with(&format!("Order {id}"), trouble, &main))
@@ -381,13 +367,13 @@ fn part_state(order: &Order, part: PartState) -> &'static str {
 
 fn row(own: &OwnOrder, line: &Line, stars: Option<u64>) -> Markup {
     let order = &own.order;
-    let money = |minor| Money::new(minor, order.currency).to_string();
+    let text = |minor| Money::new(minor, order.currency).to_string();
     html! {
         li {
             div {
                 a.name dir="auto" href=(format_args!("/items/{}", line.item)) { (line.name) }
-                p { (line.quantity) " \u{d7} " (money(line.price))
-                    @if line.off > 0 { ", " (money(line.off)) " off" } }
+                p { (line.quantity) " \u{d7} " (text(line.price))
+                    @if line.off > 0 { ", " (text(line.off)) " off" } }
             }
             @if let Some(stars) = stars {
                 p.stars { "You gave " (stars) " of 5" }
@@ -400,7 +386,7 @@ fn row(own: &OwnOrder, line: &Line, stars: Option<u64>) -> Markup {
                     button { "Rate it" }
                 }
             }
-            p.price { (money(line.total())) }
+            p.price { (text(line.total())) }
         }
     }
 }
@@ -420,12 +406,12 @@ pub(super) fn destination(order: &Order) -> Markup {
 
 /// The shipping charge, the tracking number and the refunds of a seller's part.
 pub(super) fn part_details(order: &Order, seller: &Party) -> Markup {
-    let money = |minor| Money::new(minor, order.currency).to_string();
+    let text = |minor| Money::new(minor, order.currency).to_string();
     html! {
         dl.sums {
             @if let Some(charge) = order.details.shipping.get(seller) {
                 dt { "Shipping: " bdi { (charge.method) } }
-                dd { @if charge.price == 0 { "Free" } @else { (money(charge.price)) } }
+                dd { @if charge.price == 0 { "Free" } @else { (text(charge.price)) } }
             }
             @for refund in order.refunds_of(seller) {
                 @let units: i64 = refund.returned.values().sum();
@@ -434,11 +420,11 @@ pub(super) fn part_details(order: &Order, seller: &Party) -> Markup {
                     br;
                     span.quiet.small { (refund.id) ", " (date(refund.at)) @if units > 0 { ", " (units) " returned" } }
                 }
-                dd { "\u{2212}" (money(refund.amount)) }
+                dd { "\u{2212}" (text(refund.amount)) }
             }
             @if order.reversed(seller) > 0 {
-                dt { "Returned through the payment provider" }
-                dd { "\u{2212}" (money(order.reversed(seller))) }
+                dt { "Refund or dispute at the payment provider" }
+                dd { "\u{2212}" (text(order.reversed(seller))) }
             }
         }
         @if let Some(tracking) = order.details.tracking.get(seller) {
@@ -451,17 +437,14 @@ pub(super) fn part_details(order: &Order, seller: &Party) -> Markup {
 }
 
 fn sums(order: &Order) -> Markup {
-    let taken = order.payments.iter();
     html! {
         @if let Some(coupon) = &order.coupon { p.quiet { "With coupon " (coupon) } }
         p.total { "Total " strong { (amount(order)) } }
-        @for payment in taken {
-            p.quiet {
-                (payment.amount.to_string()) " paid " (date(payment.at))
-                @if order.repaid(payment) > 0 {
-                    ", " (Money::new(order.repaid(payment), payment.amount.currency).to_string()) " refunded"
-                }
-            }
-        }
+        (money(&Balance::of(order)))
     }
+}
+
+/// The line in which every page states an order's money.
+pub(super) fn money(balance: &Balance) -> Markup {
+    html! { p.balance { "Payment: " (balance.to_string()) "." } }
 }

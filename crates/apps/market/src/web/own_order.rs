@@ -1,19 +1,27 @@
 //! Decides who may see and act on the order under `/orders/ID`.
+//!
+//! The key in an e-mail's link is exchanged for a cookie, so that it is in no page and in no address
+//! that the Back button could return to.
 
 use std::sync::Arc;
 
 use axum::extract::{FromRequestParts, Path};
+use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Response};
+use market_core::guest::Adopted;
 use market_core::order::{Order, OrderId};
 use market_core::{Party, Refusal, guest};
 
-use super::Site;
 use super::fields::Fields;
 use super::page_error::PageError;
-use super::visitor::{Member, Visitor};
+use super::visitor::{Member, Visitor, keep_link, opened_links};
+use super::{Site, see};
 
-/// An order of the visitor's account or guest cookie, or one whose link the visitor has.
+/// An order with its id.
+pub(super) type Placed = ((Party, OrderId), Order);
+
+/// An order that the visitor owns, or whose link the browser has opened.
 pub(super) struct OwnOrder {
     pub(super) visitor: Visitor,
     /// The buyer and the order's number.
@@ -24,7 +32,12 @@ pub(super) struct OwnOrder {
 impl OwnOrder {
     /// The path of the order's page, or of the page `below` it.
     pub(super) fn link(&self, below: &str) -> String {
-        guest::link(&self.id.0, &self.order, below)
+        format!("/orders/{}{below}", self.id.1)
+    }
+
+    /// The party whose order it is.
+    pub(super) fn owner(&self) -> &Party {
+        self.order.owner(&self.id.0)
     }
 }
 
@@ -38,27 +51,20 @@ impl FromRequestParts<Arc<Site>> for OwnOrder {
         let visitor = parts.extensions.get::<Visitor>().cloned().unwrap_or_default();
         let query = Fields::read(parts.uri.query().unwrap_or_default().as_bytes());
         let key = query.text("key");
-        let buyers = [
-            (visitor.party(), false),
-            (visitor.guest.clone(), false),
-            (guest::named_by(key), true),
-        ];
-        for (buyer, needs_key) in buyers {
-            let Some(id) = buyer.map(|buyer| (buyer, number.clone())) else {
-                continue;
-            };
-            let order = site.shop.records.get::<Order>(&id).await.map_err(refuse)?;
-            if let Some(order) = order.filter(|order| !needs_key || guest::opens(key, order)) {
-                return Ok(Self { visitor, id, order });
-            }
+        if site.order_of_key(key, &number).await.map_err(refuse)?.is_some() {
+            let is_page = parts.method == Method::GET;
+            let mut response =
+                if is_page { see(parts.uri.path()) } else { see(&format!("/orders/{number}")) };
+            keep_link(&mut response, key, &parts.headers);
+            return Err(response);
         }
-        if let Some(account) = visitor.party() {
-            let records = &site.shop.records;
-            let adopted = records.get::<guest::Adopted>(&account).await.map_err(refuse)?;
-            let mut ids = adopted.unwrap_or_default().orders.into_iter().map(|(_, id)| id);
-            if let Some(id) = ids.find(|id| id.1 == number)
-                && let Some(order) = records.get::<Order>(&id).await.map_err(refuse)?
-            {
+        if let Some(owner) = visitor.buyer()
+            && let Some((id, order)) = site.order_of_owner(&owner, &number).await.map_err(refuse)?
+        {
+            return Ok(Self { visitor, id, order });
+        }
+        for key in opened_links(&parts.headers) {
+            if let Some((id, order)) = site.order_of_key(&key, &number).await.map_err(refuse)? {
                 return Ok(Self { visitor, id, order });
             }
         }
@@ -69,5 +75,32 @@ impl FromRequestParts<Arc<Site>> for OwnOrder {
         }
         Member::from_request_parts(parts, site).await?;
         Err(refuse(Refusal::Unknown(format!("order {number} of yours").into())))
+    }
+}
+
+impl Site {
+    async fn order_of_key(&self, key: &str, number: &OrderId) -> Result<Option<Placed>, Refusal> {
+        let Some(id) = guest::named_by(key).map(|guest| (guest, number.clone())) else {
+            return Ok(None);
+        };
+        let order = self.shop.records.get::<Order>(&id).await?;
+        Ok(order.filter(|order| guest::opens(key, order)).map(|order| (id, order)))
+    }
+
+    async fn order_of_owner(
+        &self,
+        owner: &Party,
+        number: &OrderId,
+    ) -> Result<Option<Placed>, Refusal> {
+        let (records, mut id) = (&self.shop.records, (owner.clone(), number.clone()));
+        let mut order = records.get::<Order>(&id).await?;
+        if order.is_none()
+            && let Some(moved) =
+                records.get::<Adopted>(owner).await?.unwrap_or_default().find(number)
+        {
+            id = moved.clone();
+            order = records.get::<Order>(&id).await?;
+        }
+        Ok(order.filter(|order| order.owner(&id.0) == owner).map(|order| (id, order)))
     }
 }

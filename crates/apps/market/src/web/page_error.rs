@@ -24,12 +24,18 @@ pub(super) fn see(page: &str) -> Response {
 pub(super) struct PageError {
     status: StatusCode,
     reason: String,
+    /// The path and the label of the way back.
+    back: (String, &'static str),
 }
 
 impl PageError {
     pub(super) fn new(status: StatusCode, reason: impl Into<String>) -> Self {
         let reason = reason.into();
-        Self { status, reason }
+        Self { status, reason, back: ("/".to_owned(), "Back to the shop") }
+    }
+
+    pub(super) fn leading_to(self, path: String, label: &'static str) -> Self {
+        Self { back: (path, label), ..self }
     }
 
     pub(super) const fn status(&self) -> StatusCode {
@@ -92,7 +98,7 @@ impl PageError {
         let main = html! {
             h1 { "That did not work" }
             p.trouble role="alert" dir="auto" { (sentence(&self.reason)) }
-            p { a.button href="/" { "Back to the shop" } }
+            p { a.button href=(self.back.0) { (self.back.1) } }
         };
         (self.status, frame.page("That did not work", &main)).into_response()
     }

@@ -58,7 +58,7 @@ impl Provider {
 
     /// The URL at which a buyer pays for an order.
     fn link(&self, buyer: &Party, order: &Order, back: &str) -> String {
-        let total = order.total();
+        let total = order.total().standard();
         let query = format!(
             "order={}&buyer={}&amount={}&currency={}&back={}",
             order.id,
@@ -99,12 +99,18 @@ struct WebhookBody {
 
 /// Redirects a buyer to the provider's payment page.
 pub(super) async fn go(State(site): State<Arc<Site>>, own: OwnOrder, headers: HeaderMap) -> Page {
+    redirect(&site, &own, &headers)
+        .await
+        .map_err(|error| error.leading_to(own.link(""), "Back to your order"))
+}
+
+async fn redirect(site: &Site, own: &OwnOrder, headers: &HeaderMap) -> Page {
     let here = own.link("");
     let Pay::Due { provider, .. } = &own.order.pay else {
         return Ok(see(&here));
     };
     if let Some(stripe) = site.stripe(provider) {
-        return super::stripe::pay(&site, stripe, &own).await;
+        return super::stripe::pay(site, stripe, own).await;
     }
     if !site.begin_payment(&own.id).await? {
         return Ok(see(&here));
@@ -175,7 +181,8 @@ impl Site {
             provider: provider.name.clone(),
             reference: webhook.reference,
             event: webhook.event,
-            amount: webhook.amount,
+            // A stored currency code can mean hundredths, but a provider's never does.
+            amount: Money::new(webhook.amount.minor, webhook.amount.currency.code().parse()?),
         };
         let rule = move |txn: &mut Transaction<'_>| on_message(txn, &id, &message);
         self.shop.counter.run(rule).await
@@ -209,7 +216,8 @@ struct PendingAmount {
 impl PendingRefund {
     fn new((key, refund): (Key, Refund)) -> Self {
         let Refund { provider, reference, amount, buyer, order } = refund;
-        let amount = PendingAmount { minor: amount.minor, currency: amount.currency.into() };
+        let amount =
+            PendingAmount { minor: amount.standard().minor, currency: amount.currency.into() };
         Self { refund: key.as_str().to_owned(), provider, reference, amount, buyer, order }
     }
 }

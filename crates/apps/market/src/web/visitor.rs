@@ -1,7 +1,8 @@
 //! Authenticates requests.
 //!
 //! A session is two cookies, an access token and a refresh token. An expired access token is
-//! renewed while the requested page is served. A guest who fills a cart gets a third cookie.
+//! renewed while the requested page is served. A guest who fills a cart gets a third cookie, and
+//! a fourth keeps the keys of the order links that the browser has opened.
 //! Requests that change anything must be same-origin.
 
 use std::net::{IpAddr, SocketAddr};
@@ -26,6 +27,11 @@ use crate::integrations::random_id;
 const ACCESS: &str = "market_access";
 const REFRESH: &str = "market_refresh";
 const GUEST: &str = "market_guest";
+const LINKS: &str = "market_links";
+/// Changes at every sign-in and sign-out. `live.js` reads it, to reload the tabs that are open.
+const VISIT: &str = "market_visit";
+/// Order links whose access a browser keeps. An older one has to be opened again.
+const LINKS_MAX: usize = 20;
 
 /// The header in which a proxy reports the client's protocol.
 const PROTOCOL: &str = "x-forwarded-proto";
@@ -37,6 +43,10 @@ pub(super) struct Visitor {
     /// The guest whose cookie the browser has.
     pub(super) guest: Option<Party>,
 }
+
+/// The token by which a request was authenticated.
+#[derive(Clone)]
+pub(super) struct AccessToken(pub(super) Option<String>);
 
 /// A signed-in user.
 #[derive(Clone, Debug)]
@@ -146,6 +156,7 @@ struct Tokens {
     access: Option<String>,
     refresh: Option<String>,
     guest: Option<String>,
+    links: Vec<String>,
 }
 
 impl Tokens {
@@ -157,6 +168,18 @@ impl Tokens {
                 match name {
                     ACCESS => tokens.access = Some(value.to_owned()),
                     REFRESH => tokens.refresh = Some(value.to_owned()),
+                    LINKS => {
+                        let is_key = |key: &&str| {
+                            !key.is_empty()
+                                && key.bytes().all(|it| it.is_ascii_hexdigit() || it == b'.')
+                        };
+                        tokens.links = value
+                            .split('-')
+                            .filter(is_key)
+                            .take(LINKS_MAX)
+                            .map(str::to_owned)
+                            .collect();
+                    }
                     GUEST
                         if value.len() == 32 && value.bytes().all(|it| it.is_ascii_hexdigit()) =>
                     {
@@ -177,14 +200,41 @@ fn is_encrypted(headers: &HeaderMap) -> bool {
 }
 
 fn cookie(name: &str, value: &str, max_age: Duration, is_encrypted: bool) -> HeaderValue {
+    cookie_with(name, value, &format!("Max-Age={}; HttpOnly; ", max_age.as_secs()), is_encrypted)
+}
+
+fn cookie_with(name: &str, value: &str, attributes: &str, is_encrypted: bool) -> HeaderValue {
     let secure = if is_encrypted { "; Secure" } else { "" };
-    let seconds = max_age.as_secs();
-    let text = format!("{name}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}");
+    let text = format!("{name}={value}; Path=/; {attributes}SameSite=Lax{secure}");
     HeaderValue::from_str(&text).expect("tokens are letters and digits")
 }
 
+/// Returns the keys of the order links that the browser has opened, newest first.
+pub(super) fn opened_links(request: &HeaderMap) -> Vec<String> {
+    Tokens::of(request).links
+}
+
+/// Lets the browser see the order of a valid key until it is closed, or its user changes.
+pub(super) fn keep_link(response: &mut Response, key: &str, request: &HeaderMap) {
+    let known = opened_links(request);
+    let others = known.iter().map(String::as_str).filter(|it| *it != key);
+    let keys = Vec::from_iter([key].into_iter().chain(others).take(LINKS_MAX)).join("-");
+    let cookie = cookie_with(LINKS, &keys, "HttpOnly; ", is_encrypted(request));
+    response.headers_mut().append(header::SET_COOKIE, cookie);
+}
+
+/// Gives the browser another user, or none: replaces its session, and ends its access by links.
+pub(super) fn change_user(response: &mut Response, session: Option<&Session>, request: &HeaderMap) {
+    keep(response, session, request);
+    let is_encrypted = is_encrypted(request);
+    let links = cookie(LINKS, "", Duration::ZERO, is_encrypted);
+    for cookie in [links, cookie_with(VISIT, &random_id(), "", is_encrypted)] {
+        response.headers_mut().append(header::SET_COOKIE, cookie);
+    }
+}
+
 /// Sets or clears the session cookies.
-pub(super) fn keep(response: &mut Response, session: Option<&Session>, request: &HeaderMap) {
+fn keep(response: &mut Response, session: Option<&Session>, request: &HeaderMap) {
     let (access, refresh, max_age) = session.map_or(("", "", Duration::ZERO), |session| {
         (session.access_token.as_str(), session.refresh_token.as_str(), SESSION_LIFE)
     });
@@ -287,6 +337,8 @@ pub(super) async fn admit(
     };
     visitor.guest = tokens.guest.as_deref().map(guest::party);
     request.extensions_mut().insert(visitor.clone());
+    let access = renewed.as_ref().map(|it| it.access_token.clone()).or(tokens.access);
+    request.extensions_mut().insert(AccessToken(access));
     let mut response = next.run(request).await;
     // If the database is unavailable, the error page keeps the signed-out header.
     if let Some(error) = response.extensions_mut().remove::<PageError>()
@@ -297,7 +349,8 @@ pub(super) async fn admit(
         response.headers_mut().remove(header::CONTENT_LENGTH);
     }
     // Signing in or out sets its own cookies.
-    if !response.headers().contains_key(header::SET_COOKIE)
+    let mut cookies = response.headers().get_all(header::SET_COOKIE).iter();
+    if !cookies.any(|it| it.as_bytes().starts_with(ACCESS.as_bytes()))
         && let Some(session) = renewed
     {
         keep(&mut response, Some(&session), &headers);

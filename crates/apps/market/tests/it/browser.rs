@@ -22,6 +22,18 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
+    /// The fields that a browser would send for the page's inputs, as they are shown.
+    pub(crate) fn form(&self) -> Vec<(String, String)> {
+        let main = self.text.split_once("<main").unwrap().1;
+        let inputs = main.split("<input ").skip(1).map(|it| it.split('>').next().unwrap());
+        let sent = inputs.filter(|it| !it.contains("type=\"radio\"") || it.contains(" checked"));
+        let attribute = |input: &str, name: &str| {
+            let value = input.split_once(&format!("{name}=\"")).map_or("", |it| it.1);
+            value.split('"').next().unwrap().replace("&amp;", "&")
+        };
+        sent.map(|input| (attribute(input, "name"), attribute(input, "value"))).collect()
+    }
+
     /// The value of a hidden field of the page.
     pub(crate) fn field(&self, name: &str) -> String {
         let begin = format!("name=\"{name}\" value=\"");
@@ -48,6 +60,13 @@ impl Browser {
         self.send("GET", path, "", "").await
     }
 
+    /// Opens the link of an order's e-mail, and returns the page to which it leads.
+    pub(crate) async fn open_link(&mut self, link: &str) -> Answer {
+        let page = self.get(link).await.to;
+        assert_eq!(Some(&*page), link.split('?').next());
+        self.get(&page).await
+    }
+
     /// Reloads a page until it shows a text: for the results of background tasks.
     pub(crate) async fn wait_for(&mut self, path: &str, text: &str) {
         let deadline = tokio::time::Instant::now() + testkit::DEADLINE;
@@ -63,6 +82,18 @@ impl Browser {
 
     pub(crate) async fn post(&mut self, path: &str, fields: &[(&str, &str)]) -> Answer {
         self.post_from("", path, fields).await
+    }
+
+    /// Submits the form of a page, with some fields typed over.
+    pub(crate) async fn submit(
+        &mut self,
+        page: &Answer,
+        path: &str,
+        typed: &[(&str, &str)],
+    ) -> Answer {
+        let shown = page.form();
+        let shown = shown.iter().map(|(name, value)| (&**name, &**value));
+        self.post(path, &Vec::from_iter(shown.chain(typed.iter().copied()))).await
     }
 
     /// Submits a form with extra headers.

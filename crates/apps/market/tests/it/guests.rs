@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::browser::{Answer, Browser};
+use crate::mail::with_mail_and_stripe;
 use crate::pages::{assert_shows, link};
 use crate::stripe::with_stripe;
 use crate::web::{order, put, sell, seller};
@@ -17,7 +18,9 @@ pub(crate) async fn order_as(buyer: &mut Browser, email: &str, pay: &str) -> Ans
 #[tokio::test(flavor = "multi_thread")]
 async fn a_guest_buys_and_the_link_opens_that_order_only() {
     let (dir, stripe) = (tempfile::tempdir().unwrap(), Arc::default());
-    let market = Running::start_integrated(dir.path(), None, with_stripe(&stripe).await).await;
+    let Some((market, mut smtp)) = with_mail_and_stripe(dir.path(), &stripe).await else {
+        return;
+    };
     let mut shop = seller(&market, "Shop").await;
     sell(&mut shop, "Lamp", "10", "5").await;
     let (mut guest, mut phone) = (Browser::new(&market.web), Browser::new(&market.web));
@@ -27,26 +30,37 @@ async fn a_guest_buys_and_the_link_opens_that_order_only() {
     assert_eq!(order_as(&mut guest, "gil at home", "stripe").await.status, 422);
     let page = order_as(&mut guest, " gil&co@example.com", "stripe").await.to;
 
-    let pay = link(&phone.get(&page).await, "Pay $20").unwrap();
-    assert_eq!(phone.get(&pay).await.to, "https://pay.example/cs_test_0");
+    let pay = link(&guest.get(&page).await, "Pay $20").unwrap();
+    assert_eq!(guest.get(&pay).await.to, "https://pay.example/cs_test_0");
     let session = stripe.lock().complete("paid");
-    let back = session["success_url"].as_str().unwrap().strip_prefix("https://shop.example");
-    assert_eq!(phone.get(back.unwrap()).await.to, page);
-    assert_shows(&phone.get(&page).await, "Order confirmed and paid.");
+    assert_eq!(session["success_url"], format!("https://shop.example{page}/paid"));
+    assert_eq!(guest.get(&format!("{page}/paid")).await.to, page);
+    let mailed = smtp.expect("gil&co", "is confirmed").await.link().to_owned();
+    assert!(phone.get(&page).await.to.starts_with("/sign-in"));
+    let opened = phone.open_link(&mailed).await;
+    assert_shows(&opened, "Order confirmed and paid.");
+    let key = mailed.split_once('?').unwrap().1;
+    assert!(!opened.text.contains("key=") && !guest.get(&page).await.text.contains("key="));
 
     put(&mut guest, "1", "1").await;
     assert_shows(&guest.get("/cart").await, "value=\"gil&amp;co@example.com\"");
-    let second = order_as(&mut guest, "gil@example.com", "stripe").await.to;
-    let ((path, key), (other, _)) =
-        (page.split_once('?').unwrap(), second.split_once('?').unwrap());
-    for wrong in [format!("{other}?{key}"), page[..page.len() - 1].to_owned()] {
-        assert_eq!(phone.get(&wrong).await.status, 404, "{wrong}");
+    let second = order_as(&mut guest, "gil@example.com", "").await.to;
+    for wrong in [format!("{second}?{key}"), mailed[..mailed.len() - 1].to_owned()] {
+        assert_eq!(Browser::new(&market.web).get(&wrong).await.status, 404, "{wrong}");
     }
-    assert!(phone.get(path).await.to.starts_with("/sign-in"));
-    assert_eq!(guest.get(path).await.status, 200);
-    assert_shows(&guest.get("/orders").await, other);
-    assert_eq!(phone.post(&second.replace('?', "/cancel?"), &[]).await.to, second);
+    assert!(phone.get(&second).await.to.starts_with("/sign-in"));
+    assert_shows(&guest.get("/orders").await, &second);
+    phone.open_link(smtp.expect("gil", "is confirmed").await.link()).await;
+    assert_eq!(phone.post(&format!("{second}/cancel"), &[]).await.to, second);
     assert_shows(&phone.get(&second).await, "This order is cancelled.");
+    assert_eq!(phone.get(&page).await.status, 200);
+
+    // "Forget me" ends the access of both browsers, but not the link.
+    for browser in [&mut guest, &mut phone] {
+        browser.post("/sign-out", &[]).await;
+        assert!(browser.get(&page).await.to.starts_with("/sign-in"));
+    }
+    assert_eq!(phone.open_link(&mailed).await.status, 200);
 
     assert_shows(&shop.get("/desk").await, "\"mailto:gil%26co@example.com\"");
     let export = shop.get("/desk/orders?csv=yes&q=gil%26co").await;
@@ -72,7 +86,7 @@ async fn an_address_signs_in_to_the_account_with_that_password_and_the_cart_foll
     assert_eq!(anna.post("/sign-in", &with("a guess")).await.status, 401);
     assert_eq!(anna.post("/sign-in", &with("anna's password")).await.to, "/");
     let cart = anna.get("/cart").await;
-    assert_eq!((&*cart.field("email"), &*cart.field("quantity")), ("home@example.com", "2"));
+    assert_eq!((&*cart.field("email"), &*cart.field("quantity-1")), ("home@example.com", "2"));
     assert_shows(&cart, ">Anna</a>");
 
     // An order without an address of its own shows the account's.
@@ -116,6 +130,9 @@ async fn a_seller_records_a_bank_transfer_and_is_told_to_return_it_after_a_cance
     assert_shows(&news, "Shop refunds $10 directly");
     let managed = format!("/desk/order?buyer=u:Anna&order={}", &page[8..]);
     assert_shows(&shop.get(&managed).await, "return $10 yourself");
+    assert_shows(&anna.get(&page).await, "$10 paid, $10 refund pending");
+    assert_eq!(shop.post("/desk/orders", &act("returned")).await.to, "/desk");
+    assert_shows(&anna.get(&page).await, "$10 paid, $10 refunded");
     market.assert_sound().await;
     market.stop().await;
 }
@@ -142,10 +159,11 @@ async fn a_coupon_for_one_use_per_buyer_counts_by_address() {
     };
     // An unpaid order counts too, and a cancellation returns the use.
     for pay in ["demo", ""] {
-        let first = as_guest("kim@example.org", pay).await;
+        let mut kim = Browser::new(&market.web);
+        let first = redeem(&mut kim, "kim@example.org", pay, "once").await;
         assert_eq!(first.status, 303, "{}", first.text);
         assert_shows(&as_guest("Kim@Example.org", "").await, "you have used it");
-        Browser::new(&market.web).post(&first.to.replace('?', "/cancel?"), &[]).await;
+        kim.post(&format!("{}/cancel", first.to), &[]).await;
     }
     assert_eq!(as_guest("kim@example.org", "").await.status, 303);
 
@@ -175,8 +193,7 @@ async fn orders_follow_the_browser_into_an_account_and_leave_with_it() {
                 assert_eq!(browser.post("/sign-up", &sign_up("Gil")).await.to, "/");
             }
             for _ in 0..9 {
-                let page = redeem(&mut browser, "gil@example.org", "", "").await.to;
-                placed.push(page.split('?').next().unwrap().to_owned());
+                placed.push(redeem(&mut browser, "gil@example.org", "", "").await.to);
             }
         }
         browser.post("/sign-out", &[]).await;
@@ -206,11 +223,16 @@ async fn orders_follow_the_browser_into_an_account_and_leave_with_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn staff_correct_an_address_and_the_link_that_went_to_the_wrong_one_ends() {
     let dir = tempfile::tempdir().unwrap();
-    let market = Running::start(dir.path()).await;
+    let Some((market, mut smtp)) = with_mail_and_stripe(dir.path(), &Arc::default()).await else {
+        return;
+    };
     let (mut shop, mut other) = (seller(&market, "Shop").await, seller(&market, "Other").await);
     sell(&mut shop, "Lamp", "10", "5").await;
     let mut guest = Browser::new(&market.web);
-    let page = redeem(&mut guest, "gil@exmaple.org", "", "").await.to;
+    redeem(&mut guest, "gil@exmaple.org", "", "").await;
+    let page = smtp.next().await.link().to_owned();
+    let mut wrong = Browser::new(&market.web);
+    assert_eq!(wrong.open_link(&page).await.status, 200);
     let desk = shop.get("/desk").await;
     let (buyer, number) = (desk.field("buyer"), desk.field("order"));
     let form = |email| [("buyer", &*buyer), ("order", &*number), ("do", "email"), ("email", email)];
@@ -219,8 +241,9 @@ async fn staff_correct_an_address_and_the_link_that_went_to_the_wrong_one_ends()
     let managed = shop.post("/desk/orders", &form("gil@example.org")).await.to;
     assert_shows(&shop.get(&managed).await, "mailto:gil@example.org");
     assert_eq!(Browser::new(&market.web).get(&page).await.status, 404);
-    let new = link(&guest.get(&page).await, "the link to this page").unwrap();
-    assert_shows(&Browser::new(&market.web).get(&new).await, "gil@example.org");
+    let new = smtp.next().await.link().to_owned();
+    assert_eq!(wrong.get(page.split('?').next().unwrap()).await.status, 303);
+    assert_shows(&Browser::new(&market.web).open_link(&new).await, "gil@example.org");
     market.assert_sound().await;
     market.stop().await;
 }
@@ -239,14 +262,14 @@ async fn an_unpaid_order_keeps_its_coupon_when_its_address_is_corrected_to_one_t
         let page = redeem(&mut guest, email, "stripe", "once").await.to;
         orders.push((guest, page));
     }
-    let (path, key) = orders[1].1.split_once("?key=").unwrap();
-    let buyer = format!("u0:{}", key.split_once('.').unwrap().0);
+    let (path, list) = (&orders[1].1, shop.get("/desk/orders?q=kmi").await.text);
+    let buyer = format!("u0:{}", &list.split_once("buyer=u0%3A").unwrap().1[..32]);
     let form =
         [("buyer", &*buyer), ("order", &path[8..]), ("do", "email"), ("email", "kim@example.org")];
     assert_eq!(shop.post("/desk/orders", &form).await.status, 303);
 
     for (mut guest, page) in orders {
-        let path = page.split_once('?').unwrap().0;
+        let path = &page;
         let pay = guest.get(&format!("{path}/pay")).await;
         assert!(pay.to.starts_with("https://pay.example/"), "{}", pay.text);
         stripe.lock().complete("paid");

@@ -172,3 +172,60 @@ async fn overlapping_imports_list_each_item_once() {
     assert_eq!(exported(&market, false).await.lines().count(), 151);
     market.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_price_is_read_by_the_conventions_of_its_file_or_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let market = Running::start(dir.path()).await;
+    Browser::join(&market.web, "ann").await;
+    for (price, others, read) in [
+        ("5,355", "7", None),
+        ("8.925", "7", None),
+        ("5,355", "12,50", None),
+        ("5,355", "12.50\nC;12,50;1", None),
+        ("5,355", "12.50", Some("5355.00")),
+        ("$5,355", "1,200,000", Some("5355.00")),
+        ("8.925", "12,50", Some("8925.00")),
+    ] {
+        let report =
+            import(&market, &format!("Name;Price;Stock\nA;{price};1200\nB;{others};1"), true).await;
+        let first = report.imported.iter().find(|(row, _)| row.place() == 2);
+        assert_eq!(
+            first.map(|(_, it)| &*it.goods.as_ref().unwrap().price),
+            read,
+            "{price} beside {others}"
+        );
+    }
+    import(&market, "name,price,quantity\nDesk,90.00,1", false).await;
+    import(&market, "name,cost,quantity\nDesk,35.00,4", false).await;
+    assert!(exported(&market, false).await.contains("Desk,Others,90.00,4,"));
+    market.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn names_match_in_any_case_and_spacing_and_a_new_variant_takes_its_products_fields() {
+    let dir = tempfile::tempdir().unwrap();
+    let market = Running::start(dir.path()).await;
+    Browser::join(&market.web, "ann").await;
+    let head = "name,variant,price,quantity,category,description\n";
+    let first = format!("{head}Linen Shirt,\"M, Blue\",5,1,FASHION,Soft.\nLinen Shirt,L,5,1,,");
+    let preview = import(&market, &first, true).await;
+    assert!(
+        preview.imported.iter().all(|(_, it)| it.goods.as_ref().unwrap().category == "Fashion")
+    );
+    import(&market, &first, false).await;
+    let rows = "linen  shirt,\"m,blue\",6,2,,\nLINEN SHIRT,XL,7,3,,\nLinen Shirt,xl,8,4,,";
+    let report = import(&market, &format!("{head}{rows}"), false).await;
+    assert_eq!(report.refused.len(), 1, "{:?}", report.refused);
+    let export = exported(&market, false).await;
+    assert_eq!(export.lines().count(), 4, "{export}");
+    for row in [
+        "Fashion,6.00,2,Soft.,ann,\"M, Blue\"",
+        "Fashion,5.00,1,Soft.,ann,L",
+        "Fashion,7.00,3,Soft.,ann,XL",
+    ] {
+        assert!(export.contains(&format!("Linen Shirt,{row}")), "{row}: {export}");
+    }
+    market.assert_sound().await;
+    market.stop().await;
+}

@@ -4,15 +4,19 @@ use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 
 use market::{Integrations, MailConfig, MailSecurity};
 use market_proto::v1::AppointRequest;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use testkit::{Process, free_ports};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::browser::Browser;
+use crate::stripe::with_stripe;
+use crate::stripe_api::Account;
 use crate::web::{order, put, sell};
 use crate::world::{LONG, Running};
 
@@ -20,27 +24,27 @@ const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/smtp_server.py"
 const URL: &str = "https://shop.example";
 
 #[derive(Debug, Deserialize)]
-struct Received {
+pub(crate) struct Received {
     recipients: Vec<String>,
-    headers: BTreeMap<String, String>,
-    text: String,
+    pub(crate) headers: BTreeMap<String, String>,
+    pub(crate) text: String,
     deferred: bool,
 }
 
 impl Received {
     /// The path of the link in the text.
-    fn link(&self) -> &str {
+    pub(crate) fn link(&self) -> &str {
         self.text.lines().find_map(|line| line.strip_prefix(URL)).unwrap()
     }
 }
 
-struct Smtp {
+pub(crate) struct Smtp {
     _process: Process,
     lines: mpsc::Receiver<String>,
 }
 
 impl Smtp {
-    async fn start(port: u16, security: &str, dir: &Path) -> Option<Self> {
+    pub(crate) async fn start(port: u16, security: &str, dir: &Path) -> Option<Self> {
         let mut command = Command::new(testkit::peers::python(&["aiosmtpd"])?);
         command.args([SCRIPT, &port.to_string(), security]).arg(dir);
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
@@ -55,13 +59,13 @@ impl Smtp {
         Some(Self { _process: process, lines })
     }
 
-    async fn next(&mut self) -> Received {
+    pub(crate) async fn next(&mut self) -> Received {
         let line = timeout(LONG, self.lines.recv()).await;
         serde_json::from_str(&line.expect("a message should arrive").unwrap()).unwrap()
     }
 
     /// The next message, which must have this recipient and a subject with these words.
-    async fn expect(&mut self, to: &str, subject: &str) -> Received {
+    pub(crate) async fn expect(&mut self, to: &str, subject: &str) -> Received {
         let mail = self.next().await;
         assert_eq!(mail.recipients, [format!("{to}@example.com")], "{mail:?}");
         assert!(mail.headers["subject"].contains(subject), "{mail:?}");
@@ -69,7 +73,7 @@ impl Smtp {
     }
 }
 
-fn plain(port: u16) -> MailConfig {
+pub(crate) fn plain(port: u16) -> MailConfig {
     let mut config = MailConfig::new("127.0.0.1", "orders@shop.example");
     (config.port, config.security) = (Some(port), MailSecurity::None);
     config
@@ -277,4 +281,16 @@ async fn the_address_from_the_checkout_gets_the_orders_mail_but_cannot_reset_a_p
     ask_for_link(&market, "Anna").await;
     smtp.expect("anna", "Reset your password").await;
     market.stop().await;
+}
+
+/// Starts a shop that sends e-mail and takes Stripe's payments as well as direct ones.
+pub(crate) async fn with_mail_and_stripe(
+    dir: &Path,
+    stripe: &Arc<Mutex<Account>>,
+) -> Option<(Running, Smtp)> {
+    let port = free_ports(1);
+    let smtp = Smtp::start(port, "none", dir).await?;
+    let mut integrations = with_stripe(stripe).await;
+    (integrations.mail, integrations.requires_provider) = (Some(plain(port)), false);
+    Some((Running::start_integrated(&dir.join("market"), None, integrations).await, smtp))
 }

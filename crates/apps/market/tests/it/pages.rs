@@ -148,8 +148,7 @@ async fn a_guests_choice_survives_sign_in_and_wishers_hear_when_a_hold_ends() {
         assert_shows(&guest.get(page).await, text);
         guests.push(guest);
     }
-    let remove = [("item", "1"), ("quantity", "0"), ("in-cart", "yes")];
-    guests[0].post("/cart", &remove).await;
+    guests[0].post("/cart/review", &[("remove", "1")]).await;
     wait_for_news(&guests[2], "Vase is back in stock").await;
 
     assert_eq!(link(&guests[0].get("/items/1").await, "Edit the listing"), None);

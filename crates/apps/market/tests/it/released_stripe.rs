@@ -112,9 +112,9 @@ async fn a_shop_of_76200ece_keeps_its_books_and_pays_what_it_held_back() {
     let order = |state: &str| &expected["orders"][state];
     let mut guest = Browser::new(&market.web);
     let failed = text(&order("refund failed")["link"]);
-    assert_shows(&guest.get(failed).await, "failed at the payment provider");
+    assert_shows(&guest.open_link(failed).await, "failed at the payment provider");
     owner.post("/admin/queues", &[("settled", &queues.field("settled"))]).await;
-    assert!(!guest.get(failed).await.text.contains("failed at the payment provider"));
+    assert!(!guest.open_link(failed).await.text.contains("failed at the payment provider"));
 
     let (mut won, disputed) = (list("disputes")[1].clone(), order("disputed and cancelled"));
     won["status"] = json!("won");
@@ -124,7 +124,8 @@ async fn a_shop_of_76200ece_keeps_its_books_and_pays_what_it_held_back() {
     owner.wait_for("/admin/queues", NO_PENDING_REFUND).await;
     let mut orders = expected["orders"].as_object().unwrap().values();
     let partly = orders.find(|it| !it["a_cancellation_refunds"].is_null()).unwrap();
-    guest.post(&text(&partly["link"]).replace('?', "/cancel?"), &[]).await;
+    guest.open_link(text(&partly["link"])).await;
+    guest.post(&format!("/orders/{}/cancel", text(&partly["id"])), &[]).await;
     owner.wait_for("/admin/queues", NO_PENDING_REFUND).await;
     let made = stripe.lock().refunds[list("refunds").len()..].to_vec();
     assert_eq!(

@@ -48,6 +48,8 @@ pub(crate) struct Account {
     pub(crate) next_error: Option<Reply>,
     /// The next POST is not executed, and this is its reply.
     pub(crate) next_rejection: Option<Reply>,
+    /// Answers every POST with status 500, without executing it.
+    pub(crate) is_down: bool,
     /// Forgets idempotency keys at once, as Stripe does after a day.
     pub(crate) is_forgetful: bool,
     replies: HashMap<String, (Form, Reply)>,
@@ -149,6 +151,9 @@ impl Account {
     }
 
     fn post(&mut self, key: &str, path: &[&str], form: Form) -> Reply {
+        if self.is_down {
+            return error(500, "api_error");
+        }
         if let Some((first, reply)) = self.replies.get(key).filter(|_| !self.is_forgetful) {
             assert_eq!(*first, form, "an idempotency key with other parameters");
             return reply.clone();
@@ -206,7 +211,12 @@ impl Account {
 
     /// Refunds a part of the newest session's payment, as the Dashboard would.
     pub(crate) fn refund_in_dashboard(&mut self, amount: i64) -> Value {
-        let payment = self.sessions.last().unwrap()["payment_intent"].as_str().unwrap();
+        let payment = self.sessions.last().unwrap()["payment_intent"].clone();
+        self.refund_payment(payment.as_str().unwrap(), amount)
+    }
+
+    /// As [`Self::refund_in_dashboard`], for any payment.
+    pub(crate) fn refund_payment(&mut self, payment: &str, amount: i64) -> Value {
         let form = [("payment_intent", payment.to_owned()), ("amount", amount.to_string())];
         self.refund(&form.map(|(name, value)| (name.to_owned(), value)).into()).unwrap()
     }

@@ -280,10 +280,9 @@ async fn payments_come_once_twice_or_not_at_all() {
         let order = anna.get(&page).await.text;
         assert!(order.contains(state), "{way}: {order}");
         if way == "twice" {
-            assert_eq!(order.matches(" paid <time").count(), 1, "{order}");
+            assert_eq!(order.matches("Payment: $9 paid.").count(), 1, "{order}");
             assert_eq!(anna.post(&format!("{page}/cancel"), &[]).await.to, page);
-            let order = anna.get(&page).await.text;
-            assert!(order.contains("$9 refunded"), "{order}");
+            anna.wait_for(&page, "$9 refunded").await;
         }
     }
     let forged = r#"{"buyer":"Anna","order":"X","reference":"r","event":"paid","amount":{"minor":1,"currency":"USD"}}"#;
@@ -331,6 +330,7 @@ async fn a_provider_elsewhere_takes_money_and_gives_it_back() {
     assert!(anna.get(&page).await.text.contains("Order confirmed and paid."));
     anna.post(&format!("{page}/cancel"), &[]).await;
 
+    assert!(anna.get(&page).await.text.contains("$12.50 paid, $12.50 refund pending."));
     let now = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis();
     for (at, status) in [(now, 200), (now - 3_600_000, 403)] {
         let asked = format!("/payments/bank/refunds?at={at}");
@@ -353,6 +353,7 @@ async fn a_provider_elsewhere_takes_money_and_gives_it_back() {
         }
         let owed = bank.send("GET", &asked, &signed(&asked), "").await;
         assert_eq!(owed.text, "[]");
+        assert!(anna.get(&page).await.text.contains("$12.50 paid, $12.50 refunded."));
     }
     market.assert_sound().await;
     market.stop().await;
@@ -381,8 +382,8 @@ async fn the_last_one_has_one_buyer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_provider_gets_whole_francs_from_a_new_shop_and_hundredths_from_an_old_one() {
-    for (is_old, minor) in [(false, 700), (true, 70_000)] {
+async fn a_provider_gets_whole_francs_also_from_a_shop_that_counts_hundredths() {
+    for is_old in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         if is_old {
             let store = Store::open(&Location::Directory(dir.path().into())).await.unwrap();
@@ -392,8 +393,7 @@ async fn a_provider_gets_whole_francs_from_a_new_shop_and_hundredths_from_an_old
         }
         let start = async |currency| {
             let (market, log) = with_warnings(Running::start_with(dir.path(), currency)).await;
-            let warnings = log.iter().filter(|it| it.contains("keeps counting RWF in hundredths"));
-            assert_eq!(warnings.count(), usize::from(is_old), "{log:?}");
+            assert_eq!(log, [""; 0]);
             market
         };
         let market = start(Some("RWF".parse().unwrap())).await;
@@ -403,10 +403,10 @@ async fn a_provider_gets_whole_francs_from_a_new_shop_and_hundredths_from_an_old
         put(&mut anna, "1", "1").await;
         let page = order(&mut anna, "k", "bank", "").await.to;
         let link = anna.get(&format!("{page}/pay")).await.to;
-        assert!(link.contains(&format!("&amount={minor}&currency=RWF&")), "{link}");
+        assert!(link.contains("&amount=700&currency=RWF&"), "{link}");
 
         let (mut bank, amount) =
-            (Browser::new(&market.web), json!({"minor": minor, "currency": "RWF"}));
+            (Browser::new(&market.web), json!({"minor": 700, "currency": "RWF"}));
         let paid = json!({"buyer": "Anna", "order": &page[8..], "reference": "r", "event": "paid", "amount": amount});
         let paid = paid.to_string();
         assert_eq!(bank.send("POST", "/payments/bank", &signed(&paid), &paid).await.status, 204);
@@ -419,7 +419,5 @@ async fn a_provider_gets_whole_francs_from_a_new_shop_and_hundredths_from_an_old
         assert_eq!(serde_json::from_str::<Value>(&owed.text).unwrap()[0]["amount"], amount);
         market.assert_sound().await;
         market.stop().await;
-        // An old shop warns at every start, also without `--currency`.
-        start(None).await.stop().await;
     }
 }

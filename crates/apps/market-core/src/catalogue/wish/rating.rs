@@ -4,7 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::goods::{Item, save};
 use crate::key::{Key, digits};
-use crate::order::{Order, OrderId};
+use crate::listing::product_items;
+use crate::order::OrderId;
+use crate::people::adopted::owned;
 use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Party, Refusal};
 
@@ -67,8 +69,46 @@ pub(crate) fn retract_rating(
     Ok(())
 }
 
-/// Rates an item, once per buyer. `bought` is the order that proves the purchase; classic buyers
-/// need none.
+/// Gives an account the rating of an item that is based on the guest's order `id`. The rating is
+/// removed if the account could not have given it.
+pub(crate) fn move_rating(
+    txn: &mut Transaction<'_>,
+    item: u64,
+    (guest, order): &(Party, OrderId),
+    account: &Party,
+) -> Result<(), Halt> {
+    let (old, new) = ((item, guest.clone()), (item, account.clone()));
+    let Some(rated) = txn.get::<Rated>(&old)? else {
+        return Ok(());
+    };
+    if txn.get::<RatedOrder>(&old)?.is_some_and(|basis| basis.order != *order) {
+        return Ok(());
+    }
+    let found = txn.get::<Item>(&item)?.ok_or_else(|| Refusal::no_item(item))?;
+    if found.seller == *account || has_rated(txn, account, &found)? {
+        return retract_rating(txn, guest, item, order);
+    }
+    txn.remove::<Rated>(&old);
+    txn.remove::<RatedOrder>(&old);
+    txn.put(&new, Rated::clone(&rated));
+    txn.put_counted(&new, RatedOrder { order: order.clone() });
+    Ok(())
+}
+
+/// Returns whether a buyer has rated an item, or another variant of its product.
+fn has_rated(txn: &mut Transaction<'_>, buyer: &Party, item: &Item) -> Result<bool, Halt> {
+    let ids = Vec::from_iter(product_items(txn, item)?.into_iter().map(|id| (id, buyer.clone())));
+    txn.need(ids.iter().map(Rated::key))?;
+    for id in &ids {
+        if txn.get::<Rated>(id)?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Rates an item, once per buyer and product. `bought` is the buyer's order that proves the
+/// purchase; classic buyers need none.
 ///
 /// # Errors
 ///
@@ -90,8 +130,7 @@ pub fn rate(
         return Err(Refusal::Forbidden("you cannot rate your own items".into()).into());
     }
     if let Some(order) = bought {
-        let order = txn.get::<Order>(&(buyer.clone(), order.clone()))?;
-        if !order.is_some_and(|order| order.has_delivered(item)) {
+        if !owned(txn, buyer, order)?.is_some_and(|(_, order)| order.has_delivered(item)) {
             let why = format!("{} can be rated only by its buyers", rated.name);
             return Err(Refusal::Forbidden(why.into()).into());
         }
@@ -99,7 +138,7 @@ pub fn rate(
         let name = rated.name;
         return Err(Refusal::Gone { item, name }.into());
     }
-    if txn.get::<Rated>(&id)?.is_some() {
+    if has_rated(txn, buyer, &rated)? {
         let why = format!("{buyer} has rated item {item} before");
         return Err(Refusal::Exists(why.into()).into());
     }

@@ -134,9 +134,15 @@ pub struct Details {
     /// The e-mail address that the buyer gave at checkout; may be empty.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub email: Box<str>,
-    /// When each seller recorded a direct payment.
+    /// The account into which a guest's order has moved. See [`Order::owner`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) owner: Option<Party>,
+    /// The direct payments that sellers have recorded.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub received: BTreeMap<Party, Moment>,
+    pub receipts: BTreeMap<Party, Receipt>,
+    /// The times of the direct payments in formats 4 and 5. [`crate::upgrade`] empties it.
+    #[serde(rename = "received", skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) unbooked_receipts: BTreeMap<Party, Moment>,
     /// The refunds and disputes at the provider.
     #[serde(skip_serializing_if = "Reversals::is_empty")]
     pub reversals: Reversals,
@@ -160,6 +166,17 @@ impl Details {
     }
 }
 
+/// A seller's record of a direct payment.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Receipt {
+    /// When the seller recorded it.
+    pub at: Moment,
+    /// The amount, in the order's currency.
+    pub amount: i64,
+    /// How much of it the seller has returned.
+    pub returned: i64,
+}
+
 /// The head of the linked list of an account's orders, newest first.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Latest {
@@ -176,7 +193,8 @@ impl Entity for Latest {
 }
 
 impl Entity for Order {
-    /// The buyer and the order number.
+    /// The party that placed the order, and the order number. Providers and the ledger know an
+    /// order by this id, so it stays when the order gets another [owner](Order::owner).
     type Id = (Party, OrderId);
 
     fn key((buyer, id): &(Party, OrderId)) -> Key {
@@ -185,6 +203,31 @@ impl Entity for Order {
 }
 
 impl Order {
+    /// Returns a direct order without lines.
+    pub(crate) fn empty(buyer: &Party, request: &str, currency: Currency, at: Moment) -> Self {
+        Self {
+            id: OrderId::of(buyer, request),
+            request: request.into(),
+            at,
+            lines: Vec::new(),
+            parts: BTreeMap::new(),
+            currency,
+            coupon: None,
+            pay: Pay::Direct,
+            payments: Vec::new(),
+            address: "".into(),
+            before: None,
+            details: Details::default(),
+        }
+    }
+
+    /// The party whose order it is: the one that placed it, or the account into which a guest has
+    /// moved it. Access, notices, ratings and coupon uses follow the owner.
+    #[must_use]
+    pub fn owner<'a>(&'a self, placed_by: &'a Party) -> &'a Party {
+        self.details.owner.as_ref().unwrap_or(placed_by)
+    }
+
     /// The total at checkout, including shipping.
     #[must_use]
     pub fn total(&self) -> Money {
@@ -307,6 +350,12 @@ impl Order {
     #[must_use]
     pub fn repaid(&self, payment: &Payment) -> i64 {
         self.books(payment).promised()
+    }
+
+    /// What the buyer has got back of a payment. The ledger's refunds add up to this.
+    #[must_use]
+    pub(crate) fn returned_of(&self, payment: &Payment) -> i64 {
+        self.repaid(payment) - payment.pending
     }
 
     pub(crate) fn books<'a>(&'a self, payment: &'a Payment) -> Books<'a> {

@@ -18,11 +18,11 @@ use core::time::Duration;
 
 pub use super::record::OrderRef;
 use super::{Event, Message, on_message, reserve};
-use crate::delivery::{existing_part, tell_buyer};
-use crate::order::{Order, OrderId, PartState, Pay, release};
-use crate::settings::seller_name;
+
+use crate::order::{Order, OrderId, Pay, release};
+
 use crate::transaction::{Halt, Transaction};
-use crate::{Moment, Party, Refusal, coupon};
+use crate::{Moment, Party, coupon};
 
 /// The key prefix of the [`OrderRef`] records of orders with an undecided dispute.
 pub const DISPUTES: &str = "market/{dispute}/";
@@ -39,7 +39,7 @@ type Id = (Party, OrderId);
 /// Where an order's payment stands.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Phase {
-    /// The buyer pays the sellers, who record it with [`mark_received`].
+    /// The buyer pays the sellers, who [record it](super::direct).
     Direct,
     /// The buyer can pay.
     Unpaid,
@@ -146,37 +146,4 @@ fn unreserve(txn: &mut Transaction<'_>, id: &Id, order: &mut Order) -> Result<()
     }
     release(txn, order)?;
     coupon::give_back(txn, &id.0, order)
-}
-
-/// Records that a seller has received the direct payment for their part, or takes that back.
-///
-/// # Errors
-///
-/// When there is no such part, it is cancelled, or a provider takes the payment.
-pub fn mark_received(
-    txn: &mut Transaction<'_>,
-    seller: &Party,
-    id: &Id,
-    is_received: bool,
-) -> Result<(), Halt> {
-    let mut order = existing_part(txn, seller, id)?;
-    if order.details.received.contains_key(seller) == is_received {
-        return Ok(());
-    }
-    if Phase::of(&order) != Phase::Direct {
-        return Err(Refusal::State("this order is paid through a provider".into()).into());
-    }
-    if order.part(seller) == PartState::Cancelled {
-        return Err(Refusal::State("it was cancelled".into()).into());
-    }
-    let (name, amount) = (seller_name(txn, seller)?, order.refundable(seller));
-    let what = if is_received {
-        order.details.received.insert(seller.clone(), txn.now());
-        format!("{name} has received your payment of {amount}")
-    } else {
-        order.details.received.remove(seller);
-        format!("{name} has not received your payment of {amount} after all")
-    };
-    txn.put(id, order);
-    tell_buyer(txn, id, &what)
 }

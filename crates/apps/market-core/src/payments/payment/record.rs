@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::key::Key;
+use crate::key::{Key, parts};
 use crate::order::OrderId;
 use crate::transaction::Entity;
-use crate::{Moment, Money, Party};
+use crate::{Moment, Money, Party, Refusal};
 
 /// A payment that a provider captured for an order.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -21,11 +21,22 @@ pub struct Payment {
     /// The amount that is refunded or due for refund.
     #[serde(default)]
     pub back: i64,
+    /// How much of what the buyer is [promised](crate::order::Order::repaid) has not gone back yet.
+    /// It cannot be derived: only Stripe's refunds are listed, and only since format 5.
+    #[serde(default)]
+    pub pending: i64,
 }
 
 impl Payment {
     pub(crate) fn new(provider: &str, reference: &str, amount: Money, at: Moment) -> Self {
-        Self { provider: provider.into(), reference: reference.into(), amount, at, back: 0 }
+        Self {
+            provider: provider.into(),
+            reference: reference.into(),
+            amount,
+            at,
+            back: 0,
+            pending: 0,
+        }
     }
 
     /// Returns the task that refunds a part of it.
@@ -109,6 +120,16 @@ pub struct Refund {
     pub buyer: Party,
     /// The order.
     pub order: OrderId,
+}
+
+impl Refund {
+    /// Parses a task's key.
+    pub(crate) fn id_of(key: &Key) -> Result<<Self as Entity>::Id, Refusal> {
+        let damaged = || Refusal::Damaged(key.as_str().into());
+        let [order, payment, number]: [String; 3] =
+            parts(key.as_str()).1.try_into().map_err(|_| damaged())?;
+        Ok((OrderId::typed(&order), payment.into(), number.parse().map_err(|_| damaged())?))
+    }
 }
 
 impl Entity for Refund {

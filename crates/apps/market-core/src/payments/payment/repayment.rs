@@ -45,7 +45,7 @@ pub(crate) fn record(txn: &mut Transaction<'_>, id: &Id, reports: &[Reversal]) -
     if order == *before {
         return Ok(());
     }
-    let change = book(txn, id, &before, &order)?;
+    let change = book(txn, id, &before, &mut order)?;
     let amount = Money::new(change.abs(), order.currency);
     // The buyer's bank reports on a dispute.
     if change != 0 && !reports.iter().any(|it| it.state.is_dispute()) {
@@ -59,21 +59,22 @@ pub(crate) fn record(txn: &mut Transaction<'_>, id: &Id, reports: &[Reversal]) -
 }
 
 /// Writes the ledger entries and the refund tasks for a change of an order's grants or reversals.
-/// Returns how much more the buyer gets back.
+/// The ledger gets only money that has moved. Returns how much more the buyer is promised.
 pub(crate) fn book(
     txn: &mut Transaction<'_>,
     id: &Id,
     before: &Order,
-    after: &Order,
+    after: &mut Order,
 ) -> Result<i64, Halt> {
     let mut total = 0;
-    for (old, new) in before.payments.iter().zip(&after.payments) {
-        let change = after.repaid(new) - before.repaid(old);
-        if change != 0 {
-            let what = if change > 0 { What::Refunded } else { What::Paid };
-            note(txn, what, &id.0, &id.1, Money::new(change.abs(), new.amount.currency));
-        }
-        total += change;
+    for (at, old) in before.payments.iter().enumerate() {
+        let debt = after.books(&after.payments[at]).debt();
+        let new_debt = (debt - before.books(old).debt()).max(0);
+        after.payments[at].pending = debt.min(old.pending + new_debt);
+        let new = &after.payments[at];
+        let returned = after.returned_of(new) - before.returned_of(old);
+        note(txn, What::Refunded, &id.0, &id.1, Money::new(returned, new.amount.currency));
+        total += after.repaid(new) - before.repaid(old);
         enqueue(txn, id, after, old, after.books(new).due() - before.books(old).due())?;
     }
     Ok(total)

@@ -30,7 +30,7 @@ pub fn to_amount(money: Money) -> Result<i64, Refusal> {
 /// # Errors
 ///
 /// When the shop cannot represent it exactly.
-pub fn from_amount(amount: i64, currency: &str) -> Result<Money, Refusal> {
+pub(crate) fn from_amount(amount: i64, currency: &str) -> Result<Money, Refusal> {
     let currency: Currency = currency.parse()?;
     let minor = rescale(amount, digits(currency), currency.digits());
     let minor = minor.filter(|minor| *minor > 0);
@@ -42,7 +42,7 @@ pub fn from_amount(amount: i64, currency: &str) -> Result<Money, Refusal> {
 /// last digit of 0 in currencies with three decimal places.
 pub(crate) fn smallest_charge(provider: &str, currency: Currency) -> i64 {
     if provider != PROVIDER {
-        return 1;
+        return if currency.is_in_hundredths() { 100 } else { 1 };
     }
     (digits(currency).min(2)..currency.digits()).fold(1, |step, _| step * 10)
 }

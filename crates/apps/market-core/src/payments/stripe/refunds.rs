@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use super::{FailedRefund, from_amount, refund_id, to_amount};
-use crate::key::{Key, parts};
+use crate::key::Key;
 use crate::order::{Order, OrderId};
 use crate::payment::Refund;
 use crate::payment::repayment::{enqueue, record};
@@ -190,7 +190,7 @@ pub fn step(
     listed: &[RemoteRefund],
     rejection: Option<&Rejection>,
 ) -> Result<Option<Request>, Halt> {
-    let Some(task) = txn.get::<Refund>(&task_id(key)?)? else {
+    let Some(task) = txn.get::<Refund>(&Refund::id_of(key)?)? else {
         return Ok(None);
     };
     let (id, name) = ((task.buyer.clone(), task.order.clone()), refund_id(key, &task));
@@ -238,11 +238,4 @@ pub fn step(
     };
     txn.remove_at(key);
     record(txn, &id, &reports).map(|()| None)
-}
-
-fn task_id(key: &Key) -> Result<(OrderId, Box<str>, i64), Refusal> {
-    let damaged = || Refusal::Damaged(key.as_str().into());
-    let [order, payment, before]: [String; 3] =
-        parts(key.as_str()).1.try_into().map_err(|_| damaged())?;
-    Ok((OrderId::typed(&order), payment.into(), before.parse().map_err(|_| damaged())?))
 }

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::{Contact, Content, DELIVERY_TIME_MAX, queue, reachable};
+use crate::balance::Balance;
 use crate::notice::News;
 use crate::order::{Line, Order, OrderId, Pay};
 use crate::payment::Refund;
+use crate::people::adopted::owned;
 use crate::reversal::State;
 use crate::transaction::{Entity as _, Halt, Transaction};
 use crate::words::Terms;
@@ -24,7 +26,7 @@ enum Topic {
     Cancelled,
 }
 
-/// Topics by recipient and order.
+/// Topics by recipient, and by the order's owner and number.
 type Topics = BTreeMap<(Party, (Party, OrderId)), Topic>;
 
 /// Queues e-mail for the notices about orders that the current request has written. Call it after
@@ -38,11 +40,10 @@ pub fn queue_notices(txn: &mut Transaction<'_>) -> Result<(), Halt> {
     // Classic clients have no e-mail, and their requests load nothing extra.
     topics.retain(|(recipient, _), _| recipient.address().is_none());
     txn.need(topics.keys().map(|(recipient, _)| Contact::key(recipient)))?;
-    for ((recipient, id), topic) in topics {
-        let Some(order) = txn.get::<Order>(&id)? else {
+    for ((recipient, (buyer, number)), topic) in topics {
+        let Some((id, order)) = owned(txn, &buyer, &number)? else {
             continue;
         };
-        let (buyer, number) = id;
         let addressee = if recipient == buyer {
             buyer_contact(txn, &buyer, &order)?
         } else {
@@ -51,14 +52,16 @@ pub fn queue_notices(txn: &mut Transaction<'_>) -> Result<(), Halt> {
         let Some(contact) = reachable(txn, &addressee)? else {
             continue;
         };
-        let own_page = guest::link(&buyer, &order, "");
+        let own_page = guest::link(&id.0, &order);
         let (subject, text, page) = match topic {
             Topic::Confirmed => {
                 let text = confirmation(txn, &order)?;
                 (format!("Order {number} is confirmed"), text, own_page)
             }
             Topic::Updated(changes) => {
-                let text = format!("Order {number}: {}.\n\nYour order:", changes.join("; "));
+                let (changes, balance) = (changes.join("; "), Balance::of(&order));
+                let text =
+                    format!("Order {number}: {changes}.\n\nPayment: {balance}.\n\nYour order:");
                 (format!("Update on order {number}"), text, own_page)
             }
             Topic::Sold => {
@@ -79,8 +82,9 @@ pub fn queue_notices(txn: &mut Transaction<'_>) -> Result<(), Halt> {
 /// Tells a seller what not to send, and to return a direct payment that has arrived.
 fn cancellation(order: &Order, buyer: &Party, seller: &Party) -> String {
     let lines = lines(order, Some(seller));
-    let refund = if order.details.received.contains_key(seller) {
-        format!("You have received {} for it: return that yourself.\n\n", order.part_total(seller))
+    let owed = Balance::of_part(order, seller).pending;
+    let refund = if order.pay == Pay::Direct && owed.minor > 0 {
+        format!("You have received {owed} for it: return that yourself.\n\n")
     } else {
         String::new()
     };
@@ -211,10 +215,12 @@ fn confirmation(txn: &mut Transaction<'_>, order: &Order) -> Result<String, Halt
     if !note.is_empty() {
         text.push_str(&format!("{note}\n"));
     }
-    text.push_str(match order.pay {
-        Pay::Direct => "Please pay the seller directly.\n",
-        Pay::Due { .. } | Pay::Paid | Pay::Off => "We have received your payment.\n",
-    });
+    let balance = Balance::of(order);
+    text.push_str(&format!("Payment: {balance}.\n"));
+    if balance.due.minor == 0 {
+        return Ok(format!("{text}{}\nYour order:", destination(order)));
+    }
+    text.push_str("Please pay the seller directly.\n");
     let sellers = order.sellers();
     txn.need(sellers.iter().map(|(seller, _)| Terms::key(seller)))?;
     for (seller, _) in sellers {
@@ -228,10 +234,9 @@ fn confirmation(txn: &mut Transaction<'_>, order: &Order) -> Result<String, Halt
 }
 
 fn sale(order: &Order, buyer: &Party, seller: &Party) -> String {
-    let payment = match order.pay {
-        Pay::Direct => "The buyer pays you directly.",
-        Pay::Due { .. } | Pay::Paid | Pay::Off => "The order is paid.",
-    };
+    let balance = Balance::of_part(order, seller);
+    let how = if balance.due.minor > 0 { " The buyer pays you directly." } else { "" };
+    let payment = format!("Payment: {balance}.{how}");
     let (lines, destination) = (lines(order, Some(seller)), destination(order));
     let buyer = match &*order.details.email {
         "" => buyer.to_string(),

@@ -9,7 +9,7 @@ use maud::{Markup, html};
 
 use super::Admin;
 use super::users::refusal;
-use crate::accounts::party_of;
+use crate::accounts::{ADMIN, party_of};
 use crate::web::fields::{Fields, QueryFields, shown};
 use crate::web::visitor::Member;
 use crate::web::{Page, Site, legal, pictures, see};
@@ -30,7 +30,7 @@ pub(super) async fn save(
     Admin(member): Admin,
     fields: Fields,
 ) -> Page {
-    match save_settings(&site, &fields).await {
+    match save_settings(&site, &member, &fields).await {
         Ok(()) => Ok(see(&format!("{PATH}?saved=yes"))),
         Err(refusal) => settings_page(&site, &member, &fields, Some(&refusal), false).await,
     }
@@ -82,7 +82,7 @@ fn read(fields: &Fields, prefix: &str, owner: Option<Party>) -> Settings {
     }
 }
 
-async fn save_settings(site: &Site, fields: &Fields) -> Result<(), Refusal> {
+async fn save_settings(site: &Site, admin: &Member, fields: &Fields) -> Result<(), Refusal> {
     let shown = read(fields, "shown-", Party::of_id(fields.text("owner-id")));
     let owner = match fields.text("owner") {
         name if name == fields.text("shown-owner") => shown.owner.clone(),
@@ -93,6 +93,12 @@ async fn save_settings(site: &Site, fields: &Fields) -> Result<(), Refusal> {
     if let Some(outgoing) = site.fresh_settings().await?.owner.as_ref()
         && owner.as_ref() != Some(outgoing)
     {
+        // Otherwise an administrator could take the shop, and then the owner's account.
+        let is_replaced = owner != shown.owner && admin.party != *outgoing;
+        if is_replaced && site.person(outgoing.name()).await?.has_role(ADMIN) {
+            return Err(Refusal::Forbidden("only the shop's owner can name another owner".into()));
+        }
+
         site.visitors.make_seller(outgoing.name()).await.map_err(refusal)?;
     }
     let typed = read(fields, "", owner);

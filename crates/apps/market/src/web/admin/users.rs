@@ -6,7 +6,8 @@ use std::sync::Arc;
 use axum::extract::State;
 use kv::accounts::{PeopleError, Person};
 use kv::store::StoreError;
-use market_core::{Key, Party, Refusal};
+use market_core::mail::Mailbox;
+use market_core::{Key, Party, Refusal, decode};
 use maud::{Markup, html};
 
 use super::Admin;
@@ -57,7 +58,7 @@ impl Site {
         found.ok_or_else(|| Refusal::invalid(format!("there is no account {name:?}")))
     }
 
-    /// Returns the accounts whose names contain `part`, and the cursor of the next page.
+    /// Returns the accounts whose names or e-mail addresses contain `part`, and the next cursor.
     ///
     /// Accounts cannot be listed, but the market has a record for every name that was registered.
     async fn users(
@@ -66,14 +67,26 @@ impl Site {
         after: &str,
     ) -> Result<(Vec<Person>, Option<String>), Refusal> {
         let (part, mut names, mut has_more) = (part.to_lowercase(), BTreeSet::new(), false);
-        let mut pages = self.shop.records.under(Key::prefixes("lives"));
-        while let Some(page) = pages.next().await? {
-            for (key, _) in page {
-                let name = Key::from(&*String::from_utf8_lossy(&key)).first_part();
-                let name = name.map(|name| name.to_lowercase());
-                names.extend(name.filter(|name| **name > *after && name.contains(&part)));
-                if names.len() > SHOWN_MAX {
-                    has_more = names.pop_last().is_some();
+        let mut add = |name: &str| {
+            names.extend(Some(name.to_lowercase()).filter(|name| **name > *after));
+            if names.len() > SHOWN_MAX {
+                has_more = names.pop_last().is_some();
+            }
+        };
+        for kind in ["lives", "mailbox"] {
+            let mut pages = self.shop.records.under(Key::prefixes(kind));
+            while let Some(page) = pages.next().await? {
+                for (key, found) in page {
+                    let key = String::from_utf8_lossy(&key);
+                    let text = Key::from(&*key).first_part().unwrap_or_default();
+                    match kind {
+                        _ if !text.to_lowercase().contains(&part) => {}
+                        "lives" => add(&text),
+                        _ => decode::<Mailbox>(&key, &found.value)?
+                            .accounts
+                            .iter()
+                            .for_each(|it| add(it.name())),
+                    }
                 }
             }
         }
@@ -101,7 +114,13 @@ async fn change_user(site: &Site, admin: &Member, fields: &Fields) -> Result<(),
         let why = format!("the account {name} has been deleted");
         return Err(Refusal::State(why.into()));
     }
-    if party == admin.party {
+    let is_owner = site.fresh_settings().await?.owner.as_ref() == Some(&party);
+    if is_owner && party != admin.party && fields.text("do") != "promote" {
+        return Err(Refusal::Forbidden(
+            "only the shop's owner can change the owner's account".into(),
+        ));
+    }
+    if party == admin.party && !(is_owner && fields.text("do") == "demote") {
         let why = "another administrator must do this to your own account";
         return Err(Refusal::State(why.into()));
     }
@@ -134,7 +153,7 @@ async fn users_page(
     let main = html! {
         @if asked.has("saved") { p.notice role="status" { "Done." } }
         form.filters action=(PATH) {
-            label.wide { "Name" input type="search" name="q" value=(part) dir="auto"; }
+            label.wide { "Name or e-mail address" input type="search" name="q" value=(part) dir="auto"; }
             button.strong { "Show" }
         }
         @if people.is_empty() && next.is_none() { p.empty { "No accounts match." } }
@@ -149,7 +168,11 @@ async fn users_page(
                         @if person.has_role(SELLER) { span.tag { "seller" } }
                     }
                     a href=(format_args!("/admin/orders?q={}", in_address(&person.name))) { "Orders" }
-                    @if party != admin.party { (actions(person, part)) }
+                    @match (settings.owner.as_ref() == Some(&party), party == admin.party) {
+                        (false, false) => (actions(person, part, true)),
+                        (true, is_own) if is_own == person.has_role(ADMIN) => (actions(person, part, false)),
+                        _ => {},
+                    }
                 }
             }
         }
@@ -158,7 +181,8 @@ async fn users_page(
     site.admin_page(admin, (PATH, "Users"), trouble, &main).await
 }
 
-fn actions(person: &Person, part: &str) -> Markup {
+/// The forms for an account. Without `is_all` there is only that for its role.
+fn actions(person: &Person, part: &str, is_all: bool) -> Markup {
     let user = html! {
         input type="hidden" name="user" value=(party_of(person).id());
         input type="hidden" name="q" value=(part);
@@ -168,12 +192,12 @@ fn actions(person: &Person, part: &str) -> Markup {
     html! {
         details.manage {
             summary { "Manage" }
-            form.inline method="post" action=(PATH) {
+            @if is_all { form.inline method="post" action=(PATH) {
                 (user)
                 input type="password" name="password" required minlength="8" autocomplete="new-password"
                     placeholder="New password" aria-label="New password";
                 button name="do" value="password" { "Set password" }
-            }
+            } }
             form.inline method="post" action=(PATH) {
                 (user)
                 @if person.has_role(ADMIN) {
@@ -181,7 +205,7 @@ fn actions(person: &Person, part: &str) -> Markup {
                 } @else {
                     button name="do" value="promote" { "Make administrator" }
                 }
-                button name="do" value="delete" data-confirm=(question) { "Delete account" }
+                @if is_all { button name="do" value="delete" data-confirm=(question) { "Delete account" } }
             }
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use market_core::address::{Address, Country};
 use market_core::checkout::Destination;
-use market_core::coupon::Coupon;
+use market_core::coupon::{Coupon, check_limits};
 use market_core::mail::Contact;
 use market_core::order::{Latest, Order};
 use market_core::shipping::Rates;
@@ -45,6 +45,25 @@ pub(super) fn chosen_rates(fields: &Fields) -> BTreeMap<Party, (u64, i64)> {
         Some((Party::of_id(seller)?, (id.parse().ok()?, price.parse().ok()?)))
     });
     chosen.collect()
+}
+
+/// Carries what was typed into the checkout through a page that does not show the checkout.
+pub(super) fn kept(typed: &Fields) -> Markup {
+    let names = [
+        "email",
+        "recipient",
+        "address",
+        "extra",
+        "city",
+        "postal-code",
+        "country",
+        "region",
+        "phone",
+        "coupon",
+        "pay",
+    ];
+    let is_kept = |(name, _): &(&str, &str)| names.contains(name) || name.starts_with(RATE);
+    html! { @for (name, value) in typed.with_prefix("").filter(is_kept) { input type="hidden" name=(name) value=(value); } }
 }
 
 /// One seller's lines of a cart.
@@ -112,7 +131,12 @@ impl Site {
         } else if let Some(coupon) = records.get::<Coupon>(&code).await? {
             let parcel = parcels.iter().find(|it| it.seller == coupon.seller);
             let goods = Money::new(parcel.map_or(0, |it| it.subtotal), currency);
-            coupon.discount(&code, goods, now())
+            let (buyer, code) = (buyer.clone(), code.clone());
+            let email = typed.get("email").unwrap_or(&email).trim().to_owned();
+            let discount = coupon.discount(&code, goods, now());
+            let limits =
+                self.shop.counter.run(move |txn| check_limits(txn, &buyer, &email, &code)).await;
+            discount.and_then(|discount| limits.map(|()| discount))
         } else {
             Err(Refusal::Unknown(format!("coupon {code}").into()))
         };
@@ -189,8 +213,10 @@ impl Quote<'_> {
         let subtotals = self.parcels.iter().map(|it| it.subtotal);
         let goods = subtotals.fold(0, i64::saturating_add);
         let discount = *self.discount.as_ref().unwrap_or(&0);
+        let total = (goods - discount).saturating_add(shipping.unwrap_or(0));
         html! {
             div #review aria-live="polite" {
+                input type="hidden" name="total" value=(total);
                 @for choice in &choices { (choice) }
                 @if let Err(refusal) = &self.discount { p.out dir="auto" { (sentence(&refusal.to_string())) } }
                 dl.sums {
@@ -200,7 +226,7 @@ impl Quote<'_> {
                         dt { "Shipping" } dd { (shipping.map_or_else(|| "\u{2013}".to_owned(), money)) }
                     }
                     dt.sum { @if shipping.is_some() { "Total" } @else { "Total without shipping" } }
-                    dd.sum { (money((goods - discount).saturating_add(shipping.unwrap_or(0)))) }
+                    dd.sum { (money(total)) }
                 }
                 @if !price_note.is_empty() { p.quiet dir="auto" { (price_note) } }
             }

@@ -67,7 +67,7 @@ pub(in crate::web) fn form(action: &str, typed: &Fields, extra: &Markup) -> Mark
             form.goods method="post" action=(action) {
                 label { "Code" input name="code" value=[value("code")] required maxlength="40" autocomplete="off"; }
                 (extra)
-                label { "Discount, such as 10% or 5.00" input name="off" value=[value("off")] required autocomplete="off"; }
+                label { "Discount, such as 10% or 5" input name="off" value=[value("off")] required autocomplete="off"; }
                 label { "Minimum order value" input name="least" value=[value("least")] inputmode="decimal"; }
                 label { "Total uses" input type="number" name="uses" value=(value("uses").unwrap_or("100")) min="1" required; }
                 label { "Uses per buyer" input type="number" name="each" value=(value("each").unwrap_or("1")) min="1" required; }

@@ -63,6 +63,7 @@ fn stock_fields(typed: &Fields, name: &str, least: u8) -> Markup {
         div {
             label { "Stock" input type="number" name=(name) value=(typed.raw(name)) min=(least); }
             label.choice { input type="checkbox" name=(uncounted) value="yes" checked[typed.has(&uncounted)]; "Do not count stock" }
+            small { "While this is ticked, the stock above is not saved." }
         }
     }
 }

@@ -3,31 +3,28 @@
 use std::sync::Arc;
 
 use axum::extract::State;
+use market_core::balance::{Balance, Standing};
 use market_core::delivery::cancel_part;
 use market_core::guest::correct_email;
 use market_core::order::{Order, OrderId, PartState, Pay};
-use market_core::payment::Refund;
-use market_core::payment::machine::{Phase, mark_received};
+use market_core::payment::direct::{mark_received, mark_returned};
 use market_core::refund::{Request, grant};
 use market_core::report::Status;
 use market_core::shipping::{Tracking, ship_tracked};
 use market_core::wish::FanId;
-use market_core::{Key, Money, Party, Refusal, Transaction};
+use market_core::{Money, Party, Refusal, Transaction};
 use maud::{Markup, html};
 
 use super::Seller;
 use crate::integrations::random_id;
 use crate::web::fields::{Fields, QueryFields, in_address, shown};
 use crate::web::frame::date;
-use crate::web::orders::{destination, failed_refunds, part_details};
+use crate::web::orders::{destination, failed_refunds, money, part_details};
 use crate::web::visitor::Member;
 use crate::web::{Page, Site, see};
 
 /// The prefix of the fields with the units to restock, by item.
 const RESTOCK: &str = "restock-";
-
-/// Pending refund tasks of one order that its page adds up.
-const PENDING_MAX: usize = 1_000;
 
 /// The URL of an order's page.
 pub(in crate::web) fn link(buyer: &Party, order: &OrderId) -> String {
@@ -139,6 +136,9 @@ async fn act_on(
                 move |txn: &mut Transaction<'_>| mark_received(txn, &seller, &id, is_received);
             counter.run(rule).await.map(|()| Vec::new())
         }
+        "returned" => {
+            counter.run(move |txn| mark_returned(txn, &seller, &id)).await.map(|()| Vec::new())
+        }
         "cancel" => {
             let key = id.clone();
             let rule = move |txn: &mut Transaction<'_>| cancel_part(txn, &by, &seller, &key);
@@ -185,15 +185,12 @@ async fn managed_page(
     sellers.retain(|(seller, _)| member.may_change(seller));
     // Payments concern the whole order, so they are shown only with all its parts.
     let is_whole = sellers.len() == order.sellers().len();
-    let prefix = Key::among("refund", &[number.as_str()]).prefix();
-    let pending = records.page::<Refund>(&prefix, "", PENDING_MAX).await?;
-    let pending: i64 = pending.records.iter().map(|it| it.1.amount.minor).sum();
     let failed = failed_refunds(&order);
     let (none, edited) = (Fields::default(), Party::of_id(typed.text("seller")));
     let edited = edited.as_ref().unwrap_or(&member.party);
     let main = html! {
         h1 { "Order " (number.as_str()) }
-        p.quiet { "Placed by " bdi { (buyer.name()) } ", " (date(order.at)) }
+        p.quiet { "Placed by " bdi { (customer(buyer, &order)) } ", " (date(order.at)) }
         div.columns {
             div {
                 @for (seller, _) in &sellers {
@@ -209,9 +206,7 @@ async fn managed_page(
                         p.quiet { (payment.amount.to_string()) " through " (payment.provider) ", reference " bdi { (payment.reference) } }
                     }
                     (failed)
-                    @if is_whole && pending > 0 {
-                        p.few { "The provider has yet to confirm " (Money::new(pending, order.currency).to_string()) " of refunds." }
-                    }
+
                 }
             }
         }
@@ -222,27 +217,28 @@ async fn managed_page(
 
 /// The state of the payment for these sellers' parts.
 fn payment(order: &Order, sellers: &[(&Party, PartState)]) -> Markup {
+    let sellers = Vec::from_iter(sellers.iter().map(|(seller, _)| *seller));
     html! {
-        @match &order.pay {
-            Pay::Direct => p { "The buyer pays the seller directly." },
-            Pay::Due { provider, .. } => @if Phase::of(order) == Phase::Processing {
-                p { "Being processed (" (provider) "). The goods stay reserved." }
-            } @else {
-                p { "Not paid yet (" (provider) ")." }
-            },
-            Pay::Paid => p { "Paid." },
-            Pay::Off => p { "Cancelled before it was paid." },
-        }
-        @for (seller, state) in sellers {
-            @if let Some(at) = order.details.received.get(*seller) {
-                p { "Payment received by " bdi { (seller.name()) } ", " (date(*at)) "." }
-                @if *state == PartState::Cancelled {
-                    p.few { "This part is cancelled: return " (order.part_total(seller).to_string()) " yourself." }
-                }
+        (money(&Balance::of_parts(order, &sellers)))
+        @if order.pay == Pay::Direct { p.quiet { "The buyer pays the seller directly." } }
+        @if let Pay::Due { provider, .. } = &order.pay { p.quiet { "The buyer pays through " (provider) "." } }
+        @for seller in sellers {
+            @if let Some(receipt) = order.details.receipts.get(seller) {
+                p.quiet { "Payment received by " bdi { (seller.name()) } ", " (date(receipt.at)) "." }
             }
         }
         (reversals(order))
     }
+}
+
+/// Names an order's owner. A guest is known by the recipient's name, or else by the e-mail address.
+pub(in crate::web) fn customer(placed_by: &Party, order: &Order) -> String {
+    let owner = order.owner(placed_by);
+    if !owner.is_guest() {
+        return owner.to_string();
+    }
+    let name = order.details.destination.as_ref().map_or(&order.details.email, |it| &it.name);
+    format!("{name} (guest)")
 }
 
 /// The refunds and disputes that the order's own cancellations and credits do not explain.
@@ -257,35 +253,40 @@ pub(in crate::web) fn reversals(order: &Order) -> Markup {
     }
 }
 
-/// The button that records a seller's direct payment, or takes that back.
+/// The button that records a seller's direct payment or its return, or takes a payment back.
 pub(super) fn receipt_button(order: &Order, seller: &Party) -> Markup {
+    let Balance { due, paid, refunded, pending, .. } = Balance::of_part(order, seller);
     html! {
-        @if order.details.received.contains_key(seller) {
-            button name="do" value="not-received" { "Undo \u{201c}payment received\u{201d}" }
-        } @else {
+        @if pending.minor > 0 {
+            p.few { "This part is cancelled: return " (pending.to_string()) " yourself." }
+            button name="do" value="returned" { "I have returned it" }
+        } @else if due.minor > 0 {
             button name="do" value="received" { "Payment received" }
+        } @else if paid.minor > 0 && refunded.minor == 0 {
+            button name="do" value="not-received" { "Undo \u{201c}payment received\u{201d}" }
         }
     }
 }
 
-/// The status of a seller's part, as a coloured label.
+/// The state of the goods and of the money of a seller's part, as coloured labels.
 pub(in crate::web) fn badge(order: &Order, seller: &Party) -> Markup {
-    let status = Status::of(order, seller);
-    let is_partial = status == Status::Refunded && order.refundable(seller).minor > 0;
-    html! {
-        span.tag.(status.name()) { @if is_partial { "partly " } (status.name()) }
-        @match Phase::of(order) {
-            Phase::Disputed => { " " span.tag.open { "disputed" } },
-            Phase::Processing => { " " span.tag { "processing" } },
-            Phase::Direct if order.details.received.contains_key(seller) => { " " span.tag.shipped { "payment received" } },
-            Phase::Direct | Phase::Unpaid | Phase::Paid | Phase::Off => {},
-        }
-    }
+    let goods = match Status::of(order, seller) {
+        Status::Unpaid => "waiting",
+        Status::Refunded => Status::Shipped.name(),
+        status => status.name(),
+    };
+    let standing = Balance::of_part(order, seller).standing;
+    let colour = match standing {
+        Standing::Paid => "shipped",
+        Standing::NothingToPay | Standing::Refunded | Standing::PartlyRefunded => "",
+        _ => "open",
+    };
+    html! { span.tag.(goods) { (goods) } " " span.tag.(colour) { (standing.label()) } }
 }
 
 fn part(buyer: &Party, order: &Order, seller: &Party, typed: &Fields) -> Markup {
-    let status = Status::of(order, seller);
-    let money = |minor| Money::new(minor, order.currency).to_string();
+    let (status, balance) = (Status::of(order, seller), Balance::of_part(order, seller));
+    let text = |minor| Money::new(minor, order.currency).to_string();
     let form = |fields: Markup| {
         html! {
             form.goods method="post" action="/desk/orders" {
@@ -307,17 +308,20 @@ fn part(buyer: &Party, order: &Order, seller: &Party, typed: &Fields) -> Markup 
                     li {
                         div {
                             a.name dir="auto" href=(format_args!("/items/{}", line.item)) { (line.name) }
-                            p { (line.quantity) " \u{d7} " (money(line.price))
-                                @if line.off > 0 { ", " (money(line.off)) " off" } }
+                            p { (line.quantity) " \u{d7} " (text(line.price))
+                                @if line.off > 0 { ", " (text(line.off)) " off" } }
                             @if let Some(sku) = order.details.skus.get(&line.item) { p.quiet { "SKU " bdi { (sku) } } }
                         }
-                        p.price { (money(line.total())) }
+                        p.price { (text(line.total())) }
                     }
                 }
             }
             (part_details(order, seller))
-            p.total { "Total " strong { (money(order.refundable(seller).minor)) } }
-            @if order.pay == Pay::Direct && status != Status::Cancelled { (form(receipt_button(order, seller))) }
+            p.total {
+                "Total " @if balance.remaining != balance.total { s { (balance.total.to_string()) } " " }
+                strong { (balance.remaining.to_string()) }
+            }
+            @if order.pay == Pay::Direct { (form(receipt_button(order, seller))) }
             @if status == Status::Open && !order.details.reversals.is_disputed() { (form(parcel(order, seller, typed, "Mark as shipped"))) }
             @if matches!(status, Status::Open | Status::Unpaid) {
                 details.apart {
@@ -366,10 +370,14 @@ fn refund(order: &Order, seller: &Party, typed: &Fields) -> Markup {
     let left = order.refundable(seller);
     html! {
         input type="hidden" name="refunds" value=(order.refunds_of(seller).count());
-        label {
-            "Amount, up to " (left.to_string())
-            input name="amount" value=(typed.get("amount").unwrap_or(&left.decimal())) inputmode="decimal" autocomplete="off";
-            @if order.pay == Pay::Direct { small { "You were paid directly, so you return the money yourself." } }
+        @if Balance::of_part(order, seller).due.minor > 0 {
+            p { "Nothing can be refunded, because the payment has not been received. Units can return to stock." }
+        } @else {
+            label {
+                "Amount, up to " (left.to_string())
+                input name="amount" value=(typed.get("amount").unwrap_or(&left.decimal())) inputmode="decimal" autocomplete="off";
+                @if order.pay == Pay::Direct { small { "You were paid directly, so return the money yourself, and record that here." } }
+            }
         }
         @for line in order.lines_of(seller) {
             @let (name, most) = (format!("{RESTOCK}{}", line.item), line.quantity - order.returned(line.item));

@@ -54,7 +54,7 @@ pub(in crate::web) async fn show(
     let provider = site.payments.named(NAME).ok_or_else(PageError::not_found)?;
     let link = uri.query().unwrap_or_default();
     let asked = provider.read_link(link).ok_or_else(unsigned)?;
-    let amount = amount(&asked, site.shop.currency)?;
+    let amount = amount(&asked)?;
     let main = html! {
         h1 { "Pay with play money" }
         p { "Order " (asked.text("order")) ", " strong { (amount.to_string()) } }
@@ -72,9 +72,9 @@ fn unsigned() -> PageError {
     Refusal::Forbidden("this link was not made by the shop".into()).into()
 }
 
-fn amount(asked: &Fields, shop: Currency) -> Result<Money, Refusal> {
+fn amount(asked: &Fields) -> Result<Money, Refusal> {
     let currency: Currency = asked.text("currency").parse()?;
-    Ok(Money::new(asked.number("amount", "Amount")?, currency.or_unit_of(shop)))
+    Ok(Money::new(asked.number("amount", "Amount")?, currency))
 }
 
 /// Performs the selected behaviour.
@@ -91,7 +91,7 @@ pub(in crate::web) async fn act(State(site): State<Arc<Site>>, fields: Fields) -
         order: market_core::order::OrderId::typed(asked.text("order")),
         reference: format!("play-{}", asked.text("order")).into(),
         event,
-        amount: amount(&asked, site.shop.currency)?,
+        amount: amount(&asked)?,
     };
     let body = serde_json::to_vec(&webhook).expect("records have keys that are texts");
     match way {
