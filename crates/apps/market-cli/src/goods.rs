@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use cli_base::error::Hint;
 use cli_base::note;
+use io_formats::encoding::Encoding;
 use market::client::Office;
 use market::import::pictures::{self, Folders};
 use market::import::{Report, is_outage};
@@ -44,6 +45,9 @@ pub(super) struct ImportArgs {
     /// The folder with the pictures that the table names, or that are named after SKUs [default: `pictures`, `images` or `photos` beside the table]
     #[arg(long, value_name = "DIR")]
     pictures: Option<PathBuf>,
+    /// Text encoding, such as utf-16le or windows-1252 [default: UTF-8, or what a byte order mark says]
+    #[arg(long, default_value = "auto", hide_default_value = true, value_name = "NAME")]
+    encoding: Encoding,
     /// A CSV or JSON table with a name or SKU column, and a price or quantity column; `-` for standard input
     file: PathBuf,
 }
@@ -83,6 +87,10 @@ async fn read_table(args: &ImportArgs, office: &Office) -> Result<Plan> {
         std::io::stdin().read_to_end(&mut bytes)?;
     } else {
         bytes = std::fs::read(&args.file).with_context(|| name.clone())?;
+    }
+    if let Encoding::Named(page) = args.encoding {
+        let source = std::io::Cursor::new(core::mem::take(&mut bytes));
+        page.reader(Box::new(source)).read_to_end(&mut bytes)?;
     }
     check_file_type(&bytes).with_context(|| name.clone())?;
     let (text, guessed) = io_formats::encoding::decode(&bytes);

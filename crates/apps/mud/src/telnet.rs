@@ -198,9 +198,13 @@ impl Telnet {
                 if byte == b'\r' {
                     self.state = State::Return;
                 }
-                events.push(TelnetEvent::Line(
-                    String::from_utf8_lossy(&core::mem::take(&mut self.line)).into_owned(),
-                ));
+                let bytes = core::mem::take(&mut self.line);
+                let mut line = String::from_utf8_lossy(&bytes).into_owned();
+                // A long line may be cut inside a character.
+                if bytes.len() == LINE_MAX && line.ends_with(char::REPLACEMENT_CHARACTER) {
+                    line.pop();
+                }
+                events.push(TelnetEvent::Line(line));
             }
             // Character-mode clients leave backspace handling to the server.
             8 | 127 => while self.line.pop().is_some_and(|byte| byte & 0xc0 == 0x80) {},

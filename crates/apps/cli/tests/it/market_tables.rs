@@ -53,6 +53,10 @@ fn a_table_is_put_on_sale_and_what_is_wrong_is_named_with_its_cell() {
     assert_eq!((code, &*said, &*trouble), (Some(0), preview, ""));
     assert_eq!(run(&["export"]).1, exported);
 
+    fs::write(dir.path().join("latin.csv"), b"name;price;stock\nCaf\xe9;3;1\n").unwrap();
+    let flags = ["--dry-run", "--encoding", "windows-1252", "latin.csv"];
+    assert!(run(&[&import[..3], &flags].concat()).1.contains("new \"Caf\u{e9}\""));
+
     // The whole export can be imported again.
     fs::write(dir.path().join("all.csv"), &exported).unwrap();
     let again = run(&["import", "--seller", "Harbour Books", "all.csv"]);

@@ -11,8 +11,8 @@ use super::export::{HEADINGS, unescape_formula};
 
 /// The delimiters, most likely first.
 const DELIMITERS: [u8; 4] = *b",;\t|";
-/// The lines, apart from blank ones, among which the headings are.
-const HEAD_LINES_MAX: usize = 20;
+/// The first records, among which the headings are.
+const HEAD_RECORDS_MAX: usize = 20;
 
 /// A row of a table.
 #[derive(Debug)]
@@ -222,22 +222,35 @@ fn find_headings<'a>(
     text: &'a str,
     mappings: &[Mapping],
 ) -> Result<(&'a str, usize, u8), TableError> {
-    let starts = text
-        .split_inclusive('\n')
-        .scan(text, |rest, line| Some((core::mem::replace(rest, &rest[line.len()..]), line)));
-    let starts =
-        starts.zip(1..).filter(|((_, line), _)| !line.trim().is_empty()).take(HEAD_LINES_MAX);
-    let candidates = starts.flat_map(|((rest, _), line)| DELIMITERS.map(|it| (rest, line, it)));
-    let scored = candidates.filter_map(|(rest, line, delimiter)| {
-        // A line that does not parse with this delimiter is not a candidate.
-        let (_, headings) = records(rest, line, delimiter).next()?.ok()?;
-        let found = locate(&headings, mappings);
-        let main = [Column::Name, Column::Price, Column::Quantity];
-        let main = main.iter().filter(|it| found.contains_key(it)).count();
-        // Without any known heading, the error shows the first line that has several cells.
-        Some(((main, found.len(), headings.len() > 1), (rest, line, delimiter)))
-    });
-    scored.min_by_key(|(score, _)| Reverse(*score)).map(|(_, best)| best).ok_or_else(empty)
+    // Excel reads a first line such as `sep=;`.
+    let stated = text.lines().next().and_then(|line| line.trim_matches('"').strip_prefix("sep="));
+    let stated = stated.and_then(|it| it.bytes().next()).filter(u8::is_ascii_punctuation);
+    let (mut rest, mut line, mut candidates) = (text, 1, Vec::new());
+    for _ in 0..HEAD_RECORDS_MAX {
+        let blank = rest.split_inclusive('\n').take_while(|it| it.trim().is_empty()).count();
+        (rest, line) = (after_lines(rest, blank), line + blank);
+        let mut breaks = Vec::new();
+        for delimiter in DELIMITERS.into_iter().chain(stated) {
+            // A quote that is never closed may be part of a title.
+            let Some(Ok((_, headings))) = records(rest, line, delimiter).next() else {
+                continue;
+            };
+            breaks.push(headings.concat().matches('\n').count());
+            let found = locate(&headings, mappings);
+            let main = [Column::Name, Column::Price, Column::Quantity];
+            let main = main.iter().filter(|it| found.contains_key(it)).count();
+            // Without any known heading, the error shows the first line that has several cells.
+            candidates.push(((main, found.len(), headings.len() > 1), (rest, line, delimiter)));
+        }
+        let lines = 1 + breaks.into_iter().filter(|it| *it > 0).min().unwrap_or(0);
+        (rest, line) = (after_lines(rest, lines), line + lines);
+    }
+    let best = candidates.into_iter().min_by_key(|(score, _)| Reverse(*score));
+    best.map(|(_, best)| best).ok_or_else(empty)
+}
+
+fn after_lines(text: &str, count: usize) -> &str {
+    &text[text.split_inclusive('\n').take(count).map(str::len).sum()..]
 }
 
 fn empty() -> TableError {

@@ -99,7 +99,7 @@ fn errors_name_the_row_the_column_and_the_cause() {
 
         error: there is no column "name" (or title, product, product name) among ["a", "b"]: choose one with --column name=HEADING
 
-        error: there is no column "price" (or regular price, variant price, retail price, selling price, sales price, unit price, cost) among ["name", "colour"]: choose one with --column price=HEADING
+        error: there is no column "price" (or regular price, variant price, retail price, selling price, sales price, unit price) among ["name", "colour"]: choose one with --column price=HEADING
 
         error: line 2: a quote is opened and never closed
 
@@ -151,11 +151,17 @@ fn errors_name_the_row_the_column_and_the_cause() {
 }
 
 #[test]
+fn cost_and_amount_are_used_only_when_they_are_chosen() {
+    let table = "name,cost,amount\nCandle,2.10,30";
+    assert!(import(&[table]).starts_with("error: there is no column \"price\""));
+    let chosen = read(table, &["price=cost", "quantity=amount"], None).unwrap();
+    assert_eq!(describe(&chosen), "Candle | Others | $2.10 | 30 | \"\"\n");
+}
+
+#[test]
 fn guesses_are_noted() {
     expect![[r#"
         Candle | Others | $2.10 | 30 | ""
-        column "cost" is used as the price (--column price=HEADING chooses another)
-        column "amount" is used as the quantity (--column quantity=HEADING chooses another)
         unknown category, so new items go under Others (--create-categories adds it): Lighting
 
         Felt Hat | Others | $15 | 0 | ""
@@ -164,7 +170,7 @@ fn guesses_are_noted() {
         Scarf | Others | $10 | 2 | "Caf\u{e9} colours \u{2013} it\u{2019}s 30\u{b0} wash"
         Cup & plate | Others | $8 | 2 | "Salt & pepper"
     "#]].assert_eq(&import(&[
-        "name,cost,amount,type\nCandle,2.10,30,Lighting",
+        "name,price,quantity,type\nCandle,2.10,30,Lighting",
         "name,price,quantity\nFelt Hat,15,-2",
         "name,price,quantity,description\n\
          Scarf,10,2,\"<p>Caf&eacute; colours &ndash; it&rsquo;s 30&#176; wash</p><style>.a{color:red}</style>\"\n\

@@ -13,7 +13,8 @@ use market_core::delivery::cancel;
 use market_core::edit::{Baseline, fields_of};
 use market_core::goods::{Item, Shelf, withdraw};
 use market_core::listing::{Form, Listing, NewVariant, add_variant, create, save};
-use market_core::order::{Method, Order, OrderId};
+use market_core::order::{Method, Order, OrderId, Pay};
+use market_core::payment::direct::mark_received;
 use market_core::payment::{Event, Message, REFUNDS, Refund, on_message, refunded};
 use market_core::refund::{Request, grant};
 use market_core::report::rows;
@@ -260,6 +261,11 @@ impl World {
         };
         let is_valid = (0..=part.money).contains(&amount) && units <= kept && amount + units > 0;
         let is_accepted = part.is_shipped && is_valid && !is_stale;
+        let is_direct = self.market.database.get::<Order>(&part.id).unwrap().pay == Pay::Direct;
+        if is_direct && part.is_shipped {
+            let part = part.clone();
+            self.market.run(move |it| mark_received(it, &part.seller, &part.id, true)).unwrap();
+        }
         // The second request is a double click.
         for _ in 0..2 {
             let (part, request) = (part.clone(), request.clone());

@@ -13,6 +13,7 @@ use market_core::goods::{Item, Shelf, withdraw};
 use market_core::import::{Options, Target, apply, plan};
 use market_core::listing::{Form, Listing, Outcome, create, save};
 use market_core::order::{Method, Order};
+use market_core::payment::direct::mark_received;
 use market_core::refund::{Request, grant};
 use market_core::report::{Filter, HEADER, rows};
 use market_core::search::{self, Index, Placement, Query};
@@ -80,6 +81,7 @@ fn order(market: &mut Market, address: Address) -> Order {
         set(txn, &checkout.buyer, 1, 2, Duration::from_secs(9))?;
         let id = (checkout.buyer.clone(), place(txn, &checkout)?.id);
         ship(txn, &ann(), &id)?;
+        mark_received(txn, &ann(), &id, true)?;
         grant(txn, &ann(), &id, &request).map(|_| id)
     });
     market.database.get(&id.unwrap()).unwrap()
@@ -226,8 +228,8 @@ fn the_order_export_escapes_formulas_and_filters_by_date() {
     let buyer = Party::account("@ada");
     let csv = rows(&buyer, &order, &ann()).replace(order.id.as_str(), "ID");
     expect![[r#"
-        ID,2025-12-17 19:33:20,refunded,direct,'@ada,ann,item,1,'+1,'=SUM(A1),2,10.00,0.00,20.00,USD,,,,Ada,"1 Quay; '=2+2 ""x""",,Port,OR,01234,DE,,"Ada, 1 Quay; '=2+2 ""x"", 01234 Port, OR, Germany",,unpaid
-        ID,2025-12-17 19:33:20,refunded,direct,'@ada,ann,refund,ID-R1,,'-1,-1,,,-2.50,USD,,,,Ada,"1 Quay; '=2+2 ""x""",,Port,OR,01234,DE,,"Ada, 1 Quay; '=2+2 ""x"", 01234 Port, OR, Germany",,unpaid
+        ID,2025-12-17 19:33:20,refunded,direct,'@ada,ann,item,1,'+1,'=SUM(A1),2,10.00,0.00,20.00,USD,,,,Ada,"1 Quay; '=2+2 ""x""",,Port,OR,01234,DE,,"Ada, 1 Quay; '=2+2 ""x"", 01234 Port, OR, Germany",,paid
+        ID,2025-12-17 19:33:20,refunded,direct,'@ada,ann,refund,ID-R1,,'-1,-1,,,-2.50,USD,,,,Ada,"1 Quay; '=2+2 ""x""",,Port,OR,01234,DE,,"Ada, 1 Quay; '=2+2 ""x"", 01234 Port, OR, Germany",,paid
     "#]].assert_eq(&csv.replace('\r', ""));
     assert_eq!(HEADER.split(',').count(), 29);
     for (from, to, status, text, count) in [

@@ -261,10 +261,10 @@ async fn an_order_is_charged_shipping_tracked_refunded_in_parts_and_exported() {
         assert_eq!(shop.post("/desk/orders", &fields).await.status, status, "{fields:?}");
     }
     assert_shows(&anna.get("/news").await, "tracking: Post 1Z");
-    assert_shows(&anna.get("/orders").await, "Shipped, partly refunded");
+    assert_shows(&anna.get("/orders").await, "Shipped \u{b7} refund pending");
     let page = admin.post("/desk/orders", &[&part[..], &refund("1", "16")].concat()).await.to;
-    assert_shows(&admin.get(&page).await, "yet to confirm $26");
-    assert_shows(&anna.get(&format!("/orders/{number}")).await, "refunded in full");
+    assert_shows(&admin.get(&page).await, "$26 paid, $26 refund pending");
+    assert_shows(&anna.get(&format!("/orders/{number}")).await, "Your refund is pending.");
     assert_shows(&shop.get("/items/1").await, "5 left");
 
     check_refunds_and_export(&market, admin, shop, anna).await;

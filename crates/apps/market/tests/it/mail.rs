@@ -142,7 +142,7 @@ async fn buyers_and_sellers_get_mail_about_their_orders() {
     let link = anna.get(&format!("{page}/pay")).await.to;
     let link = link.split_once('?').unwrap().1;
     anna.post("/demo-pay", &[("link", link), ("way", "twice")]).await;
-    assert!(smtp.expect("anna", "is confirmed").await.text.contains("received your payment"));
+    assert!(smtp.expect("anna", "is confirmed").await.text.contains("Payment: $12.50 paid."));
     smtp.expect("oak", "New order").await;
     anna.post(&format!("{page}/cancel"), &[]).await;
     assert!(smtp.expect("anna", "Update").await.text.contains("$12.50 back"));
@@ -272,7 +272,7 @@ async fn the_address_from_the_checkout_gets_the_orders_mail_but_cannot_reset_a_p
     let mut guest = Browser::new(&market.web);
     put(&mut guest, "1", "1").await;
     let page = crate::guests::order_as(&mut guest, "gil@example.com", "").await.to;
-    assert_eq!(smtp.expect("gil", "is confirmed").await.link(), page);
+    assert!(smtp.expect("gil", "is confirmed").await.link().starts_with(&format!("{page}?key=")));
 
     let mut anna = join(&market, "Anna", "anna").await;
     put(&mut anna, "1", "1").await;

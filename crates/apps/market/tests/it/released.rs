@@ -60,11 +60,13 @@ async fn check_books(market: &Running, expected: &Value) {
     });
     assert_eq!((&figures, it.findings), (&expected["audit"], Vec::new()));
     let mut ledger = office.ledger(LedgerRequest::default()).await.unwrap().into_inner();
-    let mut lines = 0;
-    while ledger.message().await.unwrap().is_some() {
-        lines += 1;
+    let mut lines = Vec::new();
+    while let Some(line) = ledger.message().await.unwrap() {
+        lines.push(line.text);
     }
-    assert_eq!(expected["ledger_lines"], lines);
+    // The migration corrects the entry of the refund that is still pending.
+    assert!(lines.pop().unwrap().contains("not refunded"));
+    assert_eq!(expected["ledger_lines"], lines.len());
     let goods = exported(market, true).await;
     let goods: Vec<Value> = goods.lines().map(|it| it.parse().unwrap()).collect();
     assert_eq!(goods, list(&expected["goods"]));

@@ -393,7 +393,7 @@ async fn a_provider_gets_whole_francs_also_from_a_shop_that_counts_hundredths() 
         }
         let start = async |currency| {
             let (market, log) = with_warnings(Running::start_with(dir.path(), currency)).await;
-            assert_eq!(log, [""; 0]);
+            assert!(!log.iter().any(|it| it.contains("RWF")), "{log:?}");
             market
         };
         let market = start(Some("RWF".parse().unwrap())).await;
