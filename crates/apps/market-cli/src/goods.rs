@@ -10,15 +10,15 @@ use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use cli_base::error::Hint;
 use cli_base::note;
-use market::client::OfficeClient;
+use io_formats::encoding::Encoding;
+use market::client::Office;
 use market::import::pictures::{self, Folders};
 use market::import::{Report, is_outage};
 use market::show::plain;
 use market_core::Moment;
-use market_core::import::{Mapping, Options, Plan, check_file_type, export, plan, plan_update};
+use market_core::import::{Mapping, Options, Plan, check_file_type, export, plan_update};
 use market_core::stock;
 use market_proto::v1::{CategoriesRequest, OrdersRequest};
-use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::place::PlaceArgs;
@@ -45,6 +45,9 @@ pub(super) struct ImportArgs {
     /// The folder with the pictures that the table names, or that are named after SKUs [default: `pictures`, `images` or `photos` beside the table]
     #[arg(long, value_name = "DIR")]
     pictures: Option<PathBuf>,
+    /// Text encoding, such as utf-16le or windows-1252 [default: UTF-8, or what a byte order mark says]
+    #[arg(long, default_value = "auto", hide_default_value = true, value_name = "NAME")]
+    encoding: Encoding,
     /// A CSV or JSON table with a name or SKU column, and a price or quantity column; `-` for standard input
     file: PathBuf,
 }
@@ -77,13 +80,17 @@ pub(super) struct OrdersArgs {
     seller: Option<String>,
 }
 
-async fn read_table(args: &ImportArgs, office: &OfficeClient<Channel>) -> Result<Plan> {
+async fn read_table(args: &ImportArgs, office: &Office) -> Result<Plan> {
     let name = args.file.display().to_string();
     let mut bytes = Vec::new();
     if name == "-" {
         std::io::stdin().read_to_end(&mut bytes)?;
     } else {
         bytes = std::fs::read(&args.file).with_context(|| name.clone())?;
+    }
+    if let Encoding::Named(page) = args.encoding {
+        let source = std::io::Cursor::new(core::mem::take(&mut bytes));
+        page.reader(Box::new(source)).read_to_end(&mut bytes)?;
     }
     check_file_type(&bytes).with_context(|| name.clone())?;
     let text = io_formats::encoding::decode(&bytes, io_formats::encoding::Encoding::Auto);
@@ -98,17 +105,13 @@ async fn read_table(args: &ImportArgs, office: &OfficeClient<Channel>) -> Result
         default_quantity: args.quantity.map(i64::from),
         now: Moment::default().after(UNIX_EPOCH.elapsed()?),
     };
-    let plan = plan(&text, &options).with_context(|| name.clone())?;
-    if !plan.entries.iter().any(|(row, _)| row.has_identity()) {
-        return Ok(plan);
-    }
     let known = market::import::known(office, &args.seller).await;
     let known = known.map_err(|status| explained(status, &args.office))?;
     plan_update(&text, &options, &known).context(name)
 }
 
 pub(super) async fn import(args: ImportArgs) -> Result<ExitCode> {
-    let (name, office) = (args.file.display().to_string(), args.office.office()?);
+    let (name, office) = (args.file.display().to_string(), args.office.office().await?);
     let plan = read_table(&args, &office).await?;
     let beside = args.file.parent().filter(|_| name != "-");
     let folders = Folders::open(beside, args.pictures.as_deref())?;
@@ -201,17 +204,13 @@ fn explained(status: Status, office: &PlaceArgs) -> anyhow::Error {
             let hint = "--seller is the name of an account in the web shop";
             Hint::new(plain(status.message()), hint).into()
         }
-        Code::Unimplemented => {
-            let hint = "restart the market with this version of kontiki";
-            Hint::new("the market's server is too old for this command", hint).into()
-        }
         Code::FailedPrecondition | Code::PermissionDenied => anyhow!(plain(status.message())),
         _ => office.explained(status.into()),
     }
 }
 
 pub(super) async fn export(args: ExportArgs) -> Result<ExitCode> {
-    let items = market::import::export(&args.office.office()?).await;
+    let items = market::import::export(&args.office.office().await?).await;
     let items = items.map_err(|status| args.office.explained(status.into()))?;
     let text = export::write(&items, args.json);
     std::io::stdout().lock().write_all(text.as_bytes())?;
@@ -225,7 +224,7 @@ pub(super) async fn orders(args: OrdersArgs) -> Result<ExitCode> {
         status: args.status.unwrap_or_default(),
         seller: args.seller.unwrap_or_default(),
     };
-    let chunks = args.office.office()?.orders(request).await;
+    let chunks = args.office.office().await?.orders(request).await;
     let chunks = chunks.map_err(|status| explained(status, &args.office))?;
     let (mut chunks, mut output) = (chunks.into_inner(), std::io::stdout().lock());
     while let Some(chunk) = chunks.message().await? {

@@ -11,9 +11,9 @@
 //! | --- | --- |
 //! | `catalogue` | [`goods`], [`edit`], [`listing`], [`category`], [`picture`], [`reserved`], [`wish`] |
 //! | `ordering` | [`cart`], [`checkout`], [`order`], [`coupon`], [`address`], [`shipping`], [`delivery`], [`sale`], [`report`], [`words`], [`classic`] |
-//! | `payments` | [`payment`], [`refund`], [`stripe`], and each order's list of refunds and disputes |
+//! | `payments` | [`balance`], [`payment`], [`refund`], [`stripe`], and each order's list of refunds and disputes |
 //! | `people` | [`member`], [`seller`], guests, numbered [`notice`]s and the [`mail`] outbox |
-//! | `storage` | keys, transactions, the [`journal`] (the ledger), [`snapshot`]s and the first [`mod@format`] |
+//! | `storage` | keys, transactions, the [`journal`] (the ledger) and [`snapshot`]s |
 //! | `values` | money, times, parties, refusals and [`limits`] |
 //!
 //! A module's `record.rs` has its stored types, and does not depend on the rules that change them.
@@ -30,7 +30,7 @@
 
 pub mod audit;
 mod catalogue;
-mod compat;
+
 pub mod import;
 mod ordering;
 mod payments;
@@ -38,13 +38,13 @@ mod people;
 pub mod search;
 pub mod settings;
 mod storage;
+pub mod upgrade;
 mod values;
 
 pub use batcher::{Action, Batcher, Commit, Decided, Request, request};
 pub use catalogue::stock;
 pub use catalogue::{category, edit, goods, listing, picture, reserved, wish};
-#[expect(deprecated, reason = "former names")]
-pub use compat::{Desk, Draft};
+
 pub use key::Key;
 pub use moment::Moment;
 pub use money::{Currency, Money};
@@ -52,13 +52,12 @@ pub use ordering::{
     address, cart, checkout, classic, coupon, delivery, order, report, sale, shipping, words,
 };
 pub use party::Party;
-pub use payments::reversal;
-pub use payments::{payment, refund, stripe};
+pub use payments::{balance, payment, refund, reversal, stripe};
 pub use people::guest;
 pub use people::{mail, member, notice, seller};
 pub use refusal::Refusal;
 use storage::{batcher, key, transaction};
-pub use storage::{format, journal, snapshot};
+pub use storage::{journal, snapshot};
 pub use transaction::{Entity, Halt, Loaded, Transaction, decode, read_lines};
 pub use values::limits;
 use values::{moment, money, party, refusal, text};

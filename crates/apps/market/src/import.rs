@@ -1,20 +1,18 @@
 //! The client side of `market import` and `market export`; the rules are in
 //! [`market_core::import`].
 
-#[doc(hidden)]
 pub mod pictures;
 
 use std::collections::{HashMap, HashSet};
 use std::error::Error as _;
 
 use market_core::import::export::Exported;
-use market_core::import::{Entry, Known, Plan, Row, comparable};
+use market_core::import::{Entry, Known, Plan, Row, comparable, name_key};
 use market_proto::v1::{Goods, ImportReply, ImportRequest, ItemsRequest};
 use tokio::task::JoinSet;
-use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use crate::client::{COLUMN, OfficeClient};
+use crate::client::{COLUMN, Office};
 
 /// Products in flight at the same time.
 const IN_FLIGHT_MAX: usize = 256;
@@ -44,7 +42,7 @@ pub struct Report {
 ///
 /// When a request's task panics.
 pub async fn run(
-    office: &OfficeClient<Channel>,
+    office: &Office,
     seller: &str,
     plan: Plan,
     is_dry_run: bool,
@@ -105,10 +103,9 @@ pub fn is_outage(status: &Status) -> bool {
 fn products(entries: Vec<(Row, Entry)>) -> Vec<Vec<(Row, Entry)>> {
     let (mut products, mut positions) = (Vec::new(), HashMap::new());
     for (row, entry) in entries {
-        let option = entry.option.as_deref();
-        let product = option.and_then(|option| entry.name.strip_suffix(option));
+        let product = entry.product();
         let next = products.len();
-        let at = product.map_or(next, |it| *positions.entry(it.to_owned()).or_insert(next));
+        let at = product.map_or(next, |it| *positions.entry(name_key(it)).or_insert(next));
         if at == next {
             products.push(Vec::new());
         }
@@ -118,13 +115,20 @@ fn products(entries: Vec<(Row, Entry)>) -> Vec<Vec<(Row, Entry)>> {
 }
 
 async fn import_product(
-    mut office: OfficeClient<Channel>,
+    mut office: Office,
     template: ImportRequest,
     variants: Vec<(Row, Entry)>,
 ) -> Replies {
-    let mut replies = Vec::new();
+    let mut replies = Replies::new();
     for (row, entry) in variants {
-        let reply = office.import(request(template.clone(), &row, entry)).await;
+        let mut request = request(template.clone(), &row, entry);
+        // A dry run has not listed the new variant from which the next one inherits.
+        if let Some((_, Ok(ImportReply { is_new: true, goods: Some(first), .. }))) = replies.first()
+            && template.dry_run
+        {
+            request.category.get_or_insert_with(|| first.category.clone());
+        }
+        let reply = office.import(request).await;
         replies.push((row, reply.map(Response::into_inner)));
     }
     replies
@@ -170,13 +174,12 @@ fn request(template: ImportRequest, row: &Row, entry: Entry) -> ImportRequest {
     }
 }
 
-/// Fetches a seller's items, for [`market_core::import::plan_update`]. Internal.
+/// Fetches a seller's items, for [`market_core::import::plan_update`].
 ///
 /// # Errors
 ///
 /// As [`export`].
-#[doc(hidden)]
-pub async fn known(office: &OfficeClient<Channel>, seller: &str) -> Result<Vec<Known>, Status> {
+pub async fn known(office: &Office, seller: &str) -> Result<Vec<Known>, Status> {
     let mut stream = office.clone().items(ItemsRequest {}).await?.into_inner();
     let mut items = Vec::new();
     while let Some(goods) = stream.message().await? {
@@ -193,7 +196,7 @@ pub async fn known(office: &OfficeClient<Channel>, seller: &str) -> Result<Vec<K
 /// # Errors
 ///
 /// When the market is unreachable or the stream breaks.
-pub async fn export(office: &OfficeClient<Channel>) -> Result<Vec<Exported>, Status> {
+pub async fn export(office: &Office) -> Result<Vec<Exported>, Status> {
     let mut stream = office.clone().items(ItemsRequest {}).await?.into_inner();
     let mut items = Vec::new();
     while let Some(goods) = stream.message().await? {

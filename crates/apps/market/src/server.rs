@@ -24,6 +24,7 @@ use tonic::transport::Server as Grpc;
 use tracing::{debug, warn};
 
 use crate::accounts::Visitors;
+use crate::admin_secret::AdminSecret;
 use crate::admin_service::AdminService;
 use crate::callbacks::CallbackSender;
 use crate::catalogue::Catalogue;
@@ -81,7 +82,7 @@ pub struct Web {
     pub listen: String,
     /// Whether the market starts without it if the address cannot be bound.
     pub is_optional: bool,
-    /// The currency for new items. [`Server::open`] stores it; [`Server::open_with_currency`]
+    /// The currency for new items. [`Server::open`] stores it; [`Server::open_with`]
     /// ignores it.
     pub currency: Currency,
     /// The payment providers. Buyers can also pay sellers directly.
@@ -131,6 +132,9 @@ pub enum ServeError {
     /// Serving the web shop failed.
     #[error("the web shop failed")]
     ServeWeb(#[source] std::io::Error),
+    /// The admin service's secret cannot be written.
+    #[error("cannot write the admin service's secret")]
+    Secret(#[source] std::io::Error),
     /// The accounts cannot be opened.
     #[error("cannot open the market's accounts")]
     People(#[from] PeopleError),
@@ -158,6 +162,7 @@ pub enum ServeError {
 #[derive(Debug)]
 pub struct Server {
     listener: Listener,
+    secret: AdminSecret,
     web: Option<Listener>,
     site: Arc<Site>,
     is_demo: bool,
@@ -181,24 +186,11 @@ impl Server {
     #[must_use]
     pub fn open(config: Config) -> Boxed<'static, Result<Self, ServeError>> {
         let currency = config.web.as_ref().map(|web| web.currency);
-        Self::open_with_currency(config, currency)
-    }
-
-    /// As [`Self::open`], but `currency` replaces [`Web::currency`]. `None` keeps the currency that
-    /// is stored with the market.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::open`].
-    #[must_use]
-    pub fn open_with_currency(
-        config: Config,
-        currency: Option<Currency>,
-    ) -> Boxed<'static, Result<Self, ServeError>> {
         Self::open_with(config, currency, Integrations::default())
     }
 
-    /// As [`Self::open_with_currency`], with Stripe, e-mail or an object store.
+    /// As [`Self::open`], with Stripe, e-mail or an object store. `currency` replaces
+    /// [`Web::currency`]; `None` keeps the currency that is stored with the market.
     ///
     /// # Errors
     ///
@@ -218,11 +210,12 @@ impl Server {
             };
             let (services, payments) = services(integrations, &mut config, web.as_ref())?;
             let store = Store::open(&config.store).await?;
-            format::open(&store).await?;
+
             let name: Arc<str> = format!("{:012x}", config.seed & 0xffff_ffff_ffff).into();
             let (callback_queue, news) = mpsc::channel(NEWS_MAX);
             let notifier = Notifier::new(callback_queue);
             let records = Records::new(store.clone(), &config.store)?;
+            format::open(&records, &name).await?;
             let tasks = Arc::clone(&services.tasks);
             let (counter, committer) =
                 counter::open(records.clone(), &name, notifier.clone(), tasks);
@@ -260,6 +253,8 @@ impl Server {
                 traffic: Arc::default(),
             });
             Ok(Self {
+                secret: AdminSecret::create(&config.store, listener.local_addr().port())
+                    .map_err(ServeError::Secret)?,
                 listener,
                 web,
                 site,
@@ -287,6 +282,15 @@ impl Server {
     #[must_use]
     pub fn web_addr(&self) -> Option<SocketAddr> {
         self.web.as_ref().map(Listener::local_addr)
+    }
+
+    /// Returns false if the market was restored from a backup, and waits for `kontiki market go-live`.
+    ///
+    /// # Errors
+    ///
+    /// When the store cannot be read.
+    pub async fn is_live(&self) -> Result<bool, ServeError> {
+        self.site.is_live().await.map_err(ServeError::Records)
     }
 
     /// Its metrics and readiness, for a [`monitor::Port`].
@@ -340,7 +344,7 @@ impl Server {
             let web = self.web.map(|listener| arrive(listener, Alpn::Http1));
             let web = serve_web(web, &self.site, &mut helpers);
             let grpc = arrive(self.listener, Alpn::Http2);
-            let grpc = serve_grpc(grpc, &self.site, shutdown);
+            let grpc = serve_grpc(grpc, &self.site, self.secret, shutdown);
             let served = async { tokio::try_join!(grpc, web).map(drop) };
             let shop = Arc::clone(&self.shop);
             let stuck = async {
@@ -430,6 +434,7 @@ fn serve_web(
 async fn serve_grpc(
     arrivals: Arrivals,
     site: &Arc<Site>,
+    secret: AdminSecret,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), ServeError> {
     let described = || {
@@ -446,7 +451,7 @@ async fn serve_grpc(
     let settings = Grpc::builder()
         .max_concurrent_streams(STREAMS_MAX)
         .http2_keepalive_interval(Some(KEEPALIVE));
-    let routes = Routes::new(OfficeServer::new(AdminService::new(Arc::clone(site))))
+    let routes = Routes::new(OfficeServer::new(AdminService::new(Arc::clone(site), secret)))
         .add_service(MarketServer::new(Classic { shop: Arc::clone(&site.shop) }))
         .add_service(health)
         .add_service(reflection)

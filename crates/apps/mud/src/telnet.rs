@@ -198,7 +198,13 @@ impl Telnet {
                 if byte == b'\r' {
                     self.state = State::Return;
                 }
-                events.push(TelnetEvent::Line(text_of(&core::mem::take(&mut self.line))));
+                let bytes = core::mem::take(&mut self.line);
+                let mut line = String::from_utf8_lossy(&bytes).into_owned();
+                // A long line may be cut inside a character.
+                if bytes.len() == LINE_MAX && line.ends_with(char::REPLACEMENT_CHARACTER) {
+                    line.pop();
+                }
+                events.push(TelnetEvent::Line(line));
             }
             // Character-mode clients leave backspace handling to the server.
             8 | 127 => while self.line.pop().is_some_and(|byte| byte & 0xc0 == 0x80) {},
@@ -313,18 +319,6 @@ pub(crate) fn escape(bytes: &[u8]) -> Vec<u8> {
         }
     }
     escaped
-}
-
-/// Decodes UTF-8, falling back to Latin-1.
-fn text_of(bytes: &[u8]) -> String {
-    match core::str::from_utf8(bytes) {
-        Ok(text) => text.to_owned(),
-        // A long line may be cut inside a character.
-        Err(error) if error.error_len().is_none() && bytes.len() == LINE_MAX => {
-            text_of(&bytes[..error.valid_up_to()])
-        }
-        Err(_) => bytes.iter().copied().map(char::from).collect(),
-    }
 }
 
 #[cfg(test)]

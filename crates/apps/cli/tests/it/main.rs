@@ -49,6 +49,7 @@ mod mr_defaults;
 mod mr_owner;
 mod mr_steps;
 mod mud;
+mod mud_access;
 mod mud_operations;
 #[cfg(feature = "objects")]
 mod objects;
@@ -68,6 +69,7 @@ mod schedulers;
 mod services;
 mod shards;
 mod shop;
+mod shop_sessions;
 mod stratum;
 mod surroundings;
 mod three_machines;

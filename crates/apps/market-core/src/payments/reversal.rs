@@ -1,5 +1,5 @@
 //! The list of refunds and disputes of an order's payments, from the shop, the provider
-//! or a bank. Internal: not part of the stable interface.
+//! or a bank.
 //!
 //! What the shop still owes is derived from this list and from what it has granted:
 //!
@@ -322,7 +322,8 @@ impl<'a> Books<'a> {
         self.entries().map(|it| it.by_hand).sum()
     }
 
-    fn debt(self) -> i64 {
+    /// What the buyer is promised, and the list does not show as returned.
+    pub(crate) fn debt(self) -> i64 {
         (self.promised() - self.sum(State::is_with_buyer) - self.by_hand()).max(0)
     }
 

@@ -31,11 +31,7 @@ pub(crate) fn hour_key(hour: &str) -> Key {
 /// The key of a transaction's entries. `turn` distinguishes transactions with one timestamp.
 pub(crate) fn key(at: Moment, turn: &str) -> Key {
     let at = at.to_string();
-    key_of(hour(&at), &at, turn)
-}
-
-pub(crate) fn key_of(hour: &str, at: &str, turn: &str) -> Key {
-    Key::tagged(&format!("journal.{hour}"), &[at, turn])
+    Key::tagged(&format!("journal.{}", hour(&at)), &[&at, turn])
 }
 
 /// Returns the key prefix of the entries whose timestamp starts with `date`, in the hour whose
@@ -64,9 +60,9 @@ pub enum What {
     Sold,
     /// Units were returned.
     Returned,
-    /// A buyer paid.
+    /// A buyer paid. A negative amount corrects an earlier entry.
     Paid,
-    /// A buyer was refunded.
+    /// Money went back to a buyer. A negative amount corrects an earlier entry.
     Refunded,
 }
 
@@ -118,7 +114,8 @@ impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { at, item, name, money, who, .. } = self;
         let left = stock::describe(self.left, "left");
-        let units = self.by.unsigned_abs();
+        let (units, taken_back) =
+            (self.by.unsigned_abs(), Money::new(-money.minor, money.currency));
         write!(f, "{at}  ")?;
         match self.what {
             What::Listed if !stock::is_counted(self.left) => {
@@ -137,6 +134,12 @@ impl fmt::Display for Entry {
             }
             What::Returned => {
                 write!(f, "returned   {units} x {name} (item {item}) from {who}, {left}")?;
+            }
+            What::Paid if money.minor < 0 => {
+                write!(f, "corrected  {taken_back} not paid by {who}")?;
+            }
+            What::Refunded if money.minor < 0 => {
+                write!(f, "corrected  {taken_back} not refunded to {who}")?;
             }
             What::Paid => write!(f, "paid       {money} by {who}")?,
             What::Refunded => write!(f, "refunded   {money} to {who}")?,

@@ -15,7 +15,7 @@ use crate::web::{sell, seller};
 use crate::world::Running;
 
 pub(crate) async fn import(market: &Running, text: &str, is_dry_run: bool) -> Report {
-    let mut office = market::client::office(&market.address).unwrap();
+    let mut office = market.office().await;
     let categories = office.categories(CategoriesRequest {}).await.unwrap();
     let options = Options {
         seller: "ann".to_owned(),
@@ -27,7 +27,7 @@ pub(crate) async fn import(market: &Running, text: &str, is_dry_run: bool) -> Re
 }
 
 pub(crate) async fn exported(market: &Running, as_json: bool) -> String {
-    let office = market::client::office(&market.address).unwrap();
+    let office = market.office().await;
     write(&export(&office).await.unwrap(), as_json)
 }
 
@@ -100,7 +100,7 @@ async fn an_unknown_sku_neither_replaces_an_item_nor_joins_a_product() {
     assert_eq!((report.imported.len(), report.refused), (2, Vec::new()));
     // `Put` replaces all fields, including the SKU.
     let goods = Some(Goods { sku: "C2".to_owned(), ..report.imported[1].1.goods.clone().unwrap() });
-    let mut office = market::client::office(&market.address).unwrap();
+    let mut office = market.office().await;
     assert!(!office.put(PutRequest { goods }).await.unwrap().get_ref().is_new);
     market.assert_sound().await;
     market.stop().await;
@@ -117,7 +117,7 @@ async fn a_lost_connection_is_one_error_and_the_import_can_be_repeated() {
     }
     // A proxy that fails after some hundred replies.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let office = market::client::office(&listener.local_addr().unwrap().to_string()).unwrap();
+    let channel = market::client::channel(&listener.local_addr().unwrap().to_string(), None);
     let (from_server, mut to_server) =
         TcpStream::connect(&market.address).await.unwrap().into_split();
     let proxy = tokio::spawn(async move {
@@ -128,6 +128,7 @@ async fn a_lost_connection_is_one_error_and_the_import_can_be_repeated() {
             _ = copy(&mut replies, &mut to_client) => {}
         }
     });
+    let office = market::client::office(channel.unwrap(), &market.address).await.unwrap();
     let plan = plan(&text, &Options::default()).unwrap();
     let status = run(&office, "ann", plan, false).await.map(drop).unwrap_err();
     assert!(is_outage(&status), "{status:?}");
@@ -148,7 +149,7 @@ async fn created_categories_keep_the_order_of_the_table() {
         writeln!(text, "Bead {number},1.50,1,Kind {}", number % 30).unwrap();
     }
     let options = Options { creates_categories: true, ..Options::default() };
-    let mut office = market::client::office(&market.address).unwrap();
+    let mut office = market.office().await;
     let report = run(&office, "ann", plan(&text, &options).unwrap(), false).await.unwrap();
     assert_eq!((report.imported.len(), report.refused.len()), (300, 1));
     let categories = office.categories(CategoriesRequest {}).await.unwrap();
@@ -169,5 +170,62 @@ async fn overlapping_imports_list_each_item_once() {
     let (one, other) = tokio::join!(import(&market, &text, false), import(&market, &text, false));
     assert_eq!((one.refused, other.refused), (Vec::new(), Vec::new()));
     assert_eq!(exported(&market, false).await.lines().count(), 151);
+    market.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_price_is_read_by_the_conventions_of_its_file_or_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let market = Running::start(dir.path()).await;
+    Browser::join(&market.web, "ann").await;
+    for (price, others, read) in [
+        ("5,355", "7", None),
+        ("8.925", "7", None),
+        ("5,355", "12,50", None),
+        ("5,355", "12.50\nC;12,50;1", None),
+        ("5,355", "12.50", Some("5355.00")),
+        ("$5,355", "1,200,000", Some("5355.00")),
+        ("8.925", "12,50", Some("8925.00")),
+    ] {
+        let report =
+            import(&market, &format!("Name;Price;Stock\nA;{price};1200\nB;{others};1"), true).await;
+        let first = report.imported.iter().find(|(row, _)| row.place() == 2);
+        assert_eq!(
+            first.map(|(_, it)| &*it.goods.as_ref().unwrap().price),
+            read,
+            "{price} beside {others}"
+        );
+    }
+    import(&market, "name,price,quantity\nDesk,90.00,1", false).await;
+    import(&market, "name,cost,quantity\nDesk,35.00,4", false).await;
+    assert!(exported(&market, false).await.contains("Desk,Others,90.00,4,"));
+    market.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn names_match_in_any_case_and_spacing_and_a_new_variant_takes_its_products_fields() {
+    let dir = tempfile::tempdir().unwrap();
+    let market = Running::start(dir.path()).await;
+    Browser::join(&market.web, "ann").await;
+    let head = "name,variant,price,quantity,category,description\n";
+    let first = format!("{head}Linen Shirt,\"M, Blue\",5,1,FASHION,Soft.\nLinen Shirt,L,5,1,,");
+    let preview = import(&market, &first, true).await;
+    assert!(
+        preview.imported.iter().all(|(_, it)| it.goods.as_ref().unwrap().category == "Fashion")
+    );
+    import(&market, &first, false).await;
+    let rows = "linen  shirt,\"m,blue\",6,2,,\nLINEN SHIRT,XL,7,3,,\nLinen Shirt,xl,8,4,,";
+    let report = import(&market, &format!("{head}{rows}"), false).await;
+    assert_eq!(report.refused.len(), 1, "{:?}", report.refused);
+    let export = exported(&market, false).await;
+    assert_eq!(export.lines().count(), 4, "{export}");
+    for row in [
+        "Fashion,6.00,2,Soft.,ann,\"M, Blue\"",
+        "Fashion,5.00,1,Soft.,ann,L",
+        "Fashion,7.00,3,Soft.,ann,XL",
+    ] {
+        assert!(export.contains(&format!("Linen Shirt,{row}")), "{row}: {export}");
+    }
+    market.assert_sound().await;
     market.stop().await;
 }
