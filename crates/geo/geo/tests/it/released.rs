@@ -177,3 +177,13 @@ async fn a_store_of_cbb5205_opens_with_its_users_accounts_and_idempotency_keys()
         assert_eq!(spend(1).await, Err(tonic::Code::FailedPrecondition));
     }
 }
+
+#[tokio::test]
+async fn a_store_of_a777df59_opens_with_its_generations_and_goes_on() {
+    let release = Release::unpack("a777df59");
+    let [us, eu] = release.check().await;
+    let commands = "INCR blocked:a0; PEXPIREAT parts:a0 1900000000000; HINCRBY extended:a0 a 2";
+    assert_eq!(Redis::of(&us).await.ask(commands).await, "102; 1; 4");
+    let query = "GET blocked:a0; PEXPIRETIME parts:a0; SCARD parts:a0; HGET extended:a0 a";
+    Redis::of(&eu).await.await_replies(query, "102; 1900000000000; 1; 4").await;
+}
