@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use geo_core::{Identity, Incarnation, Key, Origin, Replica, Space, Time};
+use geo_core::{Horizon, Identity, Incarnation, Key, Origin, Replica, Space, Time};
 use geo_redis::{
     Action, Cursors, DEFAULT_USER, Keyspace, Login, Pipeline, Proof, Reclaimer, Route, Session,
     Staged, Users, View,
@@ -43,7 +43,8 @@ pub(crate) fn run(mut input: &[u8]) {
     }
     let horizon_ms = region.wall_ms - STEP_MS;
     let before = region.batch(|keys| keys.view().key_counts());
-    region.batch(|keys| Reclaimer::new(incarnation).step(keys, horizon_ms));
+    let horizon = Horizon { time_ms: horizon_ms, stamps_ms: horizon_ms, ..Horizon::default() };
+    region.batch(|keys| Reclaimer::new(incarnation, 0).step(keys, &horizon));
     assert_eq!(region.batch(|keys| keys.view().key_counts()), before);
 }
 

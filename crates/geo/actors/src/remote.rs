@@ -8,7 +8,6 @@
 //!
 //! There is no remote `ask`: a request carries the address of the actor that wants the reply.
 
-mod compat;
 mod inbound;
 mod link;
 
@@ -29,9 +28,6 @@ use tonic::transport::{Channel, Endpoint};
 use crate::actor_ref::{ActorRef, TellError};
 use link::{Letter, Link};
 
-#[doc(hidden)]
-#[expect(deprecated, reason = "the old path must keep working")]
-pub use compat::Door;
 pub use inbound::Inbound;
 
 /// The messages and stubs of package `kontiki.actors.v1`.

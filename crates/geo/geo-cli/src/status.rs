@@ -31,7 +31,7 @@ struct Status {
     keys: u64,
     /// Tombstones that have not reached every region yet.
     deleted: u64,
-    /// Their approximate memory. Regions of earlier versions do not report it.
+    /// Their approximate memory.
     deleted_bytes: Option<u64>,
     clock_correction_ms: i64,
     conflicts: u64,
@@ -60,7 +60,7 @@ struct Region {
     refused: bool,
 }
 
-/// Exits with 1 if there is a warning. Regions of earlier versions report the causes only.
+/// Exits with 1 if there is a warning.
 pub(super) async fn run(args: StatusArgs) -> Result<ExitCode> {
     let response = args.at.stub()?.status(pb::StatusRequest {}).await;
     let response = args.at.answer(response)?;
@@ -74,10 +74,7 @@ pub(super) async fn run(args: StatusArgs) -> Result<ExitCode> {
     } else {
         write_table(&mut out, &status)?;
     }
-    let is_well = !status.name_taken
-        && status.warnings.is_empty()
-        && status.silent.is_empty()
-        && status.regions.iter().all(|region| region.connected && !region.refused);
+    let is_well = status.warnings.is_empty();
     Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::from(1) })
 }
 
@@ -132,7 +129,6 @@ fn write_table(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
             _ => format!("{}, {ms} ms", counted(changes, "change")),
         };
         let clock = match region.clock_ahead_ms {
-            _ if region.refused => "refused: far ahead".to_owned(),
             off if off.unsigned_abs() < CLOCK_OFF_MS => "in sync".to_owned(),
             off => format!("off by {off} ms"),
         };
@@ -161,15 +157,6 @@ fn write_table(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
 fn write_notices(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
     for warning in &status.warnings {
         writeln!(out, "warning: {warning}")?;
-    }
-    // Regions of earlier versions send no warnings.
-    if status.warnings.is_empty() {
-        if status.name_taken {
-            writeln!(out, "warning: a second region named {} is running", status.region)?;
-        }
-        for address in &status.silent {
-            writeln!(out, "warning: no region has answered at {address} yet")?;
-        }
     }
     if status.clock_correction_ms != 0 {
         let off = status.clock_correction_ms;

@@ -48,7 +48,7 @@ impl<'a> CounterPart<'a> {
         parts
     }
 
-    /// Adds the fields of another of its keys. Internal.
+    /// Adds the fields of another of its keys.
     #[inline]
     pub fn join(&mut self, other: &Self) {
         self.total = self.total.or(other.total);

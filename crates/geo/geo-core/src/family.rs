@@ -5,13 +5,13 @@
 use crate::change::Space;
 
 /// The prefix of hashes in [`Space::Wish`]. The key and the field follow, each after its length, and
-/// then the name of a counter's part, if it is one. No request for coins has such a name. Internal.
+/// then the name of a counter's part, if it is one. No request for coins has such a name.
 pub const HASH_PREFIX: &[u8] = &[0, 0xfa];
 
-/// The prefix of the writers' claims to a deadline in [`Space::Wish`]. Internal.
+/// The prefix of the writers' claims to a deadline in [`Space::Wish`].
 pub const CLAIM_PREFIX: &[u8] = &[0, 0xfb];
 
-/// The length of the generation in the value of a member, a field or a running total. Internal.
+/// The length of the generation in the value of a member, a field or a running total.
 pub const GENERATION_BYTES: usize = 16;
 
 /// The prefix of a counter's parts, a field's registers or a key's claims. Any other name is its

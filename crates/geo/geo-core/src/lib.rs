@@ -13,7 +13,6 @@
 
 mod change;
 mod codec;
-mod compat;
 mod counter;
 mod family;
 pub mod fuzz;
@@ -22,11 +21,11 @@ mod message;
 mod meta;
 mod moment;
 mod names;
+mod old_data;
 mod planted;
 mod region;
 mod replica;
 mod share;
-mod shift;
 mod stamp;
 mod state;
 mod table;
@@ -36,27 +35,23 @@ mod vector;
 
 pub use change::{Change, Entry, KEY_BYTES_MAX, Key, Space, VALUE_BYTES_MAX, Write};
 pub use codec::{Malformed, Record};
-#[expect(deprecated, reason = "former names")]
-pub use compat::Life;
 pub use counter::{CounterPart, Total, split_name};
 pub use family::{CLAIM_PREFIX, GENERATION_BYTES, HASH_PREFIX};
 pub use fuzz::fuzz_decode;
 pub use message::{Data, Down, Hello, Listing, NAME_BYTES_MAX, Note, Packet, Session, Up};
-pub use meta::{EXPIRY_PREFIX, RENEWAL_PREFIX, generations_key, transactions_key};
+pub use meta::{EXPIRY_PREFIX, RENEWAL_PREFIX, transactions_key};
 pub use moment::{AHEAD_MAX_MS, Moment};
 #[cfg(feature = "planted")]
 pub use planted::PlantedBug;
 pub use region::{Access, CONTACT_WAIT, Config, GAP, PeerStatus, Region, Status, Warning};
 pub use replica::{
-    AccountError, Balance, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Overflow, Replica,
+    AccountError, Balance, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Replica,
     member, prefixed_name, set_of,
 };
-pub use share::Horizon;
-pub use share::{LostWrites, Share};
-pub use shift::Shift;
+pub use share::{Horizon, LostWrites, Share};
+pub use old_data::Shift;
 pub use stamp::{Clock, Incarnation, Origin, Stamp, Time};
 pub use state::State;
-pub use table::Kind;
-pub use table::{Applied, Row, Staged, Table, WriteBuffer};
+pub use table::{Applied, Kind, Row, Staged, Table, WriteBuffer};
 pub use text::{split_text, text_of, text_suffix};
 pub use vector::Vector;

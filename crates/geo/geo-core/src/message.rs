@@ -6,8 +6,7 @@ use bytes::Bytes;
 
 use crate::change::{Change, Entry, KEY_BYTES_MAX, Key, VALUE_BYTES_MAX};
 use crate::codec::{Malformed, Reader, Writer};
-use crate::marks::Marks;
-use crate::shift::Shift;
+use crate::marks::{HAS_TRAILER, Marks};
 use crate::stamp::{Incarnation, Origin, Stamp, Time};
 use crate::vector::Vector;
 
@@ -49,8 +48,6 @@ pub struct Down {
     pub known: Option<Arc<Vector>>,
     /// The offset to add to the wall clock.
     pub correction_ms: i64,
-    /// A timestamp correction, which the actor applies first. A region no longer makes any.
-    pub shift: Option<Arc<Shift>>,
     /// The region may spend: no other region knows of payments that it lacks.
     pub confirmed: bool,
 }
@@ -170,7 +167,7 @@ impl Note {
 }
 
 impl Packet {
-    /// Encodes the packet.
+    /// Encodes the packet without marks, so a region would refuse it.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         self.encode_marked(None)
@@ -207,9 +204,6 @@ impl Packet {
         }
         if let Some(data) = &self.data {
             data.write(&mut writer);
-        }
-        if let Some(time) = marks.and_then(|marks| marks.time) {
-            writer.signed(time.correction_ms);
         }
         writer.finish()
     }
@@ -248,9 +242,9 @@ impl Packet {
             })
         };
         let data = if flags & 4 == 0 { None } else { Some(Data::read(&mut reader)?) };
-        let mut marks = Marks::of_flags(flags);
-        if let Some(time) = marks.as_mut().and_then(|marks| marks.time.as_mut()) {
-            time.correction_ms = reader.signed("store time")?;
+        let marks = Marks::of_flags(flags);
+        if flags & HAS_TRAILER != 0 {
+            reader.signed("a trailer")?;
         }
         reader.end()?;
         let packet = Self {

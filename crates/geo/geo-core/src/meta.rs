@@ -1,7 +1,6 @@
 //! Replicated keys that describe the store itself.
 //!
-//! They live in [`Space::Region`] under names that are not UTF-8. No region has such a name, and
-//! regions that predate these keys replicate them without interpreting them.
+//! They live in [`Space::Region`] under names that are not UTF-8. No region has such a name.
 
 use bytes::Bytes;
 
@@ -10,13 +9,13 @@ use crate::table::Table;
 
 const PREFIX: u8 = 0xff;
 
-/// The prefix of expiry records in [`Space::Wish`]. No request for coins has such a name. Internal.
+/// The prefix of expiry records in [`Space::Wish`]. No request for coins has such a name.
 pub const EXPIRY_PREFIX: &[u8] = &[0, 0xfe];
 
-/// The prefix of renewals and their markers in [`Space::Wish`]. Internal.
+/// The prefix of renewals and their markers in [`Space::Wish`].
 pub const RENEWAL_PREFIX: &[u8] = &[0, 0xfc];
 
-/// A kind of metadata. The discriminants are stored. Release `76200ece` also wrote `g`, which is
+/// A kind of metadata. The discriminants are stored. Old data also has `g` and `G`, which are
 /// ignored.
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
@@ -29,8 +28,6 @@ pub(crate) enum Meta {
     Vacated = b'v',
     /// By region: rewritten to start a barrier.
     Barrier = b'b',
-    /// Without a subject: 1 once every region can read the generations of keys.
-    Generations = b'G',
     /// Without a subject: clients have used transactions, so updates must be seen whole.
     Transactions = b't',
 }
@@ -49,7 +46,7 @@ impl Meta {
     }
 }
 
-/// The key that precedes a store's first transaction. Internal.
+/// The key that precedes a store's first transaction.
 #[must_use]
 pub fn transactions_key() -> Key {
     Meta::Transactions.key("")
@@ -58,17 +55,6 @@ pub fn transactions_key() -> Key {
 /// Whether the store has transactions. Without them, no client need wait for a whole update.
 pub(crate) fn has_transactions(table: &Table) -> bool {
     table.row(Space::Region, &[PREFIX, Meta::Transactions as u8]).is_some()
-}
-
-/// The key whose value is the byte 1 once writes belong to generations. Internal.
-#[must_use]
-pub fn generations_key() -> Key {
-    Meta::Generations.key("")
-}
-
-pub(crate) fn has_generations(table: &Table) -> bool {
-    let row = table.row(Space::Region, &[PREFIX, Meta::Generations as u8]);
-    row.is_some_and(|row| matches!(row.value, Some([1])))
 }
 
 /// Every region that was ever a member, with its address unless it was forgotten.

@@ -18,7 +18,7 @@ use crate::moment::{Correction, Moment};
 use crate::planted::planted;
 use crate::replica::is_idempotency_record;
 use crate::share::Share;
-use crate::shift::Shift;
+use crate::old_data::Shift;
 use crate::stamp::{Clock, Incarnation, Origin, Stamp, Time};
 use crate::state::is_forgotten;
 use crate::table::{Row, TOGETHER, Table};
@@ -43,7 +43,6 @@ mod sessions;
 mod standing;
 mod status;
 mod transfer;
-mod upgrade;
 
 use clocks::Clocks;
 use horizon::Horizons;
@@ -134,12 +133,11 @@ pub struct Region {
     /// The clock correction when the actors were last sent a message for its sake.
     announced_correction: Correction,
     horizons: Horizons,
-    has_old_peer: bool,
     /// Incomplete transfers, by sending region.
     transfers: BTreeMap<Box<str>, Transfer>,
     /// The last ticket of the latest transfer that took several records.
     torn_through: u64,
-    /// An earlier release's timestamp corrections, until their writes are in the version vector.
+    /// The timestamp corrections of old data, until their writes are in the version vector.
     shifts: Vec<Shift>,
     actors: Vec<Local>,
     peers: BTreeMap<Box<str>, Peer>,
@@ -371,7 +369,7 @@ impl Region {
     }
 
     /// Sets the write clock back to this region's wall clock, for an operator. Returns the step in
-    /// milliseconds. Internal.
+    /// milliseconds.
     ///
     /// # Errors
     ///
@@ -405,15 +403,6 @@ impl Region {
         self.downs.pop_front()
     }
 
-    /// As [`poll_update`](Self::poll_update), for an actor that keeps its own copy of every key.
-    pub fn poll_down(&mut self) -> Option<(usize, Down)> {
-        let (at, mut down, share) = self.poll_update()?;
-        let tables = share.table.iter();
-        let rows = tables.flat_map(|it| it.table.feed(it.since.unwrap_or(0)));
-        down.changes.extend(rows.map(|(_, row)| row.to_change()));
-        Some((at, down))
-    }
-
     /// The next packet, and its destination address.
     pub fn poll_packet(&mut self) -> Option<(Box<str>, Bytes)> {
         self.packets.pop_front()
@@ -437,15 +426,9 @@ impl Region {
         &self.known
     }
 
-    /// An earlier release's timestamp corrections, which a checkpoint must include.
+    /// The timestamp corrections of old data, which a checkpoint must include.
     pub fn shifts(&self) -> impl Iterator<Item = &Shift> {
         self.shifts.iter()
-    }
-
-    /// Always false: timestamps are final.
-    #[must_use]
-    pub const fn may_correct_stamps(&self, _: Moment) -> bool {
-        false
     }
 
     /// The time up to which each origin's tombstones were collected.

@@ -1,23 +1,21 @@
 //! A query actor's full replica.
 
 use core::ops::Bound;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::vec;
 
 use bytes::Bytes;
 use stdx::Instant;
-use thiserror::Error;
 
 use crate::change::{Change, Entry, Key, Space};
 use crate::codec::Reader;
 use crate::counter::CounterPart;
 use crate::message::{Down, Session};
-use crate::meta::{has_generations, has_transactions};
+use crate::meta::has_transactions;
 use crate::moment::Correction;
 use crate::planted::planted;
 use crate::share::{Horizon, LOST_WRITERS_MAX, LostWrites, Share, SharedTable};
-use crate::shift::Shift;
 use crate::stamp::{Clock, Origin, Stamp, Time};
 use crate::table::{Adoption, Applied, Row, Staged, TOGETHER, Table, WriteBuffer};
 use crate::vector::Vector;
@@ -78,7 +76,6 @@ impl Identity {
 /// A write is stamped first ([`write`](Self::write)) and takes effect once it is durable
 /// ([`commit`](Self::commit)), so that no client reads what a power loss could undo.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts about its region")]
 pub struct Replica {
     identity: Identity,
     table: Table,
@@ -99,14 +96,7 @@ pub struct Replica {
     /// The monotonic clock and the write clock at the last `on_time`.
     timed: Option<(Instant, u64)>,
     horizon: Option<Horizon>,
-    has_old_peer: bool,
     confirmed: bool,
-    /// Timestamp corrections. They also apply to own writes that were in flight.
-    shifts: Vec<Arc<Shift>>,
-    /// This writer's origins before those corrections.
-    formers: Vec<Origin>,
-    /// This writer's parts of counters, with writes that aren't durable yet.
-    counts: BTreeMap<Bytes, i64>,
     accounts: account::Accounts,
     overruled: own::Overruled,
 }
@@ -121,11 +111,6 @@ struct Update {
     changes: vec::IntoIter<Change>,
     adoption: Option<Adoption>,
 }
-
-/// The error of an increment that would overflow.
-#[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
-#[error("the counter would overflow 64 bits")]
-pub struct Overflow;
 
 impl Replica {
     /// The number of keys that are [prefetched](Self::fetch) together.
@@ -151,11 +136,7 @@ impl Replica {
             correction_ms: 0,
             timed: None,
             horizon: None,
-            has_old_peer: false,
             confirmed: false,
-            shifts: Vec::new(),
-            formers: Vec::new(),
-            counts: BTreeMap::new(),
         }
     }
 
@@ -217,7 +198,7 @@ impl Replica {
         row.bytes()
     }
 
-    /// As [`put`](Self::put), for any register. The change joins the current batch. Internal.
+    /// As [`put`](Self::put), for any register. The change joins the current batch.
     pub fn stage(
         &mut self,
         wall_ms: u64,
@@ -250,10 +231,7 @@ impl Replica {
     }
 
     /// Applies a durable write.
-    pub fn commit(&mut self, mut change: Change) -> Applied {
-        for shift in &self.shifts {
-            change.correct(|entry| shift.apply_late(entry));
-        }
+    pub fn commit(&mut self, change: Change) -> Applied {
         self.clock.observe(change.row().stamp.time);
         if self.overruled.is_empty() {
             return self.table.apply(change, 0);
@@ -272,7 +250,7 @@ impl Replica {
     /// As [`commit_blind`](Self::commit_blind), for several writes in their order.
     pub fn commit_all(&mut self, changes: &[Change]) {
         for change in changes {
-            if self.shifts.is_empty() && self.overruled.is_empty() {
+            if self.overruled.is_empty() {
                 let row = change.row();
                 self.clock.observe(row.stamp.time);
                 let _has_lost = self.table.merge(&row, 0, |_| ()).is_err();
@@ -290,7 +268,6 @@ impl Replica {
     /// As [`take`](Self::take), for a message from [`poll_update`](crate::Region::poll_update).
     pub fn update(&mut self, mut down: Down, share: Share) {
         self.confirmed &= down.confirmed;
-        self.has_old_peer = share.has_old_peer;
         self.coming.push_back(Update {
             changes: core::mem::take(&mut down.changes).into_iter(),
             correction: Correction { ms: down.correction_ms, base_ms: share.clock_base_ms },
@@ -313,17 +290,11 @@ impl Replica {
     pub fn merge(&mut self, mut count: usize, mut seen: impl FnMut(&Key, &Entry)) -> bool {
         while count > 0 {
             count -= 1;
-            let Some(Update { down, correction, table, changes, adoption, .. }) =
+            let Some(Update { down, table, changes, adoption, .. }) =
                 self.coming.front_mut()
             else {
                 return false;
             };
-            if let Some(shift) = down.shift.take() {
-                // Both change at once, so that nothing is stamped by the wrong clock in between.
-                (self.correction, self.correction_ms) = (*correction, correction.ms);
-                apply_shift(self, shift);
-                continue;
-            }
             if let Some(table) = table.take() {
                 load::take_table(self, *table, &mut seen);
                 continue;
@@ -375,22 +346,16 @@ impl Replica {
         !self.coming.is_empty()
     }
 
-    /// Whether it may hold a part of another region's transaction until it merges more. Internal.
+    /// Whether it may hold a part of another region's transaction until it merges more.
     #[must_use]
     pub fn may_be_torn(&self) -> bool {
         self.coming.front().is_some_and(|it| it.changes.len() > 0) && has_transactions(&self.table)
     }
 
-    /// Whether another region runs release `cbb5205` or an earlier one. Internal.
+    /// False, except with the planted bug that erases what has expired of a key that is recreated.
     #[must_use]
-    pub const fn has_old_peer(&self) -> bool {
-        self.has_old_peer
-    }
-
-    /// Whether every region can read the generations of keys. Internal.
-    #[must_use]
-    pub fn has_generations(&self) -> bool {
-        has_generations(&self.table) && !planted!(self.identity, ExpiredKeysErased)
+    pub fn erases_expired_keys(&self) -> bool {
+        planted!(self.identity, ExpiredKeysErased)
     }
 
     /// The number of the last fully merged update from the hub.
@@ -411,7 +376,6 @@ impl Replica {
             let mine = origin == self.identity.origin && time <= self.clock.last();
             !(mine
                 || self.known.time(origin) >= time
-                || self.formers.contains(&origin)
                 || self.lost.time(origin) >= time)
         })
     }
@@ -436,15 +400,10 @@ impl Replica {
     #[must_use]
     pub fn clear_before<'a>(&self, writes: impl IntoIterator<Item = &'a Change>) -> Time {
         let mut first = self.clock.last().next();
-        for write in writes {
-            let row = write.row();
-            let mut entry = row.to_entry();
-            for shift in &self.shifts {
-                shift.apply_late(&mut entry);
-            }
-            first = first.min(entry.stamp.time);
-            // Writes that await a correction need not be in stamp order.
-            if row.stamp.origin == self.identity.origin {
+        for stamp in writes.into_iter().map(|write| write.row().stamp) {
+            first = first.min(stamp.time);
+            // The reclaimer's writes have other origins, and are not in stamp order.
+            if stamp.origin == self.identity.origin {
                 break;
             }
         }
@@ -463,34 +422,8 @@ impl Replica {
         self.identity.writer
     }
 
-    /// Stamps an increment, and returns the counter's new total.
-    ///
-    /// # Errors
-    ///
-    /// If the total would overflow 64 bits.
-    pub fn add(
-        &mut self,
-        wall_ms: u64,
-        counter: &[u8],
-        by: i64,
-    ) -> Result<(Change, i64), Overflow> {
-        let name = joined(counter, &self.identity.writer.to_be_bytes());
-        let stored = self.table.row(Space::Count, &name);
-        let stored = stored.map_or(0, part_of);
-        let truth = self.overruled.value(Space::Count, &name).map_or(stored, |it| part_in(it));
-        let mine = self.counts.get(&name).copied().unwrap_or(truth);
-        let part = mine.checked_add(by).ok_or(Overflow)?;
-        let total = counter_sum(&self.table, counter) - i128::from(stored) + i128::from(part);
-        let total = i64::try_from(total).map_err(|_| Overflow)?;
-        self.counts.insert(name.clone(), part);
-        let key = Key { space: Space::Count, name };
-        let value = Bytes::copy_from_slice(&part.to_le_bytes());
-        Ok((self.write(wall_ms, key, Some(value), Time::ZERO), total))
-    }
-
-    /// Discards uncommitted writes: counters and accounts revert to the table's values.
+    /// Discards uncommitted writes: accounts revert to the table's values.
     pub fn recount(&mut self) {
-        self.counts.clear();
         self.accounts = account::Accounts::default();
         self.overruled.write_again();
     }
@@ -539,24 +472,6 @@ impl Replica {
         rows.map_while(move |row| Some((row.name.strip_prefix(&prefix[..])?, row)))
     }
 
-    /// As [`member_rows`](Self::member_rows), but unpacks their segments: see [`Table`].
-    #[must_use]
-    pub fn members<'a>(&'a self, set: &[u8], after: Option<&[u8]>) -> Vec<(Bytes, &'a Entry)> {
-        let members = self.member_rows(set, after);
-        members.map(|(name, row)| (Bytes::copy_from_slice(name), &row.unpack().entry)).collect()
-    }
-}
-
-/// Corrects all timestamps, and continues under a new origin.
-fn apply_shift(replica: &mut Replica, shift: Arc<Shift>) {
-    let latest = replica.table.shift(&shift);
-    let before = shift.time(replica.clock.last());
-    replica.clock = Clock::after(before.max(latest).max(shift.resume));
-    if let Some(&origin) = shift.writers.get(&replica.identity.origin) {
-        replica.formers.push(core::mem::replace(&mut replica.identity.origin, origin));
-    }
-    replica.accounts.shift(&shift);
-    replica.shifts.push(shift);
 }
 
 fn counter_sum(table: &Table, counter: &[u8]) -> i128 {
@@ -587,7 +502,7 @@ pub(crate) fn joined(first: &[u8], second: &[u8]) -> Bytes {
     prefixed_name(b"", first, second)
 }
 
-/// A prefix and the name of a [`member`], in one allocation. Internal.
+/// A prefix and the name of a [`member`], in one allocation.
 #[must_use]
 pub fn prefixed_name(prefix: &[u8], first: &[u8], second: &[u8]) -> Bytes {
     // `Bytes` allocates again if there is spare capacity.
@@ -601,11 +516,3 @@ pub fn prefixed_name(prefix: &[u8], first: &[u8], second: &[u8]) -> Bytes {
     name.into()
 }
 
-/// One writer's part of a counter.
-fn part_of(row: Row<'_>) -> i64 {
-    row.value.map_or(0, part_in)
-}
-
-fn part_in(value: &[u8]) -> i64 {
-    <[u8; 8]>::try_from(value).map_or(0, i64::from_le_bytes)
-}

@@ -1,6 +1,7 @@
 //! State that a hub shares with its actors: immutable packed keys, so that a process holds each
 //! key once, and what they need for expiry and sessions.
 
+use crate::change::Change;
 use crate::stamp::Time;
 use crate::table::{Segments, Table};
 use crate::vector::Vector;
@@ -17,11 +18,17 @@ pub struct Share {
     pub(crate) clock_base_ms: Option<i64>,
     /// What the actor may reclaim once it has merged the message.
     pub(crate) horizon: Option<Horizon>,
-    /// A peer runs release `cbb5205` or an earlier one.
-    pub(crate) has_old_peer: bool,
 }
 
-/// What a replica may reclaim. Internal.
+impl Share {
+    /// The changes that a shared table takes the place of.
+    pub fn changes(&self) -> impl Iterator<Item = Change> {
+        let rows = self.table.iter().flat_map(|it| it.table.feed(it.since.unwrap_or(0)));
+        rows.map(|(_, row)| row.to_change())
+    }
+}
+
+/// What a replica may reclaim.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Horizon {
     /// No reachable region can still extend an earlier deadline.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::change::Change;
 use crate::codec::Record;
 use crate::meta;
-use crate::shift::Shift;
+use crate::old_data::Shift;
 use crate::stamp::{Origin, Time};
 use crate::table::{TOGETHER, Table};
 use crate::vector::Vector;

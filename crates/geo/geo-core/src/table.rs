@@ -26,7 +26,7 @@ use bytes::Bytes;
 use foldhash::fast::FixedState;
 
 use crate::change::{Change, Entry, Key, Space, Write};
-use crate::shift::Shift;
+use crate::old_data::Shift;
 use crate::stamp::{Stamp, Time};
 
 pub use block::WriteBuffer;
@@ -112,7 +112,7 @@ impl Table {
         partition.row(self.hash(space, name), name)
     }
 
-    /// Visits the rows of a family, in any order, including tombstones. Internal.
+    /// Visits the rows of a family, in any order, including tombstones.
     #[inline]
     pub fn visit_family<'a>(&'a self, space: Space, prefix: &[u8], mut visit: impl FnMut(Row<'a>)) {
         let (keys, hash) = (&self.spaces[space.number()], self.hash(space, prefix));
@@ -134,7 +134,7 @@ impl Table {
     }
 
     /// Prefetches up to 32 keys. A lookup is a chain of dependent cache misses; taking
-    /// each step for all keys before the next lets the CPU overlap them. Internal.
+    /// each step for all keys before the next lets the CPU overlap them.
     pub fn fetch<'a>(&self, keys: impl Iterator<Item = (Space, &'a [u8])>) {
         let (mut places, mut count) = ([None; TOGETHER], 0);
         for (place, (space, name)) in places.iter_mut().zip(keys) {
@@ -321,7 +321,7 @@ impl Table {
         keys.count - keys.deleted
     }
 
-    /// Whether it has a live row of a kind. Internal.
+    /// Whether it has a live row of a kind.
     #[must_use]
     #[inline]
     pub const fn has(&self, kind: Kind) -> bool {
@@ -344,7 +344,7 @@ impl Table {
         self.spaces.iter().map(|keys| keys.deleted).sum()
     }
 
-    /// The approximate memory that a region needs for these tombstones. Internal.
+    /// The approximate memory that a region needs for these tombstones.
     #[must_use]
     pub fn deleted_bytes(&self) -> usize {
         let names: usize = self.spaces.iter().map(|keys| keys.deleted_bytes).sum();

@@ -1,6 +1,6 @@
 //! The value register of a string: its text and, if it has one, its first deadline.
 //!
-//! Earlier releases store the text alone, and any bytes are a valid text. The deadline therefore
+//! A string without a deadline is its text alone, and any bytes are a valid text. The deadline therefore
 //! follows the text together with a random marker. A text that ends with the marker gets a deadline
 //! too, which never passes, so that every text comes back as it was written.
 
@@ -10,7 +10,7 @@ use crate::family::GENERATION_BYTES;
 
 const MARKER: [u8; 8] = [0xf7, 0x9c, 0x1e, 0xc0, 0x8b, 0xd3, 0x05, 0xfa];
 
-/// The text in a value register, and the deadline that follows it. Internal.
+/// The text in a value register, and the deadline that follows it.
 #[must_use]
 #[inline]
 pub fn split_text(value: &[u8]) -> (&[u8], Option<i64>) {
@@ -21,14 +21,14 @@ pub fn split_text(value: &[u8]) -> (&[u8], Option<i64>) {
     }
 }
 
-/// The text in a value register. Internal.
+/// The text in a value register.
 #[must_use]
 pub fn text_of(mut value: Bytes) -> Bytes {
     value.truncate(split_text(&value).0.len());
     value
 }
 
-/// The bytes that follow a text in its value register, if any. Internal.
+/// The bytes that follow a text in its value register, if any.
 #[must_use]
 #[inline]
 pub fn text_suffix(text: &[u8], deadline_ms: Option<i64>) -> Option<[u8; GENERATION_BYTES]> {

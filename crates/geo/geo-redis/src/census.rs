@@ -10,7 +10,7 @@ const STEP_NAMES: usize = 1_024;
 /// The numbers of keys, and of those that have an expiry.
 type Counts = (usize, usize);
 
-/// The progress of a count of the keys. Internal.
+/// The progress of a count of the keys.
 #[derive(Debug, Default)]
 pub struct KeyCount {
     /// `None` before the first step.
@@ -38,7 +38,7 @@ impl View<'_> {
         }
     }
 
-    /// One step of [`key_counts`](Self::key_counts). The last returns the result. Internal.
+    /// One step of [`key_counts`](Self::key_counts). The last returns the result.
     pub fn count_more(self, count: &mut KeyCount) -> Option<(usize, usize)> {
         if count.position.is_none() && has_only_values(self) {
             return Some((self.value_count(), 0));
@@ -54,7 +54,7 @@ impl View<'_> {
 }
 
 impl Cursors {
-    /// Whether a count of the keys is running. Internal.
+    /// Whether a count of the keys is running.
     #[must_use]
     pub const fn is_counting(&self) -> bool {
         self.census.running.is_some()
@@ -64,7 +64,6 @@ impl Cursors {
 impl Keyspace<'_> {
     /// As [`View::key_counts`] if one step can count the store. Otherwise
     /// it starts a count, and returns the result of the last or, if larger, of this one so far.
-    /// Internal.
     pub fn recent_key_counts(&mut self) -> (usize, usize) {
         if self.cursors.census.running.is_none() || has_only_values(self.view()) {
             self.cursors.census.running = Some(KeyCount::default());
@@ -74,7 +73,7 @@ impl Keyspace<'_> {
         running.as_ref().map_or(*last, |it| (*last).max(it.counts))
     }
 
-    /// Takes the next step of a running count. Internal.
+    /// Takes the next step of a running count.
     pub fn continue_count(&mut self) {
         let Some(mut count) = self.cursors.census.running.take() else {
             return;

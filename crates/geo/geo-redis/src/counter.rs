@@ -9,8 +9,8 @@ use crate::keyspace::Keyspace;
 use crate::name::Name;
 use crate::view::{Cell, Cells, Counter, Head, View};
 
-/// Ends the name of a part that any region can reclaim. Without generations, the native protocol
-/// writes *owned* parts instead, which only their writer may change.
+/// Ends the name of a part that any region can reclaim. Old data also has *owned* parts, which
+/// only their writer may change.
 pub(crate) const PART_MARK: u8 = b'r';
 
 /// The parts of a counter: about one for each writer.
@@ -71,7 +71,7 @@ impl<'a> View<'a> {
         add_up(base, &parts_in(Space::Count, &cells, &generations), &generations)
     }
 
-    /// The sum of the increments of a key that have not expired. Internal.
+    /// The sum of the increments of a key that have not expired.
     #[must_use]
     pub fn count(self, key: &[u8]) -> i64 {
         self.number(key, self.head(key), 0).unwrap_or(0)
@@ -83,7 +83,7 @@ impl Keyspace<'_> {
     pub(crate) fn join_counter(&mut self, key: &[u8]) -> Option<Generation> {
         let view = self.view();
         let generations = view.generations(key);
-        generation_to_add_to(view, &view.parts(&Counter::of(key), &generations), &generations)
+        generation_to_add_to(&view.parts(&Counter::of(key), &generations), &generations)
     }
 
     /// The usual `INCR` in one lookup: the key has increments, and nothing overflows. Returns the
@@ -101,7 +101,7 @@ impl Keyspace<'_> {
             let text = generations.live_string().and_then(|_| head.value?.value);
             let base = text.map_or(Some(0), resp::parse_i64)?;
             let after = add_up(base, &parts, &generations)?.checked_add(by)?;
-            let generation = generation_to_add_to(view, &parts, &generations)?;
+            let generation = generation_to_add_to(&parts, &generations)?;
             (after, increment(view, &counter, (&parts, &generations), generation, by)?)
         };
         self.write_increment(&counter, &writes);
@@ -210,13 +210,11 @@ fn resets<'a>(parts: impl Iterator<Item = CounterPart<'a>>, writer: u64) -> Vec<
 
 /// The visible generation of a string or counter that has the latest deadline.
 fn generation_to_add_to(
-    view: View<'_>,
     parts: &[Part<'_>],
     generations: &Generations,
 ) -> Option<Generation> {
     let visible = parts.iter().filter(|it| it.is_visible(generations)).map(|it| it.generation);
-    let latest = visible.chain(generations.live_string()).max()?;
-    Some(if view.has_generations { latest } else { Generation::ZERO })
+    visible.chain(generations.live_string()).max()
 }
 
 /// Returns `None` if this writer's part would overflow.

@@ -5,8 +5,8 @@
 //!
 //! A member, field or running total stores its generation's ID and the deadline that its writer
 //! knew. A string stores only a deadline, because its own time is the ID. `EXPIRE` and `PERSIST`
-//! write [`Claim`]s, which override the stored deadlines. The registers of earlier releases form
-//! *generation zero*, whose deadline is in the expiry record: see `legacy`.
+//! write [`Claim`]s, which override the stored deadlines. Registers that store none form
+//! *generation zero*, whose deadline is in the expiry record: see `old_data`.
 
 use geo_core::{GENERATION_BYTES, Kind, Space, Time};
 
@@ -69,7 +69,7 @@ impl Generation {
         }
     }
 
-    /// Appends it to a register's value. Generation zero keeps the format of earlier releases.
+    /// Appends it to a register's value. Generation zero is not stored.
     #[inline]
     pub(crate) fn after(self, start: &[u8]) -> Name {
         if self.is_zero() { Name::from_slice(start) } else { concat(start, &self.encode()) }
@@ -160,7 +160,7 @@ impl<'a> View<'a> {
             claimed: if self.has(Kind::Claim) { self.claimed(key) } else { Vec::new() },
         };
         all.string = head.value.map(|Cell { time: id, .. }| {
-            let is_plain = self.has_generations && deadline_ms == FOREVER;
+            let is_plain = deadline_ms == FOREVER;
             let stored_ms = head.stored_ms.or_else(|| is_plain.then_some(FOREVER));
             let stored = stored_ms.map(|deadline_ms| Generation { deadline_ms, id });
             (id, all.find(id).or(stored).unwrap_or(zero))
@@ -224,37 +224,23 @@ impl<'a> View<'a> {
 }
 
 impl Keyspace<'_> {
-    /// The generation for a new member or field. The error is the command's reply.
-    pub(crate) fn join_collection(&mut self, key: &[u8]) -> Result<Generation, &'static str> {
+    /// The generation for a new member or field.
+    pub(crate) fn join_collection(&mut self, key: &[u8]) -> Generation {
         let view = self.view();
         let has_deadlines = view.has_deadlines(key);
-        if !view.has_generations {
-            if (has_deadlines || view.is_deleted(key)) && !self.exists(key) {
-                self.try_vacate(key)?;
-            }
-            return Ok(Generation::ZERO);
-        }
         // Without deadlines any generation will do, so the search need not pass removed elements.
         let found = if has_deadlines {
             self.witness(key).map(|it| self.view().generations(key).to_join(it))
         } else {
             probe(view, key)
         };
-        found.map_or_else(|| self.start(key, FOREVER), Ok)
+        found.unwrap_or_else(|| self.start(key, FOREVER))
     }
 
-    /// Starts a generation of a key that does not exist. The error is the command's reply.
-    pub(crate) fn start(
-        &mut self,
-        key: &[u8],
-        deadline_ms: i64,
-    ) -> Result<Generation, &'static str> {
-        if !self.has_generations {
-            self.try_vacate(key)?;
-            if deadline_ms != FOREVER {
-                self.expire_zero(key, deadline_ms);
-            }
-            return Ok(Generation::ZERO);
+    /// Starts a generation of a key that does not exist.
+    pub(crate) fn start(&mut self, key: &[u8], deadline_ms: i64) -> Generation {
+        if self.replica.erases_expired_keys() {
+            let _is_partial = self.clear_collections(key).is_err();
         }
         // The unexpired generations are empty. Without this, their claims would pile up.
         let (view, writer) = (self.view_without_values(), self.replica.writer());
@@ -262,15 +248,15 @@ impl Keyspace<'_> {
         let empty = claims.filter(|it| it.writer() == writer && it.deadline_ms >= view.now_ms);
         let names: Vec<_> = empty.map(|it| claim_name(key, it.cell.name)).collect();
         names.iter().for_each(|name| self.write(Space::Wish, name, None));
-        Ok(Generation { deadline_ms, id: self.next_time() })
+        Generation { deadline_ms, id: self.next_time() }
     }
 
     /// Sets the deadline of every visible generation of a key that exists.
     pub(crate) fn expire(&mut self, key: &[u8], deadline_ms: i64) {
         let element = self.witness(key);
         let view = self.view();
-        let (generations, is_enabled) = (view.generations(key), view.has_generations);
-        let string = if is_enabled { generations.live_string() } else { generations.string() };
+        let generations = view.generations(key);
+        let string = generations.live_string();
         let parts = view.visible_parts(&Counter::of(key), &generations);
         // Any generation that has a deadline may have further elements.
         let zero = Some(generations.zero).filter(|it| it.deadline_ms != FOREVER);
@@ -282,7 +268,7 @@ impl Keyspace<'_> {
         drop(parts);
         ids.sort_unstable();
         ids.dedup();
-        if ids == [Time::ZERO] && element.is_some() && is_enabled {
+        if ids == [Time::ZERO] && element.is_some() {
             // Its other elements may belong to generations that only a claim can reach.
             ids.push(self.next_time());
         }

@@ -18,8 +18,8 @@ use crate::view::{Cell, Counter, View};
 /// Fields that are deleted between two seeks.
 const PAGE_FIELDS: usize = 1_024;
 
-/// Ends the name of the register that holds a field's generation and text. Releases up to
-/// `76200ece` write the text alone, in a register without this suffix.
+/// Ends the name of the register that holds a field's generation and text. In generation zero, the
+/// text is alone in a register without this suffix.
 const TEXT_SUFFIX: &[u8] = &[0];
 
 /// A visible field's value, and its generation with the latest deadline.
@@ -91,7 +91,7 @@ impl Keyspace<'_> {
     ) -> Option<Generation> {
         let (view, mut counter) = (self.view(), field_counter(key, field));
         let cell = match view.cells_of(&counter)[..] {
-            [cell] if cell.name == TEXT_SUFFIX && view.has_generations => cell,
+            [cell] if cell.name == TEXT_SUFFIX => cell,
             _ => return None,
         };
         let generations = view.generations(key);
@@ -110,12 +110,8 @@ impl Keyspace<'_> {
     ) {
         let counter = field_counter(key, field);
         self.reset(&counter);
-        let names = (counter.name(TEXT_SUFFIX), counter.prefix);
-        let ((name, other), value) = if self.has_generations {
-            (names, value.map(|(it, text)| concat(&it.encode(), text)))
-        } else {
-            ((names.1, names.0), value.map(|(_, text)| Name::from_slice(text)))
-        };
+        let (name, other) = (counter.name(TEXT_SUFFIX), counter.prefix);
+        let value = value.map(|(it, text)| concat(&it.encode(), text));
         self.write(Space::Wish, &name, value.as_deref());
         if self.view_without_values().get(Space::Wish, &other).is_some() {
             self.write(Space::Wish, &other, None);

@@ -35,7 +35,7 @@ pub struct Info {
     pub peers: (usize, usize),
 }
 
-/// The further facts that `INFO` reports. Internal.
+/// The further facts that `INFO` reports.
 #[derive(Clone, Debug, Default)]
 pub struct Details {
     /// The bytes of memory in use, and their limit.
@@ -56,12 +56,7 @@ impl Info {
     }
 
     /// Writes the sections that an `INFO` request asks for.
-    pub fn write(&self, request: &Request<'_>, out: &mut Encoder<'_>) {
-        self.write_with(request, &Details::default(), out);
-    }
-
-    /// As [`write`](Self::write), with more facts. Internal.
-    pub fn write_with(&self, request: &Request<'_>, details: &Details, out: &mut Encoder<'_>) {
+    pub fn write(&self, request: &Request<'_>, details: &Details, out: &mut Encoder<'_>) {
         let Details { memory: (used, max), tombstones: (tombstones, tombstone_bytes), .. } =
             *details;
         let memory = format!(

@@ -19,7 +19,6 @@ const WITNESS_BYTES_MAX: usize = 2_048;
 
 /// A replica for the duration of one batch, and the writes of that batch.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts about the batch")]
 pub struct Keyspace<'a> {
     pub(crate) replica: &'a mut Replica,
     pub(crate) cursors: &'a mut Cursors,
@@ -30,8 +29,6 @@ pub struct Keyspace<'a> {
     is_in_transaction: bool,
     is_catching_up: bool,
     pub(crate) is_out_of_memory: bool,
-    /// See [`Replica::has_generations`].
-    pub(crate) has_generations: bool,
 }
 
 /// The state at the start of a transaction or script.
@@ -59,7 +56,6 @@ impl<'a> Keyspace<'a> {
             staged.index(replica.table());
         }
         Self {
-            has_generations: replica.has_generations(),
             replica,
             cursors,
             staged,
@@ -72,13 +68,12 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// While a region catches up after a restart, a command that would renew a key is refused:
-    /// another region may have extended its deadline. With generations, none does.
+    /// See [`is_catching_up`](Self::is_catching_up).
     pub const fn set_catching_up(&mut self, is_catching_up: bool) {
         self.is_catching_up = is_catching_up;
     }
 
-    /// Refuses the commands that may need more memory. Internal.
+    /// Refuses the commands that may need more memory.
     pub const fn set_out_of_memory(&mut self, is_out_of_memory: bool) {
         self.is_out_of_memory = is_out_of_memory;
     }
@@ -131,7 +126,6 @@ impl<'a> Keyspace<'a> {
             replica: self.replica,
             staged: self.staged,
             now_ms: self.replica.expiry_ms(self.wall_ms).cast_signed(),
-            has_generations: self.has_generations,
         }
     }
 
@@ -183,7 +177,7 @@ impl<'a> Keyspace<'a> {
         self.bytes >= self.bytes_max
     }
 
-    /// Whether the region has restarted and not caught up yet. Internal.
+    /// Whether the region has restarted and not caught up yet.
     #[must_use]
     pub const fn is_catching_up(&self) -> bool {
         self.is_catching_up
@@ -196,9 +190,6 @@ impl<'a> Keyspace<'a> {
         value: &[u8],
         deadline_ms: Option<i64>,
     ) -> Result<(), BatchFull> {
-        if !self.has_generations {
-            return self.set_zero(key, value, deadline_ms);
-        }
         self.clear_collections(key)?;
         let has_record = self.view_without_values().has(Kind::Expiry);
         let stored_ms =

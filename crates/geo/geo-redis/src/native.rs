@@ -11,7 +11,7 @@ use crate::lifetime::FOREVER;
 use crate::view::{Counter, View};
 
 impl View<'_> {
-    /// The value register for a text that is stored now, without an expiry. Internal.
+    /// The value register for a text that is stored now, without an expiry.
     #[must_use]
     pub fn value_register(self, key: &[u8], text: Bytes) -> Bytes {
         match text_suffix(&text, self.deadline_to_store(key)) {
@@ -20,10 +20,10 @@ impl View<'_> {
         }
     }
 
-    /// The value of a member that is added now. Internal.
+    /// The value of a member that is added now.
     #[must_use]
     pub fn member_value(self, key: &[u8], wall_ms: u64) -> Bytes {
-        if !self.has_generations || !self.has_deadlines(key) {
+        if !self.has_deadlines(key) {
             return Bytes::new();
         }
         let found = self.visible_elements(key, None).next();
@@ -35,17 +35,17 @@ impl View<'_> {
     /// The deadline that a new string without an expiry must store. A plain one would cancel the
     /// deadline of generation zero, and so bring back what has expired.
     pub(crate) fn deadline_to_store(self, key: &[u8]) -> Option<i64> {
-        (self.has_generations && self.zero_deadline(key).is_some()).then_some(FOREVER)
+        self.zero_deadline(key).map(|_| FOREVER)
     }
 }
 
 impl Keyspace<'_> {
-    /// Adds to a counter, whatever else has its name, in a store that has generations. Returns the
-    /// sum of its increments, or `None` if that would overflow. Internal.
+    /// Adds to a counter, whatever else has its name. Returns the
+    /// sum of its increments, or `None` if that would overflow.
     pub fn add(&mut self, key: &[u8], by: i64) -> Option<i64> {
         let after = self.view().count(key).checked_add(by)?;
         let generation = self.join_counter(key).or_else(|| self.witness(key));
-        let generation = generation.or_else(|| self.start(key, FOREVER).ok())?;
+        let generation = generation.unwrap_or_else(|| self.start(key, FOREVER));
         self.add_to(key, &Counter::of(key), generation, by)?;
         Some(after)
     }

@@ -1,7 +1,7 @@
 //! Frees the memory of expired generations and of counter parts that were reset.
 //!
 //! It acts up to a *horizon*, before which this region has every reachable region's writes.
-//! Generations are evicted: see `evict`. Generation zero has rules of its own: see `legacy`.
+//! Generations are evicted: see `evict`. Generation zero has rules of its own: see `old_data`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::evict::{Evicted, Limit, created, evict, evict_all};
 use crate::generation::Generation;
 use crate::hash::{HASH_PREFIX, field_counter, split_field_name};
 use crate::keyspace::Keyspace;
-use crate::legacy::{Backdater, evict_zero};
+use crate::old_data::{Backdater, evict_zero};
 use crate::lifetime::{CLAIM_PREFIX, Claim, claimed_key};
 use crate::name::Name;
 use crate::view::{Cell, Counter, EXPIRY_PREFIX, View};
@@ -66,15 +66,9 @@ pub(crate) struct Pages {
 pub(crate) type Victim = (Space, Name);
 
 impl Reclaimer {
-    /// The sweep of one incarnation of a region.
+    /// The sweep of an actor that has restarted so many times, with origins of its own.
     #[must_use]
-    pub fn new(incarnation: Incarnation) -> Self {
-        Self::after_restarts(incarnation, 0)
-    }
-
-    /// The sweep of an actor that has restarted so many times, with origins of its own. Internal.
-    #[must_use]
-    pub fn after_restarts(incarnation: Incarnation, restarts: u64) -> Self {
+    pub fn new(incarnation: Incarnation, restarts: u64) -> Self {
         Self {
             backdater: Backdater::new(incarnation, restarts),
             after_value: None,
@@ -86,14 +80,8 @@ impl Reclaimer {
         }
     }
 
-    /// Examines the next keys. The caller guarantees that all writes that any region has stamped,
-    /// or will stamp, up to `horizon_ms` are in the keyspace.
-    pub fn step(&mut self, keys: &mut Keyspace<'_>, horizon_ms: u64) -> Progress {
-        self.step_to(keys, &Horizon { time_ms: horizon_ms, stamps_ms: horizon_ms, absent: None })
-    }
-
-    /// As [`step`](Self::step), up to a region's horizon. Internal.
-    pub fn step_to(&mut self, keys: &mut Keyspace<'_>, horizon: &Horizon) -> Progress {
+    /// Examines the next keys, and reclaims up to a region's horizon.
+    pub fn step(&mut self, keys: &mut Keyspace<'_>, horizon: &Horizon) -> Progress {
         let limit = Limit {
             // The local clock may have stepped back since.
             time_ms: horizon.time_ms.cast_signed().min(keys.now_ms()),

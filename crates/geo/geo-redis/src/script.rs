@@ -12,7 +12,7 @@ use crate::commands::{Call, Carry, Command, Kind, Outcome, Stop, permit};
 use crate::queue::{Arguments, Queue};
 use crate::transaction::complete;
 
-/// One `EVAL`, `EVALSHA` or `SCRIPT` command. Internal.
+/// One `EVAL`, `EVALSHA` or `SCRIPT` command.
 pub struct ScriptCall<'s, 'a, 'k> {
     call: &'s mut Call<'a, 'k>,
     /// Which of them it is.

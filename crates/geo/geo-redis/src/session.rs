@@ -95,19 +95,19 @@ impl Session {
         }
     }
 
-    /// Applies the listener's settings. Internal.
+    /// Applies the listener's settings.
     #[must_use]
     pub fn with_settings(self, settings: Arc<Settings>) -> Self {
         Self { settings, ..self }
     }
 
-    /// The memory of the open transaction. Internal.
+    /// The memory of the open transaction.
     #[must_use]
     pub fn queued_bytes(&self) -> usize {
         self.transaction.as_ref().map_or(0, |it| it.queue.bytes())
     }
 
-    /// Makes the open transaction fail, because one of its requests was refused. Internal.
+    /// Makes the open transaction fail, because one of its requests was refused.
     pub fn fail_transaction(&mut self) {
         if let Some(transaction) = &mut self.transaction {
             transaction.fail();

@@ -7,7 +7,7 @@ use crate::script::ScriptCall;
 /// Runs `EVAL` and its relatives. After an error, which is the reply, their writes are discarded.
 pub type Scripting = Box<dyn Fn(&mut ScriptCall<'_, '_, '_>) -> Result<(), String> + Send + Sync>;
 
-/// What all connections of a region share. Internal.
+/// What all connections of a region share.
 #[derive(Default)]
 pub struct Settings {
     /// `SET NX` and its relatives are allowed, and decided by this region alone.

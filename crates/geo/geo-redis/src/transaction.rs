@@ -91,8 +91,8 @@ pub(crate) fn complete(
         match outcome {
             Ok(()) => return Ok(()),
             Err(Stop::Again) => {}
-            // The client retries after these, which would repeat the writes before them.
-            Err(Stop::Error(text)) if text.starts_with("OOM ") || text.starts_with("LOADING ") => {
+            // The client retries after this, which would repeat the writes before it.
+            Err(Stop::Error(text)) if text.starts_with("OOM ") => {
                 return Err(Stop::Error(text));
             }
             Err(Stop::Error(text)) => {

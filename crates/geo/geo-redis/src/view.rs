@@ -73,8 +73,6 @@ pub struct View<'a> {
     pub(crate) replica: &'a Replica,
     pub(crate) staged: &'a Staged,
     pub(crate) now_ms: i64,
-    /// See [`Replica::has_generations`].
-    pub(crate) has_generations: bool,
 }
 
 impl<'a> View<'a> {
@@ -85,7 +83,6 @@ impl<'a> View<'a> {
             replica,
             staged: &NOTHING_STAGED,
             now_ms: replica.expiry_ms(wall_ms).cast_signed(),
-            has_generations: replica.has_generations(),
         }
     }
 
@@ -95,7 +92,7 @@ impl<'a> View<'a> {
         [Kind::Timed, Kind::Claim, Kind::Expiry, Kind::Renewal].into_iter().any(|it| self.has(it))
     }
 
-    /// The approximate memory of the region's tombstones. Internal.
+    /// The approximate memory of the region's tombstones.
     #[must_use]
     pub fn tombstone_bytes(self) -> usize {
         self.replica.table().deleted_bytes()
@@ -253,11 +250,6 @@ impl<'a> View<'a> {
     #[inline]
     pub(crate) fn get(self, space: Space, name: &[u8]) -> Option<Cell<'a>> {
         self.has_any(space).then(|| self.cell(space, name))?.filter(|it| it.value.is_some())
-    }
-
-    /// Whether a key's value register is a tombstone.
-    pub(crate) fn is_deleted(self, key: &[u8]) -> bool {
-        self.cell(Space::Value, key).is_some_and(|it| it.value.is_none())
     }
 
     /// The live registers of a family, in order, named by what follows its prefix. Unlike

@@ -48,7 +48,7 @@ struct Model {
     has_late_deadlines: bool,
 }
 
-/// Runs only the history of this module, in the store of a scenario. Internal.
+/// Runs only the history of this module, in the store of a scenario.
 ///
 /// # Errors
 ///

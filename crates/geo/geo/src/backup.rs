@@ -7,7 +7,6 @@
 //! a copy: it writes new counter and account parts, synchronizes with every other region before it
 //! spends, and drops the keys that were deleted since.
 
-#[doc(hidden)]
 pub mod fuzz;
 
 use std::fs::{self, File};

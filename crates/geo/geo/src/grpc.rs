@@ -450,7 +450,7 @@ impl Query for QueryService {
             has_changes: peer.has.0,
             has_ms: peer.has.1,
             clock_ahead_ms: peer.ahead_ms.unwrap_or_default(),
-            refused: peer.is_refused,
+            refused: false,
         });
         let mut response = Response::new(pb::StatusResponse {
             region: status.region.into(),

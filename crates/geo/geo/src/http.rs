@@ -99,7 +99,7 @@ type PeerMetric = (&'static str, &'static str, fn(&PeerStatus) -> f64);
 
 const PEER_METRICS: [PeerMetric; 5] = [
     ("peer_up", "1 if the region is reachable", |peer| u8::from(peer.is_heard).into()),
-    ("peer_refused", "always 0: no timestamp is refused", |peer| u8::from(peer.is_refused).into()),
+    ("peer_refused", "always 0: no timestamp is refused", |_| 0.0),
     ("peer_lag_changes", "Changes it has not acknowledged", |peer| peer.lacks.0 as f64),
     ("peer_lag_seconds", "Age of its oldest unacknowledged change", |peer| {
         peer.lacks.1 as f64 / 1e3

@@ -7,7 +7,7 @@ const lag = ([changes, ms]) =>
 
 const peerRow = (peer) => [
   peer.region,
-  peer.is_refused ? styled("bad", "refused") : peer.is_heard ? styled("good", "up") : styled("bad", "unreachable"),
+  peer.is_heard ? styled("good", "up") : styled("bad", "unreachable"),
   peer.address,
   lag(peer.outgoing),
   peer.is_heard ? lag(peer.incoming) : "unknown",

@@ -58,10 +58,6 @@ impl Region {
 
 /// Queues the updates that are due for the region's actors.
 pub(super) fn inform(hub: &mut Region, moment: Moment) {
-    let has_old_peer = hub.peers.values().any(|it| it.incarnation.is_some() && !it.reads_time);
-    if core::mem::replace(&mut hub.has_old_peer, has_old_peer) != has_old_peer {
-        hub.ask_actors();
-    }
     let known = Arc::new(hub.known.clone());
     let backlog_max = backlog_max(hub);
     // Most actors are at the same position.
@@ -103,7 +99,6 @@ fn share_for(hub: &mut Region, at: usize, down: &Down) -> Share {
     let mut share = Share {
         clock_base_ms: hub.clocks.correction().base_ms,
         horizon: hub.horizons.current.clone().filter(|_| at == 0 && down.known.is_some()),
-        has_old_peer: hub.has_old_peer,
         ..Share::default()
     };
     // An actor that lags would have to keep its older rows beside the new segments.
@@ -165,7 +160,6 @@ fn down_for(
         drops: core::mem::take(&mut local.drops),
         known: is_all.then(|| Arc::clone(known)),
         correction_ms: hub.clocks.correction().ms,
-        shift: None,
         confirmed,
     })
 }

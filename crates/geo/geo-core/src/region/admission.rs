@@ -76,7 +76,7 @@ impl Peer {
 }
 
 impl Membership {
-    fn ignore(&mut self, moment: Moment, region: &str, why: Ignored) {
+    pub(super) fn ignore(&mut self, moment: Moment, region: &str, why: Ignored) {
         let (ignored, key) = (&mut self.ignored, (region.into(), why));
         if ignored.len() < REGIONS_MAX || ignored.contains_key(&key) {
             ignored.insert(key, moment.now);
@@ -98,23 +98,13 @@ impl Region {
 }
 
 /// Decides whether a packet comes from a peer, or introduces a region that may become one.
-pub(super) fn admit(
-    hub: &mut Region,
-    moment: Moment,
-    packet: &Packet,
-    marks: Option<Marks>,
-) -> bool {
-    if let Some(rejection) = marks.and_then(|marks| marks.rejection) {
+pub(super) fn admit(hub: &mut Region, moment: Moment, packet: &Packet, marks: Marks) -> bool {
+    if let Some(rejection) = marks.rejection {
         on_rejected(hub, moment, packet, rejection);
         return false;
     }
     if packet.from == hub.config.region {
-        on_own_name(hub, moment, packet, marks);
-        return false;
-    }
-    if !marks.is_some_and(|it| it.reads_generations) && hub.may_have_generations() {
-        // It knows no rejection for this reason. Without an answer, it waits as in a partition.
-        hub.membership.ignore(moment, &packet.from, Ignored::Outdated);
+        on_own_name(hub, moment, packet);
         return false;
     }
     let peer = hub.peers.get(&packet.from);
@@ -146,36 +136,25 @@ pub(super) fn admit(
         return false;
     }
     note_other_store(hub, moment, &packet.from, hello);
-    // A region that predates marks would take the rejection for a greeting.
-    if marks.is_some() {
-        let to = (packet.life, hello.address.clone());
-        reject(hub, to, hello.dialed.clone(), Rejection::OtherStore);
-    }
+    let to = (packet.life, hello.address.clone());
+    reject(hub, to, hello.dialed.clone(), Rejection::OtherStore);
     false
 }
 
 /// Whether a store that this region knows nothing of lists it as a member. It has then lost
 /// its data, or was restored from a copy made before any other region joined.
-fn is_claimed(hub: &Region, packet: &Packet, marks: Option<Marks>) -> bool {
+fn is_claimed(hub: &Region, packet: &Packet, marks: Marks) -> bool {
     let hello = packet.hello.as_ref();
-    let is_addressed = match marks {
-        Some(marks) => {
-            marks.stage == Stage::Established && marks.addressee == addressee(&hub.config.region)
-        }
-        None => hub.seeds.is_empty() && hello.is_some_and(|hello| hello.dialed.is_empty()),
-    };
+    let is_addressed =
+        marks.stage == Stage::Established && marks.addressee == addressee(&hub.config.region);
     let is_unrelated = hello.is_some_and(|hello| !is_related(hub, &hello.known));
     let has_just_founded = hub.membership.is_founder && !hub.peers.contains_key(&packet.from);
     is_addressed && (hub.is_solitary() || has_just_founded && is_unrelated)
 }
 
 /// Whether replicating with the sender of a greeting keeps different stores apart.
-fn may_meet(hub: &Region, hello: &Hello, marks: Option<Marks>) -> bool {
-    let is_new = match marks {
-        Some(marks) => marks.stage != Stage::Established,
-        None => !hello.dialed.is_empty() && incarnations(&hello.known).len() <= 1,
-    };
-    if is_new || is_related(hub, &hello.known) {
+fn may_meet(hub: &Region, hello: &Hello, marks: Marks) -> bool {
+    if marks.stage != Stage::Established || is_related(hub, &hello.known) {
         return true;
     }
     // A joining region commits to the first store that answers, not to one that merely dials
@@ -233,7 +212,7 @@ fn is_rival(hub: &mut Region, moment: Moment, packet: &Packet) -> bool {
     true
 }
 
-fn on_own_name(hub: &mut Region, moment: Moment, packet: &Packet, marks: Option<Marks>) {
+fn on_own_name(hub: &mut Region, moment: Moment, packet: &Packet) {
     if packet.life == hub.config.life {
         // `--join` lists this region's own address.
         for seed in &mut hub.seeds {
@@ -243,7 +222,7 @@ fn on_own_name(hub: &mut Region, moment: Moment, packet: &Packet, marks: Option<
         return;
     }
     hub.membership.ignore(moment, &packet.from, Ignored::Namesake);
-    if let (Some(hello), Some(_)) = (&packet.hello, marks) {
+    if let Some(hello) = &packet.hello {
         let to = (packet.life, hello.address.clone());
         reject(hub, to, hello.dialed.clone(), Rejection::NameTaken);
     }

@@ -70,11 +70,6 @@ impl Clocks {
         self.latest
     }
 
-    /// Whether a time is far behind the data's stamps.
-    pub(super) const fn is_behind(&self, time_ms: u64) -> bool {
-        self.latest.millis() > time_ms.saturating_add(AHEAD_MAX_MS + STEP_MS.unsigned_abs())
-    }
-
     pub(super) fn correction(&self) -> Correction {
         Correction { ms: self.correction_ms, base_ms: self.has_previous.then_some(self.base_ms) }
     }

@@ -39,7 +39,7 @@ pub(super) struct Horizons {
 
 impl Region {
     /// Restarts the wait for the horizon, because writes are held up that replication does not
-    /// know of. Internal.
+    /// know of.
     pub fn reset_horizon(&mut self) {
         self.horizons.samples.clear();
         self.horizons.current = None;

@@ -11,7 +11,7 @@ use crate::region::peer::Seed;
 use crate::region::sessions::Inquiry;
 use crate::region::standing::Membership;
 use crate::region::{
-    Config, Local, Region, actors, maintenance, members, packets, standing, upgrade,
+    Config, Local, Region, actors, maintenance, members, packets, standing,
 };
 use crate::replica::is_idempotency_record;
 use crate::stamp::{Clock, Origin, Time};
@@ -51,7 +51,6 @@ impl Region {
             clocks: Clocks::new(moment),
             announced_correction: Clocks::new(moment).correction(),
             horizons: Horizons::default(),
-            has_old_peer: false,
             transfers: BTreeMap::new(),
             torn_through: 0,
             peers: BTreeMap::new(),
@@ -82,7 +81,6 @@ impl Region {
         }
         standing::resume(&mut region, moment);
         members::register(&mut region, moment);
-        upgrade::announce(&mut region, moment);
         region
     }
 
@@ -97,7 +95,6 @@ impl Region {
         }
         standing::advance(self, moment);
         maintenance::upkeep(self, moment);
-        upgrade::announce(self, moment);
         packets::send(self, moment);
         self.table.pack_some(self.actors.len());
         actors::inform(self, moment);

@@ -53,7 +53,7 @@ impl Region {
         }
         let address = match self.table.get(Space::Region, region.as_bytes()) {
             Some(entry) if entry.value.is_some() => entry.value.clone(),
-            // Earlier versions dropped the record of a removal, and left the coins behind.
+            // Old data can lack the record of a removal, and still have the coins.
             None if holds_coins(self, region) => None,
             _ => return self.peers.remove(region).is_some(),
         };

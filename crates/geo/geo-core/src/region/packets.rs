@@ -22,11 +22,12 @@ use stdx::Instant;
 
 use crate::change::{Change, Key};
 use crate::codec::Malformed;
-use crate::marks::{Marks, StoreTime, addressee};
+use crate::marks::{Marks, addressee};
 use crate::message::{Data, Hello, Packet};
 use crate::meta::has_transactions;
 use crate::moment::Moment;
 use crate::planted::planted;
+use crate::region::admission::Ignored;
 use crate::region::peer::{Arrival, End, Flight, Peer, Snapshot};
 use crate::region::{GAP, Region, admission, claims, repair, transfer};
 use crate::stamp::{Incarnation, Origin, Time};
@@ -56,6 +57,11 @@ impl Region {
     /// If the packet is malformed. It counts as lost, so its sender retransmits it.
     pub fn on_packet(&mut self, moment: Moment, bytes: &[u8]) -> Result<(), Malformed> {
         let (mut packet, marks) = Packet::decode_marked(bytes)?;
+        let Some(marks) = marks else {
+            // It would misread a rejection. Without an answer, it waits as in a partition.
+            self.membership.ignore(moment, &packet.from, Ignored::Outdated);
+            return Ok(());
+        };
         if !admission::admit(self, moment, &packet, marks) {
             return Ok(());
         }
@@ -83,7 +89,7 @@ impl Region {
         peer.on_receipt(moment.now, packet.ack);
         if let Some(data) = packet.data {
             let is_atomic =
-                marks.is_some_and(|it| it.has_transactions) || has_transactions(&self.table);
+                marks.has_transactions || has_transactions(&self.table);
             arrive(self, moment.now, packet.from, packet.life, data, is_atomic);
         }
         Ok(())
@@ -246,13 +252,10 @@ pub(super) fn send(hub: &mut Region, moment: Moment) {
     for name in names.cloned().collect::<Vec<_>>() {
         if let Some((address, packet)) = compose(hub, &name, moment, &hears) {
             let peer = &hub.peers[&name];
-            // A silent peer may have been replaced by an earlier release.
-            let reads_time = peer.reads_time && peer.is_reachable(moment.now);
             let marks = Marks {
                 is_contested: peer.is_contested(moment.now),
-                time: reads_time.then(StoreTime::default),
                 addressee: addressee(&name),
-                ..marks(hub, moment)
+                ..marks(hub)
             };
             let packet = packet.encode_marked(Some(marks));
             hub.sent_bytes.1 += packet.len() as u64;
@@ -279,19 +282,15 @@ fn dial(hub: &mut Region, moment: Moment) {
             hello: Some(hello(hub, address.clone(), "".into())),
             ..Packet::default()
         };
-        let packet = packet.encode_marked(Some(marks(hub, moment)));
+        let packet = packet.encode_marked(Some(marks(hub)));
         hub.packets.push_back((address, packet));
         hub.seeds[at].dialed_at = Some(moment.now);
     }
 }
 
-fn marks(hub: &Region, moment: Moment) -> Marks {
+fn marks(hub: &Region) -> Marks {
     Marks {
         stage: hub.membership.stage,
-        is_clock_suspect: hub.clocks.is_behind(moment.wall_ms),
-        reads_time: true,
-        reads_generations: true,
-        has_generations: hub.may_have_generations(),
         has_transactions: has_transactions(&hub.table),
         ..Marks::default()
     }
@@ -308,8 +307,7 @@ fn compose(
     moment: Moment,
     hears: &[Incarnation],
 ) -> Option<(Box<str>, Packet)> {
-    let can_read = hub.peers.get(name)?.reads_generations || !hub.may_have_generations();
-    let data = if can_read && !hub.is_torn() { fill(hub, name, moment) } else { None };
+    let data = if hub.is_torn() { None } else { fill(hub, name, moment) };
     let peer = hub.peers.get(name)?;
     let address = peer.address.clone()?;
     let is_quiet = |at| moment.now.since(at) >= HEARTBEAT;

@@ -70,12 +70,6 @@ pub(super) struct Peer {
     /// It suspects that another process runs under this region's name.
     pub(super) contests_us: bool,
     pub(super) rival: Option<Rival>,
-    /// Its release is later than `cbb5205`.
-    pub(super) reads_time: bool,
-    /// Its release is later than `76200ece`.
-    pub(super) reads_generations: bool,
-    /// It has said that the store has generations, which may precede the key that says so.
-    pub(super) has_generations: bool,
     /// The incarnations from which it receives directly.
     pub(super) hears: Vec<Incarnation>,
     pub(super) last_packet_at: Option<Instant>,
@@ -243,16 +237,13 @@ impl Peer {
     }
 
     /// Processes the greeting and the marks of an admitted packet.
-    pub(super) fn on_admitted(&mut self, now: Instant, packet: &Packet, marks: Option<Marks>) {
-        let stage = marks.map_or(Stage::Established, |marks| marks.stage);
-        let marks = marks.unwrap_or_default();
+    pub(super) fn on_admitted(&mut self, now: Instant, packet: &Packet, marks: Marks) {
+        let stage = marks.stage;
         // The predecessor's last writes may have arrived since the greeting.
         if self.contests_us && !marks.is_contested || stage != self.stage {
             self.ask();
         }
         self.contests_us = marks.is_contested;
-        (self.reads_time, self.reads_generations) = (marks.reads_time, marks.reads_generations);
-        self.has_generations = marks.has_generations;
         let Some(hello) = &packet.hello else {
             return;
         };

@@ -47,8 +47,7 @@ pub enum Access {
     NameTaken,
     /// It is still loading the store, and cannot tell whether a missing key exists.
     Loading,
-    /// It has restarted, and may not know of extended deadlines. It serves everything except writes
-    /// that would first discard an expired key's contents.
+    /// It has restarted, and may not know of extended deadlines. New Redis connections wait.
     CatchingUp,
     /// It serves reads and writes.
     #[default]

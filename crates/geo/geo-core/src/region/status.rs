@@ -22,8 +22,6 @@ pub struct Status {
     pub deleted: u64,
     /// The lead of the write clock over the wall clock, in milliseconds.
     pub correction_ms: i64,
-    /// Always 0: timestamps are no longer corrected.
-    pub exchanged: u64,
     /// The number of recorded conflicts.
     pub conflicts: u64,
     /// Another region has the same name.
@@ -57,13 +55,10 @@ pub struct PeerStatus {
     pub has: (u64, u64),
     /// Its clock's offset from ours, in milliseconds. Positive if it is ahead.
     pub ahead_ms: Option<i64>,
-    /// Always false: changes are no longer refused for their timestamps.
-    pub is_refused: bool,
 }
 
 /// A condition that an operator should know about.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
-#[non_exhaustive]
 pub enum Warning {
     /// This region has not loaded the store yet.
     Loading,
@@ -79,8 +74,6 @@ pub enum Warning {
     Unintroduced(Box<str>),
     /// The named member is unreachable.
     Away(Box<str>),
-    /// No longer raised: see [`ClockOff`](Self::ClockOff).
-    ClockAhead(Box<str>),
     /// No region has answered at this `--join` address.
     Silent(Box<str>),
     /// This region's disk does not answer.
@@ -125,7 +118,7 @@ impl fmt::Display for Warning {
                  as unreachable",
             ),
             Self::Away(name) => write!(f, "region {name} is unreachable"),
-            Self::ClockAhead(name) | Self::ClockOff(name) => write!(
+            Self::ClockOff(name) => write!(
                 f,
                 "the clock of region {name} is more than 10 s from other clocks, so keys expire at \
                  different times: check the clocks. If that one is right and this warning stays, \
@@ -190,7 +183,6 @@ impl Region {
                 lacks: self.behind(name, moment.now),
                 has: peer.lacks,
                 ahead_ms: peer.offsets.ahead_ms(),
-                is_refused: false,
             }
         });
         Status {
@@ -199,7 +191,6 @@ impl Region {
             keys: self.table.live(Space::Value) as u64,
             deleted: self.table.deleted() as u64,
             correction_ms: self.clocks.correction().ms,
-            exchanged: 0,
             conflicts: self.notes.len() as u64,
             namesake: self.membership.rejected_at.is_some()
                 || self

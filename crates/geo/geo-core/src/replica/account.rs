@@ -22,7 +22,6 @@ use crate::message::NAME_BYTES_MAX;
 use crate::meta::is_forgotten_region;
 use crate::planted::planted;
 use crate::replica::{Identity, Replica, joined};
-use crate::shift::Shift;
 use crate::stamp::{Stamp, Time};
 use crate::table::Table;
 
@@ -36,7 +35,7 @@ const COMBINED_MS: u64 = 250;
 /// A request that follows an answered one within this time shows that the grants were too small.
 const REPEATED_MS: u64 = 2_000;
 
-/// All parts of one account, by [`holder`]. Earlier versions used the bare name of the region.
+/// All parts of one account, by [`holder`]. Old parts have the bare name of the region.
 #[derive(Debug)]
 pub(crate) struct Parts {
     account: Bytes,
@@ -69,12 +68,6 @@ impl Accounts {
         self.parts.get(name).map(Part::encode)
     }
 
-    /// Applies a timestamp correction to the answered requests.
-    pub(super) fn shift(&mut self, shift: &Shift) {
-        for answered in self.answered.values_mut() {
-            *answered = shift.stamp(*answered);
-        }
-    }
 }
 
 /// An account's balance.

@@ -1,8 +1,7 @@
 //! Idempotency records: the outcome of a request, stored under its idempotency key.
 //!
 //! A record is logged atomically with the write that it describes, and replicates like any key. It
-//! lives in [`Space::Wish`] under a name that no request for coins has. Regions that predate
-//! idempotency keys replicate it without interpreting it.
+//! lives in [`Space::Wish`] under a name that no request for coins has.
 
 use bytes::Bytes;
 use thiserror::Error;

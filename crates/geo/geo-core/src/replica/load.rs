@@ -38,7 +38,6 @@ pub(super) fn take_table(
     // Every other row has come from the hub, whose table has it or a later one.
     let is_own = |row: &Row<'_>| {
         row.stamp.origin == replica.identity.origin
-            || replica.formers.contains(&row.stamp.origin)
             || row.is_eviction()
     };
     for space in replaced {

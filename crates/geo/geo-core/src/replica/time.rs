@@ -47,7 +47,7 @@ impl Replica {
         wall_ms.saturating_add_signed(self.correction_ms)
     }
 
-    /// The time by which keys expire at a reading of the wall clock: that reading. Internal.
+    /// The time by which keys expire at a reading of the wall clock: that reading.
     #[must_use]
     #[inline]
     pub fn expiry_ms(&self, wall_ms: u64) -> u64 {
@@ -58,7 +58,7 @@ impl Replica {
         }
     }
 
-    /// The earliest time of its next write. Internal.
+    /// The earliest time of its next write.
     #[must_use]
     pub fn next_time(&self, wall_ms: u64) -> Time {
         self.clock.last().next().max(Time::of_millis(self.reference_ms(wall_ms)))
@@ -72,13 +72,13 @@ impl Replica {
         after <= limit.max(self.clock.last()) || self.known.iter().any(|(_, time)| after <= time)
     }
 
-    /// What it may reclaim, if it is the region's first actor. Internal.
+    /// What it may reclaim, if it is the region's first actor.
     #[must_use]
     pub const fn horizon(&self) -> Option<&Horizon> {
         self.horizon.as_ref()
     }
 
-    /// Whether the region's version vector has reached this replica with a write. Internal.
+    /// Whether the region's version vector has reached this replica with a write.
     #[must_use]
     pub fn knows(&self, stamp: Stamp) -> bool {
         self.known.covers(stamp)

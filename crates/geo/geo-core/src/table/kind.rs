@@ -6,7 +6,7 @@ use crate::meta::{EXPIRY_PREFIX, RENEWAL_PREFIX};
 use crate::table::Row;
 use crate::text::split_text;
 
-/// A kind of register that shares its space with others. Internal.
+/// A kind of register that shares its space with others.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Kind {
     /// A value that stores a deadline.

@@ -95,7 +95,7 @@ impl Staged {
         self.release(self.last());
     }
 
-    /// Adds a write to the current batch. Internal.
+    /// Adds a write to the current batch.
     pub fn append(&mut self, change: Change) {
         self.note(&change.row());
         self.current.push(change);
@@ -112,20 +112,20 @@ impl Staged {
         }
     }
 
-    /// Ends the current batch, and returns its writes. They stay staged. Internal.
+    /// Ends the current batch, and returns its writes. They stay staged.
     pub fn end_batch(&mut self) -> Vec<Change> {
         let changes = self.current.take();
         self.earlier.extend(changes.iter().cloned());
         changes
     }
 
-    /// The number of the last write. Internal.
+    /// The number of the last write.
     #[must_use]
     pub fn last(&self) -> u64 {
         self.released + self.len() as u64
     }
 
-    /// Forgets the ended batches' writes up to a number: they are committed, or have failed. Internal.
+    /// Forgets the ended batches' writes up to a number: they are committed, or have failed.
     pub fn release(&mut self, through: u64) {
         while self.released < through
             && let Some(change) = self.earlier.pop_front()
@@ -146,7 +146,7 @@ impl Staged {
         }
     }
 
-    /// Takes back the writes after a number. Those that remain must be indexed again. Internal.
+    /// Takes back the writes after a number. Those that remain must be indexed again.
     pub fn roll_back(&mut self, last: u64) {
         if let Some(count) = self.position(last + 1).filter(|count| *count < self.len()) {
             self.current.truncate(count.saturating_sub(self.earlier.len()));
@@ -156,27 +156,27 @@ impl Staged {
         }
     }
 
-    /// False only if a space has no write. Internal.
+    /// False only if a space has no write.
     #[must_use]
     #[inline]
     pub const fn has_space(&self, space: Space) -> bool {
         self.spaces >> space.number() & 1 == 1
     }
 
-    /// False only if there is no write of a kind. Internal.
+    /// False only if there is no write of a kind.
     #[must_use]
     #[inline]
     pub const fn has_kind(&self, kind: Kind) -> bool {
         self.kinds >> kind as u8 & 1 == 1
     }
 
-    /// False only if all writes are values. Internal.
+    /// False only if all writes are values.
     #[must_use]
     pub const fn has_more_than_values(&self) -> bool {
         self.spaces & !(1 << Space::Value.number()) != 0
     }
 
-    /// Makes all writes visible to reads over a table. Internal.
+    /// Makes all writes visible to reads over a table.
     #[inline]
     pub fn index(&mut self, table: &Table) {
         let is_stale = !self.links.is_empty() && self.removals != table.removals();
@@ -185,7 +185,7 @@ impl Staged {
         }
     }
 
-    /// A key's latest write. Internal.
+    /// A key's latest write.
     #[must_use]
     #[inline]
     pub fn row(&self, space: Space, name: &[u8]) -> Option<Row<'_>> {
@@ -196,7 +196,7 @@ impl Staged {
         rows.find(|row| row.space == space && row.name == name)
     }
 
-    /// Visits the latest writes of a family, in any order. Internal.
+    /// Visits the latest writes of a family, in any order.
     #[inline]
     pub fn visit_family<'a>(&'a self, space: Space, prefix: &[u8], visit: impl FnMut(Row<'a>)) {
         if self.has_space(space) {
@@ -205,13 +205,13 @@ impl Staged {
         }
     }
 
-    /// The latest write of each key, in any order. Internal.
+    /// The latest write of each key, in any order.
     pub fn latest(&self) -> impl Iterator<Item = Row<'_>> {
         let links = self.links.iter().enumerate();
         links.filter(|(_, link)| link.is_latest).map(|(at, _)| self.row_at(at))
     }
 
-    /// As [`Table::starting_at`], with these writes in place of the table's rows. Internal.
+    /// As [`Table::starting_at`], with these writes in place of the table's rows.
     pub fn starting_at<'a>(
         &'a self,
         table: &'a Table,

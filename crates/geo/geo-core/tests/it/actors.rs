@@ -36,7 +36,13 @@ fn make_durable(region: &mut Region) {
 fn tick(region: &mut Region, ms: u64) -> Vec<(usize, Down)> {
     region.on_tick(moment(ms));
     make_durable(region);
-    core::iter::from_fn(|| region.poll_down()).collect()
+    core::iter::from_fn(|| region.poll_update()).map(inline_table).collect()
+}
+
+/// Adds the rows of a shared table to the message's changes.
+fn inline_table((at, mut down, share): (usize, Down, geo_core::Share)) -> (usize, Down) {
+    down.changes.extend(share.changes());
+    (at, down)
 }
 
 /// The first actor deletes a key.

@@ -102,7 +102,7 @@ fn actors_without_watchers_copy_no_value_of_a_burst() {
     for name in 0..500 {
         process.put(0, name, Some(name));
     }
-    process.write(0, |it, now| it.add(now, b"count", 5).unwrap().0);
+    process.write(0, |it, now| crate::regions::add(it, now, b"count", 5));
     process.tick(|_| true);
     let addresses = |table: &Table| {
         let rows = table.rows(Space::Value, b"", None);

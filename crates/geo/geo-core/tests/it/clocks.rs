@@ -41,7 +41,6 @@ fn a_write_replaces_one_that_a_fast_clock_has_stamped() {
     world.run(4 * GAP);
     for region in ["a", "b"] {
         assert_stamped(&world, region, "k", "wrong", written_ms);
-        assert!(!status(&world, region).peers[0].is_refused);
     }
     for (region, value) in [("b", "later"), ("a", "last")] {
         world.put(region, "k", Some(value));
@@ -132,7 +131,7 @@ fn writes_keep_their_order_when_a_clock_is_set_back_too_far() {
     assert_eq!(value_and_skew(&world, "a", "second", 0).0, "again");
 }
 
-/// Gives a region's copies of counters and accounts later stamps, as earlier releases could.
+/// Gives a region's copies of counters and accounts later stamps, as old data can have.
 fn restamp_parts(world: &mut World, region: &str) {
     let time = Time::of_millis(world.moment().wall_ms + 5_000);
     let stamp = Stamp { time, origin: Origin::new(Incarnation::new(2), 1 << 15) };
@@ -156,7 +155,7 @@ fn claim(crash_after: u32) -> World {
     set(&mut world, [HOUR_MS; 2]);
     world.run(5 * SECOND);
     for by in [5, 3] {
-        world.act("a", |a, now| a.add(now, b"likes", by).unwrap().0);
+        world.act("a", |a, now| crate::regions::add(a, now, b"likes", by));
         world.act("a", |a, now| a.earn(now, b"ann", by.unsigned_abs()).unwrap());
         world.run(SECOND);
         world.is_cut = true;

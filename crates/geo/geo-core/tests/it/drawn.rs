@@ -74,7 +74,7 @@ impl Run {
             0 | 1 => {
                 let by = i64::try_from(self.prng.below(9)).expect("a small number") - 3;
                 self.added += by;
-                replica.add(wall_ms, COUNTER, by).ok().map(|(it, _)| it)
+                Some(crate::regions::add(replica, wall_ms, COUNTER, by))
             }
             2 => {
                 let earned = replica.earn(wall_ms, ACCOUNT, 10).ok();

@@ -132,6 +132,15 @@ impl Pair {
     }
 }
 
+/// Stamps an increment of the replica's own part of a counter.
+pub(crate) fn add(replica: &mut Replica, wall_ms: u64, counter: &[u8], by: i64) -> Change {
+    let name = geo_core::prefixed_name(b"", counter, &replica.writer().to_be_bytes());
+    let before = replica.table().row(Space::Count, &name).and_then(|row| row.value);
+    let total = before.map_or(0, |it| i64::from_le_bytes(it.try_into().unwrap())) + by;
+    let value = Bytes::copy_from_slice(&total.to_le_bytes());
+    replica.write(wall_ms, Key { space: Space::Count, name }, Some(value), Time::ZERO)
+}
+
 pub(crate) struct World {
     pub(crate) pairs: BTreeMap<Box<str>, Pair>,
     pub(crate) now: Instant,

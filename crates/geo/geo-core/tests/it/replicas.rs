@@ -1,11 +1,11 @@
-//! Operations on one replica: counters, sets, accounts, and causally ordered writes.
+//! Operations on one replica: sets, accounts, and causally ordered writes.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use geo_core::{
     AHEAD_MAX_MS, AccountError, Applied, Balance, Change, Down, Entry, Identity, Incarnation, Key,
-    Origin, Overflow, Replica, Session, Shift, Space, Stamp, Time, Vector, member, set_of,
+    Origin, Replica, Session, Space, Stamp, Time, Vector, member, set_of,
 };
 
 const NOW: u64 = 1_800_000_000_000;
@@ -22,7 +22,6 @@ fn replica(region: &str, number: u64, confirmed: bool) -> Replica {
         drops: Vec::new(),
         known: Some(Arc::default()),
         correction_ms: 0,
-        shift: None,
         confirmed,
     });
     while replica.merge(10, |_, _| {}) {}
@@ -34,51 +33,6 @@ fn value(name: &str) -> Key {
     let name = name.to_owned().into();
     let space = Space::Value;
     Key { space, name }
-}
-
-#[test]
-fn a_counter_is_the_sum_of_all_increments() {
-    let (mut one, mut other) = (replica("eu", 1, true), replica("us", 2, true));
-    let (first, total) = one.add(NOW, b"likes", 5).unwrap();
-    assert_eq!((total, one.count(b"likes")), (5, 0), "it isn't durable yet");
-    let (second, total) = one.add(NOW, b"likes", -2).unwrap();
-    assert_eq!(total, 3);
-    let (third, total) = other.add(NOW, b"likes", 10).unwrap();
-    assert_eq!(total, 10);
-    for change in [second, third, first] {
-        one.commit(change.clone());
-        other.commit(change);
-    }
-    assert_eq!((one.count(b"likes"), other.count(b"likes")), (13, 13));
-    // Names that share a prefix are distinct counters.
-    assert_eq!((one.count(b"like"), one.count(b"likes2")), (0, 0));
-    // Uncommitted writes are discarded.
-    one.add(NOW, b"likes", 100).unwrap();
-    one.recount();
-    assert_eq!(one.add(NOW, b"likes", 1).unwrap().1, 14);
-}
-
-#[test]
-fn a_counter_holds_64_bits() {
-    let (mut one, mut other) = (replica("eu", 1, true), replica("us", 2, true));
-    for (most, step) in [(i64::MAX, 1), (i64::MIN, -1)] {
-        let name = step.to_string();
-        let name = name.as_bytes();
-        let (change, total) = one.add(NOW, name, most - step).unwrap();
-        assert_eq!(total, most - step);
-        one.commit(change);
-        assert_eq!(one.add(NOW, name, 2 * step), Err(Overflow));
-        let (change, total) = one.add(NOW, name, step).unwrap();
-        assert_eq!(total, most);
-        one.commit(change);
-        // A concurrent addition on another replica.
-        let (change, _) = other.add(NOW, name, step).unwrap();
-        one.commit(change);
-        assert_eq!(one.count(name), most);
-        // Only an addition that brings the total back into range succeeds.
-        assert_eq!(one.add(NOW, name, 0), Err(Overflow));
-        assert_eq!(one.add(NOW, name, -step).unwrap().1, most);
-    }
 }
 
 #[test]
@@ -195,41 +149,6 @@ fn a_region_without_a_share_grants_nothing() {
 }
 
 #[test]
-fn requests_for_coins_are_answered_after_a_correction() {
-    const HOUR_MS: u64 = 3_600_000;
-    let (mut eu, mut us) = (replica("eu", 1, true), replica("us", 2, true));
-    let earned = eu.earn(NOW, b"ann", 10).unwrap();
-    eu.commit(earned);
-    let early = us.wish(NOW + HOUR_MS, b"ann", 4);
-    eu.commit(early.clone());
-    let given = eu.grant(NOW, &early.key.name).unwrap();
-    eu.commit(given);
-    let writers = [early.entry.stamp.origin, eu.origin()];
-    let next = |number| Origin::new(Incarnation::new(1), number);
-    let shift = Shift {
-        from: Time::of_millis(NOW + AHEAD_MAX_MS),
-        by_ms: HOUR_MS,
-        resume: Time::of_millis(NOW),
-        writers: writers.into_iter().zip([next(8), next(9)]).collect(),
-    };
-    eu.take(Down {
-        number: 2,
-        known: Some(Arc::default()),
-        shift: Some(Arc::new(shift)),
-        confirmed: true,
-        ..Down::default()
-    });
-    while eu.merge(10, |_, _| {}) {}
-    assert_eq!(eu.origin(), next(9));
-    assert_eq!(eu.grant(NOW, &early.key.name), None, "once");
-    let mut us = replica("us", 3, true);
-    let wish = us.wish(NOW + 1_000, b"ann", 2);
-    eu.commit(wish.clone());
-    assert!(eu.grant(NOW + 1_000, &wish.key.name).is_some());
-    assert_eq!(eu.balance(b"ann"), balance(10, 4));
-}
-
-#[test]
 fn an_account_holds_64_bits() {
     let mut eu = replica("eu", 1, true);
     eu.earn(NOW, b"ann", 1).unwrap();
@@ -289,7 +208,6 @@ fn a_session_continues_at_a_replica_that_covers_it() {
         drops: Vec::new(),
         known: Some(Arc::new(known)),
         correction_ms: -7,
-        shift: None,
         confirmed: true,
     });
     let mut taken = Vec::new();

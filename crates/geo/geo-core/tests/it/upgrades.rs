@@ -1,5 +1,4 @@
-//! Writes belong to generations once every region can read them, and from then on a region of an
-//! earlier release is refused.
+//! A region that cannot read generations is refused until it is upgraded.
 
 use core::time::Duration;
 
@@ -39,32 +38,6 @@ fn has(world: &World, region: &str, key: &str) -> bool {
 }
 
 #[test]
-fn generations_wait_for_the_last_region_and_outlast_a_restart() {
-    let has_generations = |world: &World| world.pairs["a"].replica.has_generations();
-    // Both start from the logs that an earlier release would have written.
-    let mut world = World::new(&["a", "b"]);
-    world.run(5 * SECOND);
-    for name in ["a", "b"] {
-        for record in &mut world.pairs.get_mut(name).unwrap().log {
-            record.changes.retain(|it| it.key != geo_core::generations_key());
-        }
-        world.restart(name);
-    }
-    // Region `b` stands in for an earlier release, so it must not enable them itself.
-    world.rejoin("b", &["absent"]);
-    put(&mut world, "a", "k");
-    run_with_earlier_release(&mut world);
-    assert!(has(&world, "b", "k") && !has_generations(&world));
-    world.restart("b");
-    for (is_cut, expected) in [(true, false), (false, true), (true, true)] {
-        world.is_cut = is_cut;
-        world.restart("a");
-        world.run(10 * SECOND);
-        assert_eq!(has_generations(&world), expected);
-    }
-}
-
-#[test]
 fn a_region_of_an_earlier_release_gets_nothing_until_it_is_upgraded() {
     for is_member in [false, true] {
         let mut world = World::new(if is_member { &["a", "b"] } else { &["a"] });
@@ -81,7 +54,6 @@ fn a_region_of_an_earlier_release_gets_nothing_until_it_is_upgraded() {
         assert!(is_member || world.pairs["b"].region.access() == Access::Loading);
         let warnings = |world: &World| world.pairs["a"].region.warnings(world.moment());
         assert!(warnings(&world).contains(&Warning::Outdated("b".into())));
-        assert!(world.pairs["a"].replica.has_generations());
 
         world.rejoin("b", &["a"]);
         world.run(10 * SECOND);

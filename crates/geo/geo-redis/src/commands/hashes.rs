@@ -10,7 +10,6 @@ use super::keys::{Scan, scan_reply};
 use super::sets::check_size;
 use super::strings::{OVERFLOW, check_reply};
 use super::{Call, Outcome, Stop, WRONG_TYPE, integer, wrong_arity};
-use crate::generation::Generation;
 use crate::hash::field_counter;
 use crate::queue::Arguments;
 use crate::scan::Position;
@@ -55,7 +54,7 @@ fn set_fields(
             joined = joined.or(Some(generation));
             continue;
         }
-        let generation = joined.map_or_else(|| join(call, key), Ok)?;
+        let generation = joined.unwrap_or_else(|| call.keys.join_collection(key));
         joined = Some(generation);
         let is_new = call.keys.view().field(key, field).is_none();
         if is_new || replaces {
@@ -70,7 +69,7 @@ pub(super) fn hincrby(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outc
     let (key, field, by) = (&arguments[0], &arguments[1], integer(&arguments[2])?);
     check_size(key, core::iter::once(field), "field")?;
     check_type(call.keys.view(), key)?;
-    let generation = join(call, key)?;
+    let generation = call.keys.join_collection(key);
     let before = call.keys.view().field(key, field).map_or(Some(0), |it| parse_i64(&it.0));
     let before = before.ok_or("ERR hash value is not an integer")?;
     let after = before.checked_add(by).ok_or(OVERFLOW)?;
@@ -162,15 +161,6 @@ pub(super) fn hscan(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcom
     let words: Vec<_> = matching.flat_map(|(field, text)| [field.to_vec(), text.into()]).collect();
     scan_reply(call, &words, has_more.then_some(Position { phase: 0, after }));
     Ok(())
-}
-
-/// Returns the generation for a new field.
-fn join(call: &mut Call<'_, '_>, key: &[u8]) -> Result<Generation, Stop> {
-    // Its reclaimer would delete an expired hash's expiry, and leave the fields.
-    if call.keys.replica.has_old_peer() && !call.keys.exists(key) {
-        return Err("ERR hashes need the same release in every region: upgrade the others".into());
-    }
-    Ok(call.keys.join_collection(key)?)
 }
 
 /// Fails if a key has another type. A hash may be empty: finding a field passes all removed ones.

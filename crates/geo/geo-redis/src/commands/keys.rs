@@ -155,7 +155,7 @@ fn move_collection(keys: &mut Keyspace<'_>, source: &[u8], target: &[u8]) -> Out
     }
     let deadline = view.exact_deadline(source);
     keys.delete(target)?;
-    let generation = keys.start(target, FOREVER)?;
+    let generation = keys.start(target, FOREVER);
     for (name, text) in elements {
         if let Some(text) = text {
             keys.set_field(target, &name, Some((generation, &text)));

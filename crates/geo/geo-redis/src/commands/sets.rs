@@ -93,7 +93,7 @@ fn change(call: &mut Call<'_, '_>, arguments: Arguments<'_>, is_in: bool) -> Out
     let key = &arguments[0];
     check_size(key, arguments.rest(1), "member")?;
     check_type(call.keys.view(), key)?;
-    let generation = is_in.then(|| call.keys.join_collection(key)).transpose()?;
+    let generation = is_in.then(|| call.keys.join_collection(key));
     let mut changed = 0;
     for name in arguments.rest(1) {
         changed += usize::from(call.keys.view().is_member(key, name) != is_in);

@@ -91,9 +91,9 @@ pub(super) fn set(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome 
     };
     let old = if get { owned_text(call, key)? } else { None };
     let applies = !(nx || xx) || call.keys.view().exists(key) == xx;
-    if applies && nx && value == b"0" && call.keys.has_generations {
+    if applies && nx && value == b"0" {
         // Rate limiters open a window like this. A string would overwrite another region's block.
-        let generation = call.keys.start(key, deadline.unwrap_or(FOREVER))?;
+        let generation = call.keys.start(key, deadline.unwrap_or(FOREVER));
         call.keys.add_to(key, &Counter::of(key), generation, 0).ok_or(OVERFLOW)?;
     } else if applies {
         call.keys.set(key, value, deadline)?;
@@ -186,7 +186,7 @@ pub(super) fn incr(call: &mut Call<'_, '_>, arguments: Arguments<'_>, sign: i64)
     let after = before.unwrap_or(0).checked_add(by).ok_or(OVERFLOW)?;
     let generation = match before.and_then(|_| call.keys.join_counter(key)) {
         Some(generation) => generation,
-        None => call.keys.start(key, FOREVER)?,
+        None => call.keys.start(key, FOREVER),
     };
     call.keys.add_to(key, &Counter::of(key), generation, by).ok_or(OVERFLOW)?;
     call.out.integer(after);

@@ -38,14 +38,15 @@ fn write(random: &mut Prng) -> String {
 fn regions_converge_and_reclaim_everything_that_was_deleted() {
     for seed in 0..200 {
         let mut random = Prng::from_seed(seed);
-        let mut regions = [0, 1, 2].map(Region::without_generations);
-        // Some stores have generations from the start, some from an upgrade on, and some never.
-        let upgrade_ms = [10, 10, 500, 2_000][random.index(4)];
+        let mut regions = [0, 1, 2].map(Region::new);
+        // Half of the stores begin with old data.
+        for key in ["a", "b"].into_iter().filter(|_| seed % 2 == 1) {
+            let create = ["SET _ 7", "INCRBY _ 7", "SADD _ x z", "HSET _ f 1"][random.index(4)];
+            let then = ["", "; PEXPIRE _ 90", "; PEXPIRE _ 600"][random.index(3)];
+            regions[0].write_old(0, &format!("{create}{then}").replace('_', key));
+        }
         let mut horizon_ms = 0;
         for ms in (10..1_000).step_by(10) {
-            if ms == upgrade_ms {
-                regions.iter_mut().for_each(Region::enable_generations);
-            }
             let at = random.index(3);
             match random.below(8) {
                 0 => {

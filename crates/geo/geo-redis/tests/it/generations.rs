@@ -58,14 +58,12 @@ fn a_native_write_to_an_expired_key_erases_nothing() {
 }
 
 #[test]
-fn a_native_write_to_an_expired_key_of_an_earlier_release_erases_and_revives_nothing() {
+fn a_native_write_to_an_expired_key_of_generation_zero_erases_and_revives_nothing() {
     for (write, alone, merged) in [("geo incr k 1", "1", "8"), ("geo put k 10", "10", "17")] {
         for is_extended in [false, true] {
-            let (mut eu, mut us) = (Region::without_generations(0), Region::without_generations(1));
-            eu.run(0, "INCRBY k 7; PEXPIRE k 10");
+            let (mut eu, mut us) = (Region::new(0), Region::new(1));
+            eu.write_old(0, "INCRBY k 7; PEXPIRE k 10");
             heal(&mut [&mut eu, &mut us]);
-            eu.enable_generations();
-            us.enable_generations();
             eu.run(5, if is_extended { "EXPIRE k 60" } else { "PING" });
             us.run(20, write);
             assert_eq!(us.run(20, "GET k"), alone);
@@ -167,19 +165,17 @@ fn a_key_that_is_created_again_and_again_takes_no_more_registers() {
 }
 
 #[test]
-fn keys_of_earlier_releases_keep_their_meaning_and_lose_no_extension() {
+fn keys_of_generation_zero_keep_their_meaning_and_lose_no_extension() {
     for (create, add, query, expected) in [
         ("SADD k a", "SADD k b", "SMEMBERS k", "[a b]"),
         ("HSET k a 1", "HSET k b 2", "HGETALL k", "[a 1 b 2]"),
         ("INCRBY k 7", "INCR k", "GET k", "8"),
         ("SET k 7", "INCR k", "GET k", "8"),
     ] {
-        let (mut eu, mut us) = (Region::without_generations(0), Region::without_generations(1));
-        eu.run(0, &format!("{create}; PEXPIRE k 5"));
-        eu.run(10, &format!("{create}; PEXPIRE k 10"));
+        let (mut eu, mut us) = (Region::new(0), Region::new(1));
+        eu.write_old(0, &format!("{create}; PEXPIRE k 5"));
+        eu.write_old(10, &format!("RENEW k; {create}; PEXPIRE k 10"));
         heal(&mut [&mut eu, &mut us]);
-        eu.enable_generations();
-        us.enable_generations();
         eu.run(15, "PEXPIRE k 85");
         us.run(30, &format!("{add}; PEXPIRE k 70"));
         heal(&mut [&mut eu, &mut us]);
@@ -210,8 +206,13 @@ fn an_outage_retains_only_the_keys_from_before_it() {
 
 #[test]
 fn hashes_and_sets_are_renamed_with_their_expiry() {
-    for mut eu in [Region::new(0), Region::without_generations(0)] {
-        eu.run(0, "HSET h a 1; HINCRBY h n 2; EXPIRE h 60; SADD s x y; SET old v EX 9");
+    for is_old in [false, true] {
+        let mut eu = Region::new(0);
+        let commands = "HSET h a 1; HSET h n 2; PEXPIRE h 60000; SADD s x y; SET old v";
+        match is_old {
+            true => eu.write_old(0, commands),
+            false => drop(eu.run(0, &commands.replace("HSET h n", "HINCRBY h n"))),
+        }
         assert_eq!(
             eu.run(0, "RENAME h old; HGETALL old; TTL old; EXISTS h"),
             "OK; [a 1 n 2]; 60; 0"

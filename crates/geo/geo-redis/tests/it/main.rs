@@ -5,7 +5,7 @@
 mod generated;
 mod generations;
 mod hashes;
+mod old_data;
 mod region;
-mod renewals;
 mod stories;
 mod transactions;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use geo_core::{
     Change, Down, Horizon, Identity, Incarnation, Key, Origin, Replica, Space, Time, Vector,
-    generations_key,
 };
 use geo_redis::{
     Cursors, DEFAULT_USER, Keyspace, Login, Pipeline, Proof, Reclaimer, Route, Session, Settings,
@@ -23,19 +22,11 @@ pub(crate) struct Region {
     pub(crate) batches: usize,
     cursors: Cursors,
     reclaimer: Reclaimer,
-    pub(crate) is_catching_up: bool,
     session: Session,
 }
 
 impl Region {
     pub(crate) fn new(number: u64) -> Self {
-        let mut region = Self::without_generations(number);
-        region.enable_generations();
-        region
-    }
-
-    /// A region of a store in which another runs an earlier release.
-    pub(crate) fn without_generations(number: u64) -> Self {
         let incarnation = Incarnation::new(number + 1);
         let login = Login { name: DEFAULT_USER.into(), proof: Proof::Trusted };
         let settings = Settings { has_local_conditions: true, ..Settings::default() };
@@ -46,15 +37,9 @@ impl Region {
             log: Vec::new(),
             batches: 0,
             cursors: Cursors::default(),
-            reclaimer: Reclaimer::new(incarnation),
-            is_catching_up: false,
+            reclaimer: Reclaimer::new(incarnation, 0),
             session,
         }
-    }
-
-    pub(crate) fn enable_generations(&mut self) {
-        let change = self.replica.write(0, generations_key(), Some(vec![1].into()), Time::ZERO);
-        self.replica.commit(change);
     }
 
     /// The version vector of all that it has.
@@ -66,7 +51,6 @@ impl Region {
     pub(crate) fn batch<T>(&mut self, ms: u64, run: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
         let (mut staged, wall_ms) = (Staged::new(), START_MS + ms);
         let mut keys = Keyspace::new(&mut self.replica, &mut staged, &mut self.cursors, wall_ms);
-        keys.set_catching_up(self.is_catching_up);
         self.batches += 1;
         let result = run(&mut keys);
         for change in keys.into_changes() {
@@ -153,13 +137,12 @@ impl Region {
             drops: Vec::new(),
             known: Some(Arc::new(self.known())),
             correction_ms: 0,
-            shift: None,
             confirmed: true,
         });
         while self.replica.merge(usize::MAX, |_, _| {}) {}
         let (mut reclaimer, time_ms) = (self.reclaimer.clone(), START_MS + horizon_ms);
         let horizon = Horizon { time_ms, stamps_ms: time_ms, absent };
-        while self.batch(ms, |keys| reclaimer.step_to(keys, &horizon).is_behind) {}
+        while self.batch(ms, |keys| reclaimer.step(keys, &horizon).is_behind) {}
         self.reclaimer = reclaimer;
     }
 

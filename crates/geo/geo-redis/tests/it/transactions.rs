@@ -37,11 +37,3 @@ fn a_transaction_that_writes_too_much_is_rolled_back() {
     assert_eq!(eu.log.len(), 1);
 }
 
-#[test]
-fn a_transaction_that_must_wait_for_the_region_to_catch_up_is_rolled_back() {
-    let mut eu = Region::without_generations(0);
-    eu.run(0, "INCR hits; PEXPIRE hits 5");
-    eu.is_catching_up = true;
-    let replies = eu.run(10, "MULTI; INCR total; INCR hits; EXEC; GET total");
-    assert!(replies.contains("QUEUED; LOADING") && replies.ends_with("; nil"), "{replies}");
-}

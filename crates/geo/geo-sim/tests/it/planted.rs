@@ -82,7 +82,7 @@ fn sim_finds_a_partial_feed_that_counts_as_complete() {
     finds(PlantedBug::HalfIsAll, plant!(HalfIsAll), &[AGREE, LAST, SESSION], 3_000);
 }
 
-/// These bugs are the behaviour of release `76200ece`. Each breaks one of the guarantees for expiry,
+/// Each of these bugs breaks one of the guarantees for expiry,
 /// and in some histories the others too.
 #[test]
 fn sim_finds_a_breach_of_each_guarantee_for_expiry() {

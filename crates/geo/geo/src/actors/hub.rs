@@ -24,7 +24,6 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A region's condition, for monitoring.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Health {
     /// Its statistics and peers.
     pub status: Status,
@@ -36,8 +35,6 @@ pub struct Health {
     pub warnings: Vec<Warning>,
     /// Its version vector.
     pub known: Vector,
-    /// Always false: timestamps are final.
-    pub may_correct_stamps: bool,
 }
 
 /// The state of a region at one moment.
@@ -71,8 +68,7 @@ pub enum HubMessage {
     Missing(usize, Vector),
     /// Requests a snapshot with every write that the region has acknowledged.
     Snapshot(Reply<Snapshot>),
-    /// Sets the write clock back to this region's wall clock. Internal.
-    #[doc(hidden)]
+    /// Sets the write clock back to this region's wall clock.
     ConfirmClock(Reply<Result<i64, &'static str>>),
 }
 
@@ -375,7 +371,6 @@ impl Actor for Hub {
                 access: self.region.access(),
                 warnings: self.warnings(moment),
                 known: self.region.known().clone(),
-                may_correct_stamps: false,
             }),
             HubMessage::Missing(at, missing) => {
                 let lost = self.region.on_missing(&missing);

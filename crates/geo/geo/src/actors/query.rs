@@ -60,8 +60,6 @@ pub enum QueryMessage {
     Update(Down, Share, Access),
     /// Writes that sessions need not wait for.
     Lost(LostWrites),
-    /// An update from the hub.
-    Down(Down),
     /// The outcome of a log write.
     Written(u64, Result<(), Arc<str>>),
     /// Subscribes to the changes of a prefix.
@@ -183,7 +181,6 @@ impl Query {
         batch: Batch,
         once: Option<(Bytes, Vec<u8>)>,
     ) {
-        self.renew_expired(context, &batch.operations);
         let before = self.transactions.staged.last();
         let mut steps = match self.steps(batch.operations, batch.session.latest()) {
             Ok(steps) => steps,
@@ -279,9 +276,7 @@ impl Query {
                 Step::Write(change, Answer::Done)
             }
             Operation::Add(counter, by) => {
-                let added = self.add(&counter, by);
-                let (changes, total) =
-                    added.map_err(|it| Refusal::Overflow(it.to_string().into()))?;
+                let (changes, total) = self.add(&counter, by)?;
                 Step::Writes(changes, Answer::Number(total))
             }
             Operation::Deposit(account, amount) => {
@@ -583,7 +578,6 @@ impl Actor for Query {
         match message {
             QueryMessage::Run(batch) => self.run(context, call(batch, false, None)),
             QueryMessage::Serve(batch, key) => self.run(context, call(batch, true, key)),
-            QueryMessage::Down(down) => self.update(down, Share::default(), Access::Full),
             QueryMessage::Update(down, share, access) => self.update(down, share, access),
             QueryMessage::Lost(lost) => self.replica.write_off(&lost),
             QueryMessage::Written(ticket, outcome) => self.on_written(ticket, &outcome),

@@ -23,7 +23,6 @@ pub(super) fn state(health: &Health, monitor: &Monitor) -> Value {
             "region": peer.region,
             "address": peer.address,
             "is_heard": peer.is_heard,
-            "is_refused": peer.is_refused,
             "heard_ms": peer.heard_ms,
             "outgoing": peer.lacks,
             "incoming": peer.has,

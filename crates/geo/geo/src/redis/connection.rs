@@ -218,7 +218,7 @@ impl Connection {
             Action::Random(digits) => self.out().bulk(passwords::random_hex(digits).as_bytes()),
             Action::Info => {
                 let (info, details) = self.info(request).await?;
-                info.write_with(request, &details, &mut self.out());
+                info.write(request, &details, &mut self.out());
             }
             Action::SignIn(name, password) => {
                 let login = authenticator.sign_in(&self.peer, name, password).await;

@@ -23,7 +23,7 @@ pub(super) struct Sweep {
 
 impl Sweep {
     pub(super) fn new(incarnation: Incarnation, start: u64) -> Self {
-        let reclaimer = Reclaimer::after_restarts(incarnation, start.saturating_sub(1));
+        let reclaimer = Reclaimer::new(incarnation, start.saturating_sub(1));
         Self { reclaimer, is_due: false, is_behind: false }
     }
 }
@@ -43,7 +43,7 @@ impl Query {
         };
         let Transactions { staged, cursors, .. } = &mut self.transactions;
         let mut keys = Keyspace::new(&mut self.replica, staged, cursors, self.wall_ms);
-        let progress = self.sweep.reclaimer.step_to(&mut keys, &horizon);
+        let progress = self.sweep.reclaimer.step(&mut keys, &horizon);
         let changes = keys.into_changes();
         if !changes.is_empty() {
             self.log(context, changes, None);

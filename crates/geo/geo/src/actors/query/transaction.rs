@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use actors::{Context, Reply};
 use bytes::Bytes;
-use geo_core::{Access, Change, Overflow, Session};
+use geo_core::{Access, Change, Session};
 use geo_redis::{Cursors, Keyspace, Staged, View};
 use tokio::sync::mpsc;
 
@@ -24,8 +24,7 @@ pub struct Transaction {
 type Body = Box<dyn FnOnce(Option<&mut Keyspace<'_>>) + Send + Sync>;
 
 impl Transaction {
-    /// A function that may write, for the simulator. It is not called if it is refused. Internal.
-    #[doc(hidden)]
+    /// A function that may write, for the simulator. It is not called if it is refused.
     pub fn writing(
         run: impl FnOnce(&mut Keyspace<'_>) + Send + Sync + 'static,
         reply: Reply<Answers>,
@@ -139,44 +138,11 @@ impl Query {
     }
 
     /// Stamps a native increment. Returns its changes, and the counter's new total.
-    pub(super) fn add(&mut self, counter: &[u8], by: i64) -> Result<(Vec<Change>, i64), Overflow> {
+    pub(super) fn add(&mut self, counter: &[u8], by: i64) -> Result<(Vec<Change>, i64), Refusal> {
         let Transactions { staged, cursors, .. } = &mut self.transactions;
-        if self.replica.has_generations() {
-            let mut keys = Keyspace::new(&mut self.replica, staged, cursors, self.wall_ms);
-            let total = keys.add(counter, by);
-            return Ok((keys.into_changes(), total.ok_or(Overflow)?));
-        }
-        let (change, total) = self.replica.add(self.wall_ms, counter, by)?;
-        staged.push(change.clone());
-        Ok((vec![change], total.saturating_sub(self.expired_count(counter))))
-    }
-
-    /// Until the store has generations, drops the stale deadlines of the keys that native operations
-    /// are about to write. A counter or set would inherit one, and a value would cancel it and so
-    /// bring back what has expired.
-    pub(super) fn renew_expired(
-        &mut self,
-        context: &Context<'_, QueryMessage>,
-        operations: &[Operation],
-    ) {
-        if self.replica.has_generations() || !self.has_expiries() {
-            return;
-        }
-        for key in operations.iter().filter_map(Operation::creates) {
-            if View::new(&self.replica, self.wall_ms).has_stale_deadline(key)
-                && self.refusal(Mode::Write).is_none()
-            {
-                let Transactions { staged, cursors, .. } = &mut self.transactions;
-                let mut keys = Keyspace::new(&mut self.replica, staged, cursors, self.wall_ms);
-                if keys.view().has_stale_deadline(key) {
-                    keys.vacate(key);
-                }
-                let changes = keys.into_changes();
-                if !changes.is_empty() {
-                    self.log(context, changes, None);
-                }
-            }
-        }
+        let mut keys = Keyspace::new(&mut self.replica, staged, cursors, self.wall_ms);
+        let (total, overflow) = (keys.add(counter, by), "the counter would overflow 64 bits");
+        Ok((keys.into_changes(), total.ok_or_else(|| Refusal::Overflow(overflow.into()))?))
     }
 
     /// Advances the count of keys that `INFO` has started, if there is one.
@@ -186,12 +152,6 @@ impl Query {
             Keyspace::new(&mut self.replica, &mut Staged::new(), cursors, self.wall_ms)
                 .continue_count();
         }
-    }
-
-    /// The part of a counter's durable total that has expired.
-    fn expired_count(&self, counter: &[u8]) -> i64 {
-        let visible = View::new(&self.replica, self.wall_ms).count(counter);
-        self.replica.count(counter).saturating_sub(visible)
     }
 
     /// Runs a native read, without the keys that have expired.
@@ -230,14 +190,6 @@ impl Query {
         }
     }
 
-    fn has_expiries(&self) -> bool {
-        View::new(&self.replica, 0).has_expiries()
-    }
-
-    /// Whether a write to a key would first renew it.
-    pub(super) fn renews(&self, key: &[u8]) -> bool {
-        !self.replica.has_generations() && View::new(&self.replica, self.wall_ms).is_expired(key)
-    }
 }
 
 /// The first page that has entries to show, since a client continues after a page's last entry.

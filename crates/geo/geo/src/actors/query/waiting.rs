@@ -91,11 +91,6 @@ impl Query {
                 _ => (Refusal::Loading, WAIT_TIMEOUT),
             });
         }
-        if self.access == Access::CatchingUp
-            && operations.iter().filter_map(Operation::creates).any(|key| self.renews(key))
-        {
-            return Some((Refusal::Loading, WAIT_TIMEOUT));
-        }
         if key.is_some_and(|key| self.keys_in_flight.contains(key)) {
             return Some((Refusal::Unknown, WAIT_TIMEOUT));
         }

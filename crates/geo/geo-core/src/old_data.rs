@@ -1,7 +1,7 @@
-//! A correction of timestamps from a clock that was far ahead.
+//! What only old logs contain: corrections of the timestamps of a clock that was far ahead.
 //!
-//! Releases up to `cbb5205` logged such corrections, and log replay still applies them. A region no
-//! longer makes any.
+//! Releases up to `cbb5205` logged such corrections, and log replay applies them. Each region made
+//! its own, so a stale copy of a key can be later than the key: `replica::own` repairs that.
 
 use std::collections::BTreeMap;
 

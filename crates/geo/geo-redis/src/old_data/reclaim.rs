@@ -15,8 +15,8 @@ use geo_core::{
 use crate::evict::{Evicted, Limit, durable, elements, stage, tombstone};
 use crate::generation::Generation;
 use crate::keyspace::Keyspace;
-use crate::legacy::expiry_name;
-use crate::legacy::renewal::{marked_key, zero_fields, zero_members};
+use crate::old_data::expiry_name;
+use crate::old_data::renewal::{marked_key, zero_fields, zero_members};
 use crate::lifetime::claim_name;
 use crate::name::{Name, member_name};
 use crate::reclaim::{Pages, Progress, STEP_KEYS, Victim, page};
@@ -143,9 +143,7 @@ pub(crate) fn evict_zero(keys: &mut Keyspace<'_>, key: &[u8], limit: Limit<'_>) 
     let generations = view.generations(key);
     let contents = elements(view, key, &generations).filter(|it| it.generation.is_zero());
     let contents = contents.map(|element| {
-        // Its actors would keep their own writes.
-        let is_new = !view.replica.has_old_peer() && limit.is_unshared(element.since);
-        element.rows(view).filter(|_| is_new)
+        element.rows(view).filter(|_| limit.is_unshared(element.since))
     });
     let contents: Option<Vec<_>> = contents.collect();
     let is_zero = generations.string().is_none_or(Generation::is_zero);
@@ -156,7 +154,7 @@ pub(crate) fn evict_zero(keys: &mut Keyspace<'_>, key: &[u8], limit: Limit<'_>) 
         let is_with = |it: Row<'_>| record.stamp.time.millis() <= it.stamp.time.millis() + 1;
         unshared(record) && value.is_none_or(|it| unshared(&it) && is_with(it))
     };
-    let is_whole = contents.is_some() && view.has_generations;
+    let is_whole = contents.is_some();
     let record = durable(view, Space::Wish, &expiry_name(key)).filter(|it| is_whole && is_own(it));
     let claims = record.map(|_| view.claims(key)).unwrap_or_default();
     let claims =

@@ -1,6 +1,8 @@
 //! Generation zero: the records of releases up to `76200ece`, and their meaning.
 //!
-//! This release writes them only until every region can read generations, and always reads them.
+//! No command creates them. They cannot be converted at open, because other regions may hold writes
+//! to them that have not arrived.
+//!
 //! Their registers store no deadline. That is in the key's *expiry record*, a last-writer-wins
 //! register, which may hold the shorter of two concurrent deadlines. Claims can only extend it, so
 //! reads look at them only once it has passed.
@@ -22,8 +24,7 @@ const NO_CLAIM: i64 = i64::MIN;
 impl<'a> View<'a> {
     /// Whether the deadline of a key's generation zero has passed. Its registers remain until they
     /// are reclaimed.
-    #[must_use]
-    pub fn is_expired(self, key: &[u8]) -> bool {
+    fn is_expired(self, key: &[u8]) -> bool {
         self.get_expiry(key).is_some() && self.has_expired(key, self.head(key))
     }
 
@@ -37,12 +38,6 @@ impl<'a> View<'a> {
     /// The deadline of generation zero: the recorded one, extended by claims.
     pub(crate) fn deadline_of(self, key: &[u8], head: Head<'_>) -> Option<i64> {
         self.extend(key, head.recorded_deadline()?)
-    }
-
-    /// Whether generation zero has a deadline that is not the key's: it has expired, or was emptied.
-    #[must_use]
-    pub fn has_stale_deadline(self, key: &[u8]) -> bool {
-        self.zero_deadline(key).is_some_and(|it| it < self.now_ms || !self.exists(key))
     }
 
     /// The deadline of a key's generation zero, in Unix milliseconds.
