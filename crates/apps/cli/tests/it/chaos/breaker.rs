@@ -8,7 +8,7 @@ use kv::client::{Client, Outcome};
 use kv_proto::shard::v1::change_request::Change;
 use kv_proto::shard::v1::{Drain, Spread};
 use rustix::process::Signal;
-use sim::{Fault, Plan, PlanStep, Weights, Who};
+use sim::{Fault, FaultTarget, Plan, PlanStep, Weights};
 use testkit::clock::eventually;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -155,7 +155,7 @@ impl Breaker {
                 ("paused", Some(End::Resume(at)))
             }
             Fault::System(0, _) => {
-                let at = self.find(Who::Nth(step.at.as_secs())).await;
+                let at = self.find(FaultTarget::Nth(step.at.as_secs())).await;
                 self.replace(at).await.then_some(("replaced", None))?
             }
             Fault::System(1, _) => {
@@ -224,8 +224,8 @@ impl Breaker {
                 ("disk stalled", Some(End::FastDisk(at)))
             }
             Fault::System(_, number) => {
-                let from = self.find(Who::Nth(number)).await;
-                let to = self.find(Who::Nth(number >> 32)).await;
+                let from = self.find(FaultTarget::Nth(number)).await;
+                let to = self.find(FaultTarget::Nth(number >> 32)).await;
                 (from != to).then(|| machines.cut(from, to))?;
                 ("one link cut one way", Some(End::Heal))
             }
@@ -234,7 +234,7 @@ impl Breaker {
     }
 
     /// Partitions a node from the others: outbound (`says`), inbound (`hears`) or both.
-    async fn cut_off(&self, who: Who, [says, hears]: [bool; 2]) -> Option<()> {
+    async fn cut_off(&self, who: FaultTarget, [says, hears]: [bool; 2]) -> Option<()> {
         let at = self.find(who).await;
         let machines = self.cluster.machines()?;
         for other in (0..self.cluster.len()).filter(|&other| other != at) {
@@ -281,14 +281,14 @@ impl Breaker {
         self.cluster.runs(at) && !self.cluster.has_ended(at)
     }
 
-    async fn find(&self, who: Who) -> usize {
+    async fn find(&self, who: FaultTarget) -> usize {
         let nth = |number: u64| {
             let count = u64::try_from(self.cluster.len()).expect("a few nodes");
             usize::try_from(number % count).expect("a few nodes")
         };
         match who {
-            Who::Nth(number) => nth(number),
-            Who::Leader => {
+            FaultTarget::Nth(number) => nth(number),
+            FaultTarget::Leader => {
                 let statuses = self.admin.status_of_all().await;
                 let known = statuses.into_iter().filter_map(|(_, status)| status.ok());
                 let newest = known.max_by_key(|status| (status.term, status.leader));
