@@ -41,15 +41,15 @@ pub use fuzz::fuzz_decode;
 pub use message::{Data, Down, Hello, Listing, NAME_BYTES_MAX, Note, Packet, Session, Up};
 pub use meta::{EXPIRY_PREFIX, RENEWAL_PREFIX, transactions_key};
 pub use moment::{AHEAD_MAX_MS, Moment};
+pub use old_data::Shift;
 #[cfg(feature = "planted")]
 pub use planted::PlantedBug;
 pub use region::{Access, CONTACT_WAIT, Config, GAP, PeerStatus, Region, Status, Warning};
 pub use replica::{
-    AccountError, Balance, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Replica,
-    member, prefixed_name, set_of,
+    AccountError, Balance, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Replica, member,
+    prefixed_name, set_of,
 };
 pub use share::{Horizon, LostWrites, Share};
-pub use old_data::Shift;
 pub use stamp::{Clock, Incarnation, Origin, Stamp, Time};
 pub use state::State;
 pub use table::{Applied, Kind, Row, Staged, Table, WriteBuffer};

@@ -15,14 +15,13 @@ use crate::change::{Change, Entry, Key, Space};
 use crate::codec::Record;
 use crate::message::{Down, Note, PACKET_BYTES_MAX};
 use crate::moment::{Correction, Moment};
+use crate::old_data::Shift;
 use crate::planted::planted;
 use crate::replica::is_idempotency_record;
 use crate::share::Share;
-use crate::old_data::Shift;
 use crate::stamp::{Clock, Incarnation, Origin, Stamp, Time};
 use crate::state::is_forgotten;
 use crate::table::{Row, TOGETHER, Table};
-use crate::text::text_of;
 use crate::tree::{Tree, hash_of};
 use crate::vector::Vector;
 
@@ -31,27 +30,33 @@ mod admission;
 mod barrier;
 mod claims;
 mod clocks;
+mod conflicts;
 mod horizon;
 mod lifecycle;
 mod maintenance;
 mod members;
-mod outage;
+mod outbox;
 mod packets;
 mod peer;
 mod repair;
 mod sessions;
 mod standing;
 mod status;
+mod tombstones;
 mod transfer;
 
 use clocks::Clocks;
+use conflicts::{Conflicts, judge};
 use horizon::Horizons;
 use members::Takeovers;
+use outbox::{Effects, LogQueue, Outbox};
 use peer::{Peer, Seed};
 use sessions::Inquiry;
 use standing::Membership;
 pub use standing::{Access, CONTACT_WAIT};
 pub use status::{PeerStatus, Status, Warning};
+use tombstones::Tombstones;
+use transfer::Transfers;
 
 /// The minimum interval between messages from one actor or region to another, which keeps them
 /// below ten a second.
@@ -118,12 +123,7 @@ pub struct Region {
     tree: Tree,
     /// The durable version vector.
     known: Vector,
-    /// The time up to which each origin's tombstones were collected.
-    collected: Vector,
-    /// Uncollected tombstones, oldest first.
-    tombstones: VecDeque<Change>,
-    /// Those of evictions. They join the others while every region is reachable.
-    evictions: VecDeque<Change>,
+    tombstones: Tombstones,
     /// Writes superseded by another region's, until all peers know them: see `packets`.
     hidden: BTreeMap<Key, Vector>,
     clock: Clock,
@@ -133,16 +133,13 @@ pub struct Region {
     /// The clock correction when the actors were last sent a message for its sake.
     announced_correction: Correction,
     horizons: Horizons,
-    /// Incomplete transfers, by sending region.
-    transfers: BTreeMap<Box<str>, Transfer>,
-    /// The last ticket of the latest transfer that took several records.
-    torn_through: u64,
+    transfers: Transfers,
     /// The timestamp corrections of old data, until their writes are in the version vector.
     shifts: Vec<Shift>,
     actors: Vec<Local>,
     peers: BTreeMap<Box<str>, Peer>,
     seeds: Vec<Seed>,
-    notes: VecDeque<Note>,
+    conflicts: Conflicts,
     /// Stale copies of own parts, until the owner has restamped them.
     claims: BTreeMap<Key, Change>,
     membership: Membership,
@@ -152,19 +149,12 @@ pub struct Region {
     receipts: VecDeque<(Instant, Change)>,
     /// No other region knows of payments under this name that this one lacks, so it may spend.
     confirmed: bool,
-    /// Bytes sent to its own actors, and to other regions.
-    sent_bytes: (u64, u64),
-    packets_sent: u64,
-    /// Records that are not durable yet.
-    pending_records: VecDeque<PendingRecord>,
-    tickets: u64,
-    upkept: Instant,
-    is_collection_behind: bool,
+    /// The last round of the work that is due once a second.
+    maintained_at: Instant,
     /// Samples of the feed's last position, which give the age of unacknowledged changes.
-    marks: VecDeque<(Instant, u64)>,
-    records: VecDeque<(u64, Record)>,
-    downs: VecDeque<(usize, Down, Share)>,
-    packets: VecDeque<(Box<str>, Bytes)>,
+    feed_samples: VecDeque<(Instant, u64)>,
+    log: LogQueue,
+    outbox: Outbox,
 }
 
 /// The hub's state for one query actor.
@@ -196,25 +186,6 @@ struct Local {
     asked: bool,
 }
 
-/// The effects of a record, applied once it is durable.
-#[derive(Debug)]
-struct PendingRecord {
-    ticket: u64,
-    changes: Vec<Change>,
-    repairs: Vec<Change>,
-    known: Vector,
-    /// The packet that it came with.
-    packet: Option<peer::Arrival>,
-}
-
-/// The changes that a peer has sent since its feed last ended. They outlast replication sessions.
-#[derive(Debug)]
-struct Transfer {
-    sender: Incarnation,
-    since: Instant,
-    changes: BTreeMap<Key, Change>,
-}
-
 impl Region {
     /// Stamps a write by the hub itself.
     fn write(&mut self, moment: Moment, key: Key, value: Option<Bytes>) -> Change {
@@ -230,38 +201,18 @@ impl Region {
     fn log_changes(&mut self, changes: Vec<Change>, known: Option<Vector>) {
         let stamps = changes.iter().map(|change| change.entry.stamp);
         let known = known.unwrap_or_else(|| stamps.map(|s| (s.origin, s.time)).collect());
-        self.log_record(changes, Vec::new(), known, None);
+        self.log_record(Effects { changes, known, ..Effects::default() });
     }
 
-    fn log_record(
-        &mut self,
-        changes: Vec<Change>,
-        repairs: Vec<Change>,
-        known: Vector,
-        packet: Option<peer::Arrival>,
-    ) {
-        self.tickets += 1;
-        let ticket = self.tickets;
-        let record = Record {
-            changes: changes.clone(),
-            repairs: repairs.clone(),
-            known: known.clone(),
-            ..Record::default()
-        };
-        self.pending_records.push_back(PendingRecord { ticket, changes, repairs, known, packet });
-        if record.is_empty() && self.pending_records.len() == 1 {
-            // There is nothing to log, and no earlier record to wait for.
-            self.on_durable(ticket);
-        } else {
-            self.records.push_back((ticket, record));
+    fn log_record(&mut self, effects: Effects) {
+        if !self.log.push(effects) {
+            self.on_durable(self.log.last_ticket());
         }
     }
 
     /// Applies the records up to this one, which are durable.
     pub fn on_durable(&mut self, ticket: u64) {
-        while let Some(pending) =
-            self.pending_records.pop_front_if(|pending| pending.ticket <= ticket)
-        {
+        while let Some(pending) = self.log.pop_durable(ticket) {
             for (at, change) in pending.changes.iter().enumerate() {
                 if at.is_multiple_of(TOGETHER) {
                     self.table.fetch_changes(&pending.changes[at..]);
@@ -296,12 +247,10 @@ impl Region {
                 if row.value.is_some() {
                     self.tree.toggle(hash, stamp);
                     if is_idempotency_record(space, name) {
-                        self.receipts.push_back((self.upkept, row.to_change()));
+                        self.receipts.push_back((self.maintained_at, row.to_change()));
                     }
-                } else if row.is_eviction() {
-                    self.evictions.push_back(row.to_change());
-                } else if space != Space::Region {
-                    self.tombstones.push_back(row.to_change());
+                } else if row.is_eviction() || space != Space::Region {
+                    self.tombstones.push(&row);
                 }
                 if let Some(before) = &before {
                     let hidden = before.stamp;
@@ -330,13 +279,13 @@ impl Region {
             for peer in self.peers.values_mut() {
                 peer.tell(&note);
             }
-            self.remember(note);
+            self.conflicts.record(note);
         }
     }
 
     /// Records that the key of `row` has superseded a write of another region.
     fn hide(&mut self, row: &Row<'_>, superseded: Stamp) {
-        // Without peers, the next round of upkeep would forget it anyway.
+        // Without peers, the next round of maintenance would forget it anyway.
         if !self.peers.is_empty() {
             let all = self.hidden.entry(row.to_key()).or_default();
             all.raise(superseded.origin, superseded.time);
@@ -352,20 +301,6 @@ impl Region {
             self.table.republish(winner);
         }
         judge(winner, &loser.to_change())
-    }
-
-    fn remember(&mut self, note: Note) {
-        let same = |known: &Note| known.key == note.key && known.loser.stamp == note.loser.stamp;
-        if self.notes.iter().any(same) {
-            return;
-        }
-        self.notes.push_back(note);
-        let mut bytes: usize = self.notes.iter().map(Note::bytes).sum();
-        while (self.notes.len() > NOTES_MAX || bytes > NOTES_BYTES_MAX)
-            && let Some(oldest) = self.notes.pop_front()
-        {
-            bytes -= oldest.bytes();
-        }
     }
 
     /// Sets the write clock back to this region's wall clock, for an operator. Returns the step in
@@ -395,17 +330,17 @@ impl Region {
 
     /// The next record to log, with its ticket for [`on_durable`](Self::on_durable).
     pub fn poll_record(&mut self) -> Option<(u64, Record)> {
-        self.records.pop_front()
+        self.log.poll()
     }
 
     /// The next message for an actor, and the data that it may share with the region.
     pub fn poll_update(&mut self) -> Option<(usize, Down, Share)> {
-        self.downs.pop_front()
+        self.outbox.updates.pop_front()
     }
 
     /// The next packet, and its destination address.
     pub fn poll_packet(&mut self) -> Option<(Box<str>, Bytes)> {
-        self.packets.pop_front()
+        self.outbox.packets.pop_front()
     }
 
     /// Its table.
@@ -434,12 +369,12 @@ impl Region {
     /// The time up to which each origin's tombstones were collected.
     #[must_use]
     pub const fn collected(&self) -> &Vector {
-        &self.collected
+        self.tombstones.collected()
     }
 
     /// Resolved conflicts, oldest first.
     pub fn notes(&self) -> impl Iterator<Item = &Note> {
-        self.notes.iter()
+        self.conflicts.iter()
     }
 }
 
@@ -462,17 +397,4 @@ impl Replaced {
             conflict: conflict.flatten().map(Box::new),
         })
     }
-}
-
-/// The conflict between a winning and a losing write, if they were concurrent.
-fn judge(winner: &Change, loser: &Change) -> Option<Note> {
-    // Clients see neither the deadline of a value nor the generation of a member.
-    let shown: fn(Bytes) -> Bytes = match winner.key.space {
-        Space::Value => text_of,
-        Space::Member => |_| Bytes::new(),
-        _ => return None,
-    };
-    let shown = |it: &Change| Entry { value: it.entry.value.clone().map(shown), ..it.entry };
-    let note = Note { key: winner.key.clone(), winner: shown(winner), loser: shown(loser) };
-    note.winner.conflicts(&note.loser).then_some(note)
 }

@@ -290,8 +290,7 @@ impl Replica {
     pub fn merge(&mut self, mut count: usize, mut seen: impl FnMut(&Key, &Entry)) -> bool {
         while count > 0 {
             count -= 1;
-            let Some(Update { down, table, changes, adoption, .. }) =
-                self.coming.front_mut()
+            let Some(Update { down, table, changes, adoption, .. }) = self.coming.front_mut()
             else {
                 return false;
             };
@@ -374,9 +373,7 @@ impl Replica {
     pub fn missing(&self, session: &Session) -> impl Iterator<Item = (Origin, Time)> {
         session.seen.iter().filter(|&(origin, time)| {
             let mine = origin == self.identity.origin && time <= self.clock.last();
-            !(mine
-                || self.known.time(origin) >= time
-                || self.lost.time(origin) >= time)
+            !(mine || self.known.time(origin) >= time || self.lost.time(origin) >= time)
         })
     }
 
@@ -471,7 +468,6 @@ impl Replica {
         let rows = self.table.starting_at(Space::Member, start);
         rows.map_while(move |row| Some((row.name.strip_prefix(&prefix[..])?, row)))
     }
-
 }
 
 fn counter_sum(table: &Table, counter: &[u8]) -> i128 {
@@ -515,4 +511,3 @@ pub fn prefixed_name(prefix: &[u8], first: &[u8], second: &[u8]) -> Bytes {
     name.extend_from_slice(second);
     name.into()
 }
-

@@ -209,10 +209,7 @@ fn resets<'a>(parts: impl Iterator<Item = CounterPart<'a>>, writer: u64) -> Vec<
 }
 
 /// The visible generation of a string or counter that has the latest deadline.
-fn generation_to_add_to(
-    parts: &[Part<'_>],
-    generations: &Generations,
-) -> Option<Generation> {
+fn generation_to_add_to(parts: &[Part<'_>], generations: &Generations) -> Option<Generation> {
     let visible = parts.iter().filter(|it| it.is_visible(generations)).map(|it| it.generation);
     visible.chain(generations.live_string()).max()
 }

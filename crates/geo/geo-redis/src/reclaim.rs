@@ -13,9 +13,9 @@ use crate::evict::{Evicted, Limit, created, evict, evict_all};
 use crate::generation::Generation;
 use crate::hash::{HASH_PREFIX, field_counter, split_field_name};
 use crate::keyspace::Keyspace;
-use crate::old_data::{Backdater, evict_zero};
 use crate::lifetime::{CLAIM_PREFIX, Claim, claimed_key};
 use crate::name::Name;
+use crate::old_data::{Backdater, evict_zero};
 use crate::view::{Cell, Counter, EXPIRY_PREFIX, View};
 
 /// Registers of each kind that one step examines.

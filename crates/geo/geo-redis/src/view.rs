@@ -79,11 +79,7 @@ impl<'a> View<'a> {
     /// The durable state of a replica.
     #[must_use]
     pub fn new(replica: &'a Replica, wall_ms: u64) -> Self {
-        Self {
-            replica,
-            staged: &NOTHING_STAGED,
-            now_ms: replica.expiry_ms(wall_ms).cast_signed(),
-        }
+        Self { replica, staged: &NOTHING_STAGED, now_ms: replica.expiry_ms(wall_ms).cast_signed() }
     }
 
     /// Whether any key may have an expiry.

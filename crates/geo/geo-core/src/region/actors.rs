@@ -76,7 +76,7 @@ pub(super) fn inform(hub: &mut Region, moment: Moment) {
         if let Some(down) = down_for(hub, at, moment, &known, is_whole) {
             let mut share = share_for(hub, at, &down);
             share.table = is_whole.then(|| share_table(hub, since));
-            hub.downs.push_back((at, down, share));
+            hub.outbox.updates.push_back((at, down, share));
         }
     }
 }
@@ -90,7 +90,7 @@ fn backlog_max(hub: &Region) -> usize {
 
 fn share_table(hub: &mut Region, since: Option<u64>) -> Box<SharedTable> {
     if since.is_none() {
-        hub.sent_bytes.0 += hub.table.all().map(|row| row.bytes() as u64).sum::<u64>();
+        hub.outbox.update_bytes += hub.table.all().map(|row| row.bytes() as u64).sum::<u64>();
     }
     Box::new(SharedTable { table: hub.table.share(), since, latest: hub.clocks.latest() })
 }
@@ -152,7 +152,7 @@ fn down_for(
     if is_all {
         local.announced = Arc::clone(known);
     }
-    hub.sent_bytes.0 += changes.iter().map(Change::bytes).sum::<usize>() as u64;
+    hub.outbox.update_bytes += changes.iter().map(Change::bytes).sum::<usize>() as u64;
     Some(Down {
         start: local.start,
         number: local.number,

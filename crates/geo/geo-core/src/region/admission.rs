@@ -271,7 +271,7 @@ fn reject(
         ..Packet::default()
     };
     let marks = Marks { rejection: Some(why), ..Marks::default() };
-    hub.packets.push_back((address, packet.encode_marked(Some(marks))));
+    hub.outbox.packets.push_back((address, packet.encode_marked(Some(marks))));
 }
 
 fn incarnations(vector: &Vector) -> BTreeSet<Incarnation> {

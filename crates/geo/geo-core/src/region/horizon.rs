@@ -95,8 +95,8 @@ fn sample_horizon(hub: &mut Region, moment: Moment, time_ms: u64) -> Option<()> 
     let lags = reachable().map(|(name, peer)| peer.lacks.1.max(hub.behind(name, moment.now).1));
     (hub.access() == Access::Full && lags.max() <= Some(LAG_MS_MAX)).then_some(())?;
     // These changes are acknowledged, but have not taken effect.
-    let mut held = reachable().filter_map(|(name, _)| hub.transfers.get(name));
-    held.all(|it| moment.now.since(it.since) <= Duration::from_millis(LAG_MS_MAX)).then_some(())?;
+    let mut held = reachable().filter_map(|(name, _)| hub.transfers.held_since(name));
+    held.all(|at| moment.now.since(at) <= Duration::from_millis(LAG_MS_MAX)).then_some(())?;
     // Any other warning is about a region whose writes may be missing.
     let is_harmless = |it: &Warning| {
         matches!(it, Warning::OtherStore(_) | Warning::Outdated(_) | Warning::ClockOff(_))

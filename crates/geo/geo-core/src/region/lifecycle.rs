@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::change::Space;
 use crate::moment::{AHEAD_MAX_MS, Moment};
 use crate::region::clocks::Clocks;
+use crate::region::conflicts::Conflicts;
 use crate::region::horizon::Horizons;
 use crate::region::members::Takeovers;
+use crate::region::outbox::{LogQueue, Outbox};
 use crate::region::peer::Seed;
 use crate::region::sessions::Inquiry;
 use crate::region::standing::Membership;
-use crate::region::{
-    Config, Local, Region, actors, maintenance, members, packets, standing,
-};
+use crate::region::tombstones::Tombstones;
+use crate::region::transfer::Transfers;
+use crate::region::{Config, Local, Region, actors, maintenance, members, packets, standing};
 use crate::replica::is_idempotency_record;
 use crate::stamp::{Clock, Origin, Time};
 use crate::state::State;
@@ -37,43 +39,35 @@ impl Region {
             // incarnation recomputes this.
             moved = Vector::default();
         }
+        let deletions = table.all().filter(|it| it.value.is_none() && it.space != Space::Region);
         let mut region = Self {
             seeds: config.joins.iter().map(|address| Seed::new(address)).collect(),
             actors: (0..config.actors).map(|_| Local::default()).collect(),
             origin: Origin::new(config.life, 0),
             config,
             tree: Tree::new(),
-            tombstones: VecDeque::new(),
-            evictions: VecDeque::new(),
+            tombstones: Tombstones::new(deletions.map(|it| it.to_change()).collect(), collected),
             hidden: BTreeMap::new(),
             clock: Clock::after(latest),
             shifts,
             clocks: Clocks::new(moment),
             announced_correction: Clocks::new(moment).correction(),
             horizons: Horizons::default(),
-            transfers: BTreeMap::new(),
-            torn_through: 0,
+            transfers: Transfers::default(),
             peers: BTreeMap::new(),
-            notes: VecDeque::new(),
+            conflicts: Conflicts::default(),
             claims: BTreeMap::new(),
             membership: Membership::default(),
             takeovers: Takeovers::default(),
             inquiry: Inquiry::default(),
             receipts: VecDeque::new(),
             confirmed: false,
-            sent_bytes: (0, 0),
-            packets_sent: 0,
-            pending_records: VecDeque::new(),
-            tickets: 0,
-            upkept: moment.now,
-            is_collection_behind: false,
-            marks: VecDeque::new(),
-            records: VecDeque::new(),
-            downs: VecDeque::new(),
-            packets: VecDeque::new(),
+            maintained_at: moment.now,
+            feed_samples: VecDeque::new(),
+            log: LogQueue::default(),
+            outbox: Outbox::default(),
             table: Table::new(0),
             known,
-            collected,
         };
         load(&mut region, table, moment);
         if !moved.is_empty() {
@@ -94,7 +88,7 @@ impl Region {
             self.ask_actors();
         }
         standing::advance(self, moment);
-        maintenance::upkeep(self, moment);
+        maintenance::run(self, moment);
         packets::send(self, moment);
         self.table.pack_some(self.actors.len());
         actors::inform(self, moment);
@@ -114,18 +108,14 @@ fn load(hub: &mut Region, mut table: Table, moment: Moment) {
         }
         if row.space == Space::Region {
             members.push(row.to_name());
-        } else if row.value.is_none() {
-            hub.tombstones.push_back(row.to_change());
-        } else if is_idempotency_record(row.space, row.name) {
+        } else if row.value.is_some() && is_idempotency_record(row.space, row.name) {
             hub.receipts.push_back((moment.now, row.to_change()));
         }
     }
-    let tombstones = hub.tombstones.make_contiguous();
-    tombstones.sort_unstable_by_key(|tombstone| tombstone.entry.stamp);
     let receipts = hub.receipts.make_contiguous();
     receipts.sort_unstable_by_key(|(_, record)| record.entry.stamp);
     hub.table = table;
-    hub.collected.iter().for_each(|(_, time)| hub.clocks.see(time));
+    hub.tombstones.collected().iter().for_each(|(_, time)| hub.clocks.see(time));
     for name in members {
         hub.meet_member(&name);
     }

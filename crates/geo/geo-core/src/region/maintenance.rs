@@ -6,19 +6,12 @@ use stdx::Instant;
 
 use crate::codec::Record;
 use crate::moment::Moment;
-use crate::planted::planted;
 use crate::region::peer::{Peer, Seed};
-use crate::region::{Region, horizon, members, outage, packets, repair, sessions};
-use crate::stamp::Stamp;
-use crate::vector::Vector;
+use crate::region::tombstones::{Garbage, Replicas};
+use crate::region::{Region, horizon, members, packets, repair, sessions};
 
 /// The interval between rounds.
 const PAUSE: Duration = Duration::from_secs(1);
-
-/// Tombstones collected in one round.
-pub(super) const COLLECTED_MAX: usize = 100_000;
-/// Overwritten tombstones that may stay in the queue, besides one for each current tombstone.
-const SUPERSEDED_MAX: usize = 1_024;
 
 /// An idempotency record is kept this long, unless there are more than [`RECEIPTS_MAX`].
 const RECEIPT_LASTS: Duration = Duration::from_hours(24);
@@ -27,7 +20,7 @@ const RECEIPTS_MAX: usize = 1_000_000;
 const EXPIRED_MAX: usize = 20_000;
 
 /// The limit on samples of the feed's position.
-const MARKS_MAX: usize = 4_096;
+const FEED_SAMPLES_MAX: usize = 4_096;
 
 impl Region {
     /// The number of changes that a peer has not acknowledged, and the age of the oldest in
@@ -37,45 +30,46 @@ impl Region {
             return (0, 0);
         };
         let count = self.table.count_after(peer.out.confirmed) as u64;
-        let since = self.marks.get(mark_of(self, peer)).map_or(now, |(at, _)| *at);
+        let since =
+            self.feed_samples.get(first_unacknowledged(self, peer)).map_or(now, |(at, _)| *at);
         let age = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX);
         (count, if count == 0 { 0 } else { age })
     }
 }
 
-pub(super) fn upkeep(hub: &mut Region, moment: Moment) {
+pub(super) fn run(hub: &mut Region, moment: Moment) {
     let last = hub.table.position();
-    if hub.marks.back().is_none_or(|(_, position)| *position != last) {
-        if hub.marks.len() == MARKS_MAX {
+    if hub.feed_samples.back().is_none_or(|(_, position)| *position != last) {
+        if hub.feed_samples.len() == FEED_SAMPLES_MAX {
             // The sample that dates a peer's lag stays, however long the partition lasts.
-            let is_needed = |at| hub.peers.values().any(|peer| mark_of(hub, peer) == at);
-            let unused = (0..MARKS_MAX).find(|at| !is_needed(*at));
-            hub.marks.remove(unused.unwrap_or(0));
+            let is_needed =
+                |at| hub.peers.values().any(|peer| first_unacknowledged(hub, peer) == at);
+            let unused = (0..FEED_SAMPLES_MAX).find(|at| !is_needed(*at));
+            hub.feed_samples.remove(unused.unwrap_or(0));
         }
-        hub.marks.push_back((moment.now, last));
+        hub.feed_samples.push_back((moment.now, last));
     }
     packets::accept_forwarded(hub);
     sessions::inquire(hub, moment);
     expire(hub, moment);
-    drop_superseded(hub);
-    let is_due = moment.now.since(hub.upkept) >= PAUSE;
-    if (is_due || hub.is_collection_behind)
+    hub.tombstones.drop_superseded(&hub.table);
+    let is_due = moment.now.since(hub.maintained_at) >= PAUSE;
+    // A backlog is collected at every tick, or fast deletions would outrun the rounds.
+    if (is_due || hub.tombstones.has_backlog())
         && (moment.now >= hub.membership.keeps_until || !hub.is_solitary())
     {
         collect(hub, moment.now);
-        // A backlog is collected at every tick, or fast deletions would outrun the rounds.
-        hub.is_collection_behind = hub.tombstones.len() > COLLECTED_MAX;
     }
     if !is_due {
         return;
     }
-    hub.upkept = moment.now;
+    hub.maintained_at = moment.now;
     members::inherit(hub, moment);
     repair::suspect(hub, moment);
     horizon::advance(hub, moment);
     let peers = &hub.peers;
     hub.hidden.retain(|_, hidden| !peers.values().all(|peer| peer.known.dominates(hidden)));
-    if hub.pending_records.is_empty() && hub.membership.rejected_at.is_none() {
+    if hub.log.is_idle() && hub.membership.rejected_at.is_none() {
         // A peer may have forgotten this region during its absence.
         members::register(hub, moment);
     }
@@ -100,73 +94,46 @@ fn expire(hub: &mut Region, moment: Moment) {
     }
 }
 
-/// Removes overwritten tombstones from the queue once they are most of it. Collection passes
-/// them only while every region is reachable.
-fn drop_superseded(hub: &mut Region) {
-    if hub.tombstones.len() > 2 * hub.table.deleted() + SUPERSEDED_MAX {
-        let table = &hub.table;
-        hub.tombstones.retain(|it| {
-            let row = table.row(it.key.space, &it.key.name);
-            row.is_some_and(|row| row.stamp == it.entry.stamp)
-        });
+/// Drops the tombstones that are no longer needed, here and at the actors.
+fn collect(hub: &mut Region, now: Instant) {
+    // Records that are not yet durable have arrived but are not merged.
+    if !hub.log.is_idle() {
+        return;
+    }
+    // A region that was never contacted may have older writes, so it counts as unreachable.
+    let knows_all = hub.seeds.iter().all(|seed| is_tracked(hub, seed));
+    let Region { config, table, known, hidden, peers, actors, tombstones, horizons, .. } = hub;
+    let replicas = Replicas { now, config, table, known, hidden, peers, actors };
+    let absent = horizons.current.as_ref().and_then(|it| it.absent.as_ref());
+    let forced = absent.map(|it| tombstones.take_despite(it, replicas)).unwrap_or_default();
+    let (mut garbage, orphans) =
+        if knows_all { tombstones.take_acknowledged(replicas) } else { Default::default() };
+    if !forced.is_empty() {
+        // Only a new session can be a full resync.
+        for peer in peers.values_mut().filter(|it| !it.is_reachable(now)) {
+            peer.out.restart_from(peer.out.confirmed);
+        }
+    }
+    for (key, _) in &forced {
+        hidden.remove(key);
+    }
+    sessions::adopt_orphans(hub, &orphans);
+    garbage.extend(forced);
+    if !garbage.is_empty() {
+        drop_garbage(hub, &garbage);
     }
 }
 
-/// Collects the tombstones that every region has durably.
-///
-/// Packets are ordered, so everything that a peer sent before it reported the tombstone has
-/// been merged. No older write can arrive, and the key cannot return.
-fn collect(hub: &mut Region, now: Instant) {
-    // Records that are not yet durable have arrived but are not merged.
-    if !hub.pending_records.is_empty() {
-        return;
-    }
-    let (mut dropped, mut orphans) = (outage::collectable(hub, now), Vec::new());
-    // A region that was never contacted may have older writes, so it counts as unreachable.
-    let knows_all = hub.seeds.iter().all(|seed| is_tracked(hub, seed));
-    while knows_all
-        && dropped.len() + orphans.len() < COLLECTED_MAX
-        && let Some(tombstone) = hub.tombstones.front()
-    {
-        let (key, stamp) = (&tombstone.key, tombstone.entry.stamp);
-        let row = hub.table.row(key.space, &key.name);
-        if row.is_some_and(|row| row.stamp == stamp)
-            && let Some(position) = hub.table.position_of(key)
-        {
-            let is_unsent = row.is_some_and(|it| it.is_eviction())
-                && hub.peers.values().any(|it| it.out.confirmed < position);
-            if !is_unsent && is_everywhere(hub, stamp, position) {
-                dropped.push((key.clone(), stamp));
-            } else if hub.known.covers(stamp) || hub.is_running(stamp.origin.life()) {
-                break;
-            } else {
-                orphans.push(tombstone.clone());
-            }
-        }
-        hub.tombstones.pop_front();
-    }
-    let stamps = orphans.iter().map(|orphan| orphan.entry.stamp);
-    sessions::adopt_orphans(hub, &stamps.map(|it| (it.origin, it.time)).collect());
-    hub.tombstones.extend(orphans);
-    if dropped.is_empty() {
-        return;
-    }
-    for (key, stamp) in &dropped {
+fn drop_garbage(hub: &mut Region, garbage: &Garbage) {
+    for (key, stamp) in garbage {
         hub.table.drop_deleted(key, *stamp);
-        for held in hub.transfers.values_mut().map(|it| &mut it.changes) {
-            if held.get(key).is_some_and(|it| it.entry.stamp <= *stamp) {
-                held.remove(key);
-            }
-        }
+        hub.transfers.on_collected(key, *stamp);
     }
     for actor in &mut hub.actors {
-        actor.drops.extend(dropped.iter().cloned());
+        actor.drops.extend(garbage.iter().cloned());
     }
-    let collected: Vector = dropped.iter().map(|(_, it)| (it.origin, it.time)).collect();
-    hub.collected.join(&collected);
-    hub.tickets += 1;
-    let record = Record { collected, ..Record::default() };
-    hub.records.push_back((hub.tickets, record));
+    let collected = hub.tombstones.on_dropped(garbage);
+    hub.log.push_applied(Record { collected, ..Record::default() });
 }
 
 /// Whether collection already waits for the region at a `--join` address.
@@ -175,45 +142,7 @@ fn is_tracked(hub: &Region, seed: &Seed) -> bool {
     !hub.awaits(seed) || hub.peers.values().any(|peer| peer.address.as_ref() == address)
 }
 
-fn is_everywhere(hub: &Region, stamp: Stamp, position: u64) -> bool {
-    let has = |peer: &Peer| peer.incarnation.is_some() && peer.known.covers(stamp);
-    is_at_actors(hub, stamp, position)
-        && (planted!(hub.config, EarlyCollection) || hub.peers.values().all(has))
-}
-
-pub(super) fn is_at_actors(hub: &Region, stamp: Stamp, position: u64) -> bool {
-    hub.actors.iter().all(|actor| {
-        actor.has_joined && actor.taken_through >= position && actor.clear >= stamp.time
-    })
-}
-
 /// The index of the first sample of the feed that a peer has not acknowledged.
-fn mark_of(hub: &Region, peer: &Peer) -> usize {
-    hub.marks.partition_point(|(_, position)| *position <= peer.out.confirmed)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::change::{Key, Space};
-    use crate::region::Config;
-    use crate::{Incarnation, State};
-
-    #[test]
-    fn deleting_one_key_again_and_again_takes_bounded_memory_while_a_region_is_silent() {
-        let mut config = Config::new("eu", "eu", Incarnation::new(1));
-        config.joins = vec!["us".into()];
-        let (now, wall_ms) = (Instant::EPOCH, 1_800_000_000_000);
-        let moment = Moment { now, wall_ms };
-        let mut region = Region::new(config, State::new(0), moment);
-        for name in core::iter::once("once").chain(["hot"; 10_000]) {
-            let (space, name) = (Space::Value, name.into());
-            let change = region.write(moment, Key { space, name }, None);
-            region.apply_change(&change);
-        }
-        assert_eq!(region.tombstones.len(), 10_001);
-        upkeep(&mut region, moment);
-        let names: Vec<_> = region.tombstones.iter().map(|it| &it.key.name).collect();
-        assert_eq!(names, ["once", "hot"]);
-    }
+fn first_unacknowledged(hub: &Region, peer: &Peer) -> usize {
+    hub.feed_samples.partition_point(|(_, position)| *position <= peer.out.confirmed)
 }

@@ -127,7 +127,7 @@ pub(super) fn inherit(hub: &mut Region, moment: Moment) {
     hub.peers.retain(|name, peer| {
         peer.is_reachable(moment.now) || !meta::is_forgotten_region(table, name.as_bytes())
     });
-    if !hub.confirmed || !hub.pending_records.is_empty() {
+    if !hub.confirmed || !hub.log.is_idle() {
         return;
     }
     let forgotten = meta::regions(table).filter(|(_, address)| address.is_none());

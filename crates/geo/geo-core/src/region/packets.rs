@@ -28,6 +28,7 @@ use crate::meta::has_transactions;
 use crate::moment::Moment;
 use crate::planted::planted;
 use crate::region::admission::Ignored;
+use crate::region::outbox::Effects;
 use crate::region::peer::{Arrival, End, Flight, Peer, Snapshot};
 use crate::region::{GAP, Region, admission, claims, repair, transfer};
 use crate::stamp::{Incarnation, Origin, Time};
@@ -88,8 +89,7 @@ impl Region {
         peer.out.echoed = age_ms.map(|ms| (moment.now, Duration::from_millis(ms)));
         peer.on_receipt(moment.now, packet.ack);
         if let Some(data) = packet.data {
-            let is_atomic =
-                marks.has_transactions || has_transactions(&self.table);
+            let is_atomic = marks.has_transactions || has_transactions(&self.table);
             arrive(self, moment.now, packet.from, packet.life, data, is_atomic);
         }
         Ok(())
@@ -127,8 +127,7 @@ fn arrive(
         return;
     }
     // While the disk is full, the sender repeats its backlog in one session after another.
-    let pending = hub.pending_records.iter().filter_map(|it| it.packet.as_ref());
-    let superseded = pending.filter(|it| it.from == from && it.session != data.session);
+    let superseded = hub.log.arrivals().filter(|it| it.from == from && it.session != data.session);
     if superseded.count() >= SUPERSEDED_PACKETS_MAX {
         return;
     }
@@ -149,12 +148,12 @@ fn arrive(
     if is_atomic {
         transfer::assemble(hub, now, &from, incarnation, &mut data);
     } else {
-        hub.transfers.remove(&from);
+        hub.transfers.discard(&from);
     }
     claims::refuse(hub, &mut data.changes);
     claims::refuse(hub, &mut data.repairs);
     for note in data.notes {
-        hub.remember(note);
+        hub.conflicts.record(note);
     }
     // Until a resync ends, this region has deleted keys that a repair would bring back.
     if !is_resync {
@@ -169,7 +168,8 @@ fn arrive(
         peer.owes = true;
         hub.known.join(&known);
     }
-    hub.log_record(data.changes, data.repairs, known, Some(arrival));
+    let (changes, repairs) = (data.changes, data.repairs);
+    hub.log_record(Effects { changes, repairs, known, packet: Some(arrival) });
 }
 
 /// Logs changes in records of about `bytes_max`, because a record's size is limited and their
@@ -257,10 +257,7 @@ pub(super) fn send(hub: &mut Region, moment: Moment) {
                 addressee: addressee(&name),
                 ..marks(hub)
             };
-            let packet = packet.encode_marked(Some(marks));
-            hub.sent_bytes.1 += packet.len() as u64;
-            hub.packets_sent += 1;
-            hub.packets.push_back((address, packet));
+            hub.outbox.send(address, packet.encode_marked(Some(marks)));
         }
     }
 }
@@ -283,7 +280,7 @@ fn dial(hub: &mut Region, moment: Moment) {
             ..Packet::default()
         };
         let packet = packet.encode_marked(Some(marks(hub)));
-        hub.packets.push_back((address, packet));
+        hub.outbox.packets.push_back((address, packet));
         hub.seeds[at].dialed_at = Some(moment.now);
     }
 }
@@ -361,7 +358,7 @@ fn fill(hub: &mut Region, name: &str, moment: Moment) -> Option<Data> {
         return None;
     }
     if !peer.out.is_open {
-        let full = !peer.known.dominates(&hub.collected);
+        let full = !peer.known.dominates(hub.tombstones.collected());
         peer.out.open(moment.now, full);
     }
     let (changes, at_head) =

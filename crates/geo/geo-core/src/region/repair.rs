@@ -28,7 +28,8 @@ type Hashed = (Key, u64, Stamp, bool);
 /// Starts the comparisons that are due.
 pub(super) fn suspect(hub: &mut Region, moment: Moment) {
     let root = hub.tree.root();
-    let is_at_rest = hub.marks.back().is_none_or(|(at, _)| moment.now.since(*at) >= PAUSE_AT_REST);
+    let is_at_rest =
+        hub.feed_samples.back().is_none_or(|(at, _)| moment.now.since(*at) >= PAUSE_AT_REST);
     let pause = if is_at_rest { PAUSE_AT_REST } else { PAUSE };
     for peer in hub.peers.values_mut().filter(|peer| peer.is_reachable(moment.now)) {
         let compared = *peer.compared_at.get_or_insert(moment.now);

@@ -159,7 +159,7 @@ fn stored_standing(hub: &Region) -> Standing {
 /// Logs the standing if it has changed, or if another process of this name has overwritten it.
 pub(super) fn record(hub: &mut Region, moment: Moment) {
     let standing = hub.membership.standing;
-    let is_overwritten = hub.pending_records.is_empty()
+    let is_overwritten = hub.log.is_idle()
         && hub.membership.rejected_at.is_none()
         && stored_standing(hub) != standing;
     if hub.membership.recorded != standing || is_overwritten {

@@ -191,14 +191,14 @@ impl Region {
             keys: self.table.live(Space::Value) as u64,
             deleted: self.table.deleted() as u64,
             correction_ms: self.clocks.correction().ms,
-            conflicts: self.notes.len() as u64,
+            conflicts: self.conflicts.iter().len() as u64,
             namesake: self.membership.rejected_at.is_some()
                 || self
                     .membership
                     .ignored
                     .contains_key(&(self.config.region.clone(), Ignored::Namesake)),
-            told_bytes: self.sent_bytes,
-            packets: self.packets_sent,
+            told_bytes: (self.outbox.update_bytes, self.outbox.packet_bytes),
+            packets: self.outbox.packet_count,
             is_confirmed: self.confirmed,
             peers: peers.collect(),
             silent: {

@@ -67,7 +67,6 @@ impl Accounts {
     pub(super) fn latest(&self, name: &Bytes) -> Option<Bytes> {
         self.parts.get(name).map(Part::encode)
     }
-
 }
 
 /// An account's balance.

@@ -36,10 +36,7 @@ pub(super) fn take_table(
         return load(replica, table, seen);
     };
     // Every other row has come from the hub, whose table has it or a later one.
-    let is_own = |row: &Row<'_>| {
-        row.stamp.origin == replica.identity.origin
-            || row.is_eviction()
-    };
+    let is_own = |row: &Row<'_>| row.stamp.origin == replica.identity.origin || row.is_eviction();
     for space in replaced {
         replica.table.take_space(&mut table, *space, is_own);
     }

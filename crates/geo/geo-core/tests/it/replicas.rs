@@ -48,7 +48,7 @@ fn a_set_lists_its_members_in_order() {
     let gone = one.write(NOW, member(b"s", b"b"), None, Time::ZERO);
     one.commit(gone);
     let names = |after: Option<&[u8]>| -> Vec<Bytes> {
-        let members = one.members(b"s", after);
+        let members = one.member_rows(b"s", after);
         members.into_iter().map(|(name, _)| name).collect()
     };
     assert_eq!(names(None), ["a", "c"]);

@@ -15,10 +15,10 @@ use geo_core::{
 use crate::evict::{Evicted, Limit, durable, elements, stage, tombstone};
 use crate::generation::Generation;
 use crate::keyspace::Keyspace;
-use crate::old_data::expiry_name;
-use crate::old_data::renewal::{marked_key, zero_fields, zero_members};
 use crate::lifetime::claim_name;
 use crate::name::{Name, member_name};
+use crate::old_data::expiry_name;
+use crate::old_data::renewal::{marked_key, zero_fields, zero_members};
 use crate::reclaim::{Pages, Progress, STEP_KEYS, Victim, page};
 use crate::view::{Cell, Counter, View};
 
@@ -142,9 +142,8 @@ pub(crate) fn evict_zero(keys: &mut Keyspace<'_>, key: &[u8], limit: Limit<'_>) 
     let unshared = |row: &Row<'_>| !absent.covers(row.stamp);
     let generations = view.generations(key);
     let contents = elements(view, key, &generations).filter(|it| it.generation.is_zero());
-    let contents = contents.map(|element| {
-        element.rows(view).filter(|_| limit.is_unshared(element.since))
-    });
+    let contents =
+        contents.map(|element| element.rows(view).filter(|_| limit.is_unshared(element.since)));
     let contents: Option<Vec<_>> = contents.collect();
     let is_zero = generations.string().is_none_or(Generation::is_zero);
     let value = durable(view, Space::Value, key).filter(|_| is_zero);

@@ -36,4 +36,3 @@ fn a_transaction_that_writes_too_much_is_rolled_back() {
     assert!(replies.ends_with("none of its writes was applied; [1 nil]; 1"), "{replies}");
     assert_eq!(eu.log.len(), 1);
 }
-

@@ -189,7 +189,6 @@ impl Query {
             _ => self.read(operation, session),
         }
     }
-
 }
 
 /// The first page that has entries to show, since a client continues after a page's last entry.

@@ -1,0 +1,47 @@
+//! The log of recent conflicts: concurrent writes to one key.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use crate::change::{Change, Entry, Space};
+use crate::message::Note;
+use crate::region::{NOTES_BYTES_MAX, NOTES_MAX};
+use crate::text::text_of;
+
+/// The latest conflicts, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Conflicts(VecDeque<Note>);
+
+impl Conflicts {
+    pub(super) fn record(&mut self, note: Note) {
+        let same = |known: &Note| known.key == note.key && known.loser.stamp == note.loser.stamp;
+        if self.0.iter().any(same) {
+            return;
+        }
+        self.0.push_back(note);
+        let mut bytes: usize = self.0.iter().map(Note::bytes).sum();
+        while (self.0.len() > NOTES_MAX || bytes > NOTES_BYTES_MAX)
+            && let Some(oldest) = self.0.pop_front()
+        {
+            bytes -= oldest.bytes();
+        }
+    }
+
+    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &Note> {
+        self.0.iter()
+    }
+}
+
+/// The conflict between a winning and a losing write, if they were concurrent.
+pub(super) fn judge(winner: &Change, loser: &Change) -> Option<Note> {
+    // Clients see neither the deadline of a value nor the generation of a member.
+    let shown: fn(Bytes) -> Bytes = match winner.key.space {
+        Space::Value => text_of,
+        Space::Member => |_| Bytes::new(),
+        _ => return None,
+    };
+    let shown = |it: &Change| Entry { value: it.entry.value.clone().map(shown), ..it.entry };
+    let note = Note { key: winner.key.clone(), winner: shown(winner), loser: shown(loser) };
+    note.winner.conflicts(&note.loser).then_some(note)
+}
