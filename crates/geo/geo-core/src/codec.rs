@@ -52,11 +52,6 @@ impl Writer {
         stdx::leb128::write(number, |byte| self.out.push(byte));
     }
 
-    /// A signed number in zigzag encoding.
-    pub(crate) fn signed(&mut self, number: i64) {
-        self.number((number.cast_unsigned() << 1) ^ (number >> 63).cast_unsigned());
-    }
-
     pub(crate) fn fixed(&mut self, number: u64) {
         self.out.extend_from_slice(&number.to_le_bytes());
     }

@@ -49,7 +49,7 @@ pub use replica::{
     AccountError, Balance, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Replica, member,
     prefixed_name, set_of,
 };
-pub use share::{Horizon, LostWrites, Share};
+pub use share::{Absence, Horizon, LostWrites, Share};
 pub use stamp::{Clock, Incarnation, Origin, Stamp, Time};
 pub use state::State;
 pub use table::{Applied, Kind, Row, Staged, Table, WriteBuffer};

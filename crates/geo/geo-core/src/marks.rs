@@ -4,6 +4,7 @@ const STAGE_SHIFT: u32 = 4;
 const REJECTION_SHIFT: u32 = 6;
 const CONTESTED: u64 = 1 << 8;
 const ADDRESSEE_SHIFT: u32 = 10;
+const HAS_SLOW_SOURCE: u64 = 1 << 44;
 const HAS_TRANSACTIONS: u64 = 1 << 61;
 const READS_GENERATIONS: u64 = 1 << 62;
 
@@ -26,6 +27,8 @@ pub(crate) struct Marks {
     pub(crate) addressee: u32,
     /// The sender's feed may contain transactions.
     pub(crate) has_transactions: bool,
+    /// One of the sender's inbound links is slower than the writes.
+    pub(crate) has_slow_source: bool,
 }
 
 /// The sender's progress in joining a store.
@@ -69,6 +72,7 @@ impl Marks {
             | rejection << REJECTION_SHIFT
             | if self.is_contested { CONTESTED } else { 0 }
             | u64::from(self.addressee) << ADDRESSEE_SHIFT
+            | if self.has_slow_source { HAS_SLOW_SOURCE } else { 0 }
             | if self.has_transactions { HAS_TRANSACTIONS } else { 0 }
     }
 
@@ -88,6 +92,7 @@ impl Marks {
             },
             is_contested: flags & CONTESTED != 0,
             addressee: u32::from_le_bytes([a, b, c, d]),
+            has_slow_source: flags & HAS_SLOW_SOURCE != 0,
             has_transactions: flags & HAS_TRANSACTIONS != 0,
         })
     }
@@ -109,6 +114,7 @@ mod tests {
                     rejection,
                     is_contested: stage == Stage::Ready,
                     addressee: u32::MAX,
+                    has_slow_source: rejection.is_none(),
                     has_transactions: rejection.is_some(),
                 };
                 let decoded = Packet::decode_marked(&packet.encode_marked(Some(marks)));

@@ -28,6 +28,8 @@ pub(crate) enum Meta {
     Vacated = b'v',
     /// By region: rewritten to start a barrier.
     Barrier = b'b',
+    /// By region: its progress, for the regions that it reaches only through others.
+    Report = b'r',
     /// Without a subject: clients have used transactions, so updates must be seen whole.
     Transactions = b't',
 }

@@ -27,6 +27,8 @@ pub enum PlantedBug {
     SuspensionIgnored,
     /// Keys expire by a time that follows a fast clock, but not its correction.
     TimeNeverGoesBack,
+    /// Memory is reclaimed only while every link is healthy or dead.
+    StableLinksOnly,
 }
 
 #[cfg(feature = "planted")]

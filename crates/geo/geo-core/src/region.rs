@@ -33,11 +33,13 @@ mod clocks;
 mod conflicts;
 mod horizon;
 mod lifecycle;
+mod link;
 mod maintenance;
 mod members;
 mod outbox;
 mod packets;
 mod peer;
+mod relay;
 mod repair;
 mod sessions;
 mod standing;
@@ -48,6 +50,7 @@ mod transfer;
 use clocks::Clocks;
 use conflicts::{Conflicts, judge};
 use horizon::Horizons;
+use link::Lasting;
 use members::Takeovers;
 use outbox::{Effects, LogQueue, Outbox};
 use peer::{Peer, Seed};
@@ -133,6 +136,8 @@ pub struct Region {
     /// The clock correction when the actors were last sent a message for its sake.
     announced_correction: Correction,
     horizons: Horizons,
+    /// A peer hears a region that this one does not, and no report has been written since.
+    unreported: Lasting,
     transfers: Transfers,
     /// The timestamp corrections of old data, until their writes are in the version vector.
     shifts: Vec<Shift>,
@@ -259,6 +264,7 @@ impl Region {
                     }
                     if hidden.origin.life() != stamp.origin.life() {
                         self.hide(&row, hidden);
+                        self.expose(space, hidden);
                     }
                 }
                 let note = before.and_then(|before| before.conflict.map(|note| *note));
@@ -292,6 +298,18 @@ impl Region {
         }
     }
 
+    /// Handles the replacement of a member or field that a backlogged peer has written. Nothing may
+    /// be left to show that the peer knows its generation, so the peer counts as present again.
+    fn expose(&mut self, space: Space, replaced: Stamp) {
+        let peers =
+            self.peers.values_mut().filter(|_| matches!(space, Space::Member | Space::Wish));
+        for peer in peers.filter(|it| it.incarnation == Some(replaced.origin.life())) {
+            if peer.out.snapshot.as_ref().is_some_and(|it| !it.known.covers(replaced)) {
+                peer.link.exposed_at = self.maintained_at;
+            }
+        }
+    }
+
     /// Handles a write that is superseded on arrival. Peers will count it as known, so they must
     /// get the winner first, even if the feed has passed it.
     fn on_lost(&mut self, loser: &Row<'_>, winner: &Change) -> Option<Note> {
@@ -310,7 +328,7 @@ impl Region {
     ///
     /// If the other regions' clocks would undo the step, with the reason.
     pub fn confirm_clock(&mut self, moment: Moment) -> Result<i64, &'static str> {
-        self.horizons.reading = None;
+        self.horizons.on_clock_confirmed();
         self.clocks.confirm(moment, &mut self.peers)
     }
 

@@ -95,7 +95,7 @@ pub struct Replica {
     correction_ms: i64,
     /// The monotonic clock and the write clock at the last `on_time`.
     timed: Option<(Instant, u64)>,
-    horizon: Option<Horizon>,
+    horizons: [Option<Horizon>; 2],
     confirmed: bool,
     accounts: account::Accounts,
     overruled: own::Overruled,
@@ -106,7 +106,7 @@ pub struct Replica {
 struct Update {
     down: Down,
     correction: Correction,
-    horizon: Option<Horizon>,
+    horizons: [Option<Horizon>; 2],
     table: Option<Box<SharedTable>>,
     changes: vec::IntoIter<Change>,
     adoption: Option<Adoption>,
@@ -135,7 +135,7 @@ impl Replica {
             correction: Correction::default(),
             correction_ms: 0,
             timed: None,
-            horizon: None,
+            horizons: [None, None],
             confirmed: false,
         }
     }
@@ -271,7 +271,7 @@ impl Replica {
         self.coming.push_back(Update {
             changes: core::mem::take(&mut down.changes).into_iter(),
             correction: Correction { ms: down.correction_ms, base_ms: share.clock_base_ms },
-            horizon: share.horizon,
+            horizons: share.horizons,
             down,
             table: share.table,
             adoption: share.segments.map(Adoption::from),
@@ -331,7 +331,7 @@ impl Replica {
             self.merged = 0;
             if let Some(update) = self.coming.pop_front() {
                 (self.correction, self.correction_ms) = (update.correction, update.correction.ms);
-                self.horizon = update.horizon;
+                self.horizons = update.horizons;
                 // A later part of the update may have newer parts of this region's accounts.
                 let is_all = update.down.known.is_some();
                 if let Some(known) = update.down.known {

@@ -2,7 +2,7 @@
 //! key once, and what they need for expiry and sessions.
 
 use crate::change::Change;
-use crate::stamp::Time;
+use crate::stamp::{Incarnation, Stamp, Time};
 use crate::table::{Segments, Table};
 use crate::vector::Vector;
 
@@ -17,7 +17,7 @@ pub struct Share {
     /// See [`Correction::base_ms`](crate::moment::Correction::base_ms).
     pub(crate) clock_base_ms: Option<i64>,
     /// What the actor may reclaim once it has merged the message.
-    pub(crate) horizon: Option<Horizon>,
+    pub(crate) horizons: [Option<Horizon>; 2],
 }
 
 impl Share {
@@ -31,12 +31,29 @@ impl Share {
 /// What a replica may reclaim.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Horizon {
-    /// No reachable region can still extend an earlier deadline.
+    /// No present region can still extend an earlier deadline.
     pub time_ms: u64,
     /// It has their writes with earlier stamps. This exceeds `time_ms` while stamps are ahead.
     pub stamps_ms: u64,
-    /// While regions are unreachable: the writes that they may have.
-    pub absent: Option<Vector>,
+    /// Set if regions are absent. The horizon then applies only to what they cannot have.
+    pub absent: Option<Absence>,
+}
+
+/// What absent regions may have.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Absence {
+    /// The writes that existed when they became absent.
+    pub shared: Vector,
+    /// The other regions' incarnations. No absent region has their later writes.
+    pub present: Vec<Incarnation>,
+}
+
+impl Absence {
+    /// Whether an absent region has made a write since it became absent.
+    #[must_use]
+    pub fn has_written(&self, stamp: Stamp) -> bool {
+        !self.present.contains(&stamp.origin.life()) && !self.shared.covers(stamp)
+    }
 }
 
 /// The limit on recorded writers with lost writes. Beyond it, losses are detected again.

@@ -1,16 +1,16 @@
 //! Frees expired generations by *eviction*: their registers are replaced by tombstones with the same
 //! stamps, which beat no other write.
 //!
-//! While a region is unreachable, only what it cannot have received is evicted, because it may have
+//! While a region is absent, only what it cannot have received is evicted, because it may have
 //! extended or persisted anything else.
 
 use std::collections::BTreeSet;
 
-use geo_core::{Change, Entry, Row, Space, Time, Vector};
+use geo_core::{Absence, Change, Entry, Row, Space, Time};
 
 use crate::counter::{PART_MARK, Part, parts_in};
 use crate::generation::{Generation, Generations};
-use crate::hash::field_counter;
+use crate::hash::{field_counter, hash_name};
 use crate::keyspace::Keyspace;
 use crate::lifetime::claim_name;
 use crate::name::{Name, member_name};
@@ -22,12 +22,11 @@ const STEP_REGISTERS: usize = 1 << 16;
 /// What has become final.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limit<'a> {
-    /// No reachable region can still extend an earlier deadline.
+    /// No present region can still extend an earlier deadline.
     pub(crate) time_ms: i64,
     /// All their writes with earlier stamps have arrived.
     pub(crate) stamps: Time,
-    /// While regions are unreachable: the writes that they may have.
-    pub(crate) absent: Option<&'a Vector>,
+    pub(crate) absent: Option<&'a Absence>,
 }
 
 /// The amount that was evicted.
@@ -50,9 +49,36 @@ pub(crate) struct Element {
 }
 
 impl Limit<'_> {
-    /// Whether no unreachable region has a write from this time on.
+    /// Whether no absent region has a write from this time on.
     pub(crate) fn is_unshared(&self, since: Time) -> bool {
-        self.absent.is_none_or(|absent| absent.iter().all(|(_, time)| time < since))
+        self.absent.is_none_or(|absent| absent.shared.iter().all(|(_, time)| time < since))
+    }
+
+    /// Whether an absent region has lately written a register with one of these prefixes. A slow
+    /// link delivers such writes, and their region may still extend the key.
+    pub(crate) fn is_in_use(&self, view: View<'_>, prefixes: &[(Space, &[u8])]) -> bool {
+        self.absent.is_some_and(|absent| {
+            let table = view.replica.table();
+            let mut rows = prefixes.iter().flat_map(|(space, it)| table.rows(*space, it, None));
+            rows.any(|row| absent.has_written(row.stamp))
+        })
+    }
+
+    /// As [`is_in_use`](Self::is_in_use), for all registers of a key.
+    pub(crate) fn is_key_in_use(&self, view: View<'_>, key: &[u8]) -> bool {
+        let (own, hash, claims) =
+            (member_name(key, b""), hash_name(key, b""), claim_name(key, b""));
+        let string = view.replica.row(key).zip(self.absent);
+        string.is_some_and(|(row, absent)| absent.has_written(row.stamp))
+            || self.is_in_use(
+                view,
+                &[
+                    (Space::Count, &own),
+                    (Space::Member, &own),
+                    (Space::Wish, &hash),
+                    (Space::Wish, &claims),
+                ],
+            )
     }
 }
 
@@ -72,6 +98,9 @@ pub(crate) fn evict(
     let has_expired =
         generations.claimed().any(|(it, _)| !generations.is_live(it) && is_final(it.id))
             || passed.iter().any(|id| generations.find(*id).is_none() && is_final(*id));
+    if has_expired && limit.is_key_in_use(view, key) {
+        return Evicted::default();
+    }
     let (mut rows, mut is_key) = (Vec::new(), true);
     let string = generations.string().map(|generation| Element {
         space: Space::Value,
@@ -82,7 +111,8 @@ pub(crate) fn evict(
     for element in elements(view, key, &generations).chain(string) {
         let id = element.generation.id;
         let is_expired = !generations.is_live(element.generation);
-        let can_go = is_expired && id != Time::ZERO && is_final(id.min(element.since));
+        let can_go =
+            has_expired && is_expired && id != Time::ZERO && is_final(id.min(element.since));
         if let Some(found) = can_go.then(|| element.rows(view)).flatten() {
             rows.extend(found);
         } else {
@@ -102,6 +132,9 @@ pub(crate) fn evict(
     let mut claims = view.generation_claims(key);
     // No replica may see a superseded claim without the one that supersedes it.
     claims.sort_by_key(|it| it.cell.time);
+    if !has_expired && !empty.is_empty() && limit.is_key_in_use(view, key) {
+        empty.clear();
+    }
     let unused = claims.iter().filter(|it| empty.contains(&it.generation));
     let unused: Option<Vec<_>> =
         unused.map(|it| durable(view, Space::Wish, &claim_name(key, it.cell.name))).collect();

@@ -217,5 +217,8 @@ fn spent_parts(view: View<'_>, counter: &Counter, limit: Limit<'_>) -> Vec<Victi
             victims.extend(cells.iter().map(|cell| (counter.space, counter.name(cell.name))));
         }
     }
+    if !victims.is_empty() && limit.is_in_use(view, &[(counter.space, &counter.prefix)]) {
+        victims.clear();
+    }
     victims
 }

@@ -15,6 +15,7 @@ mod clients;
 mod disasters;
 mod expiry;
 mod guarantees;
+mod links;
 mod liveness;
 mod narration;
 mod node;
@@ -26,6 +27,7 @@ mod scenario;
 mod swarm;
 
 pub use guarantees::run_guarantees;
+pub use links::{BadLink, run_bad_link};
 pub use resurrection::{Tombstones, delete_during_partition};
 pub use run::{Summary, run, run_with};
 pub use scenario::{Plant, Scenario};

@@ -96,14 +96,13 @@ fn share_table(hub: &mut Region, since: Option<u64>) -> Box<SharedTable> {
 }
 
 fn share_for(hub: &mut Region, at: usize, down: &Down) -> Share {
-    let mut share = Share {
-        clock_base_ms: hub.clocks.correction().base_ms,
-        horizon: hub.horizons.current.clone().filter(|_| at == 0 && down.known.is_some()),
-        ..Share::default()
-    };
+    let mut share = Share { clock_base_ms: hub.clocks.correction().base_ms, ..Share::default() };
     // An actor that lags would have to keep its older rows beside the new segments.
     if down.known.is_none() {
         return share;
+    }
+    if at == 0 {
+        share.horizons = hub.horizons.both();
     }
     let generation = hub.table.generation();
     if core::mem::replace(&mut hub.actors[at].generation, generation) != generation {

@@ -12,31 +12,59 @@ use crate::meta::Meta;
 use crate::moment::Moment;
 use crate::region::Region;
 use crate::region::peer::Peer;
-use crate::stamp::{Incarnation, Stamp};
+use crate::stamp::Incarnation;
 use crate::vector::Vector;
 
 #[derive(Debug)]
 pub(super) struct Barrier {
-    write: Stamp,
-    /// Each peer's version vector when it first covered the write. A restart voids it.
+    /// The writes that every peer must report.
+    writes: Vector,
+    /// Each peer's version vector when it first covered them. A restart voids it.
     acks: BTreeMap<Box<str>, (Incarnation, Vector)>,
 }
 
 impl Barrier {
+    /// Makes the peers report further writes.
+    pub(super) fn after(mut self, writes: &Vector) -> Self {
+        self.writes.join(writes);
+        self
+    }
+
     pub(super) fn is_passed(&mut self, peers: &BTreeMap<Box<str>, Peer>, known: &Vector) -> bool {
-        let mut is_passed = known.covers(self.write);
-        for (name, peer) in peers {
-            self.acks.retain(|acker, (incarnation, _)| {
-                acker != name || peer.incarnation == Some(*incarnation)
-            });
-            if let Some(incarnation) = peer.incarnation
-                && peer.known.covers(self.write)
+        let vectors = peers.iter().map(|(name, it)| (name, it.incarnation.zip(Some(&it.known))));
+        self.update(vectors.map(|(name, it)| (&**name, it)), known)
+    }
+
+    /// As [`is_passed`](Self::is_passed), counting the reports that other regions have relayed.
+    pub(super) fn is_passed_by_any_route(
+        &mut self,
+        peers: &BTreeMap<Box<str>, Peer>,
+        known: &Vector,
+    ) -> bool {
+        let progress = peers.iter().map(|(name, peer)| (&**name, peer.progress()));
+        self.update(
+            progress.map(|(name, it)| (name, it.map(|it| (it.incarnation, it.known)))),
+            known,
+        )
+    }
+
+    fn update<'a>(
+        &mut self,
+        peers: impl Iterator<Item = (&'a str, Option<(Incarnation, &'a Vector)>)>,
+        known: &Vector,
+    ) -> bool {
+        let mut is_passed = known.dominates(&self.writes);
+        for (name, reported) in peers {
+            if self.acks.get(name).map(|it| it.0) != reported.map(|it| it.0) {
+                self.acks.remove(name);
+            }
+            if let Some((incarnation, theirs)) = reported
+                && theirs.dominates(&self.writes)
                 && !self.acks.contains_key(name)
             {
-                self.acks.insert(name.clone(), (incarnation, peer.known.clone()));
+                self.acks.insert(name.into(), (incarnation, theirs.clone()));
             }
-            let ack = self.acks.get(name);
-            is_passed &= ack.is_some_and(|(_, theirs)| known.dominates(theirs));
+            is_passed &= self.acks.get(name).is_some_and(|(_, theirs)| known.dominates(theirs));
         }
         is_passed
     }
@@ -45,8 +73,8 @@ impl Barrier {
 pub(super) fn begin(hub: &mut Region, moment: Moment) -> Barrier {
     let key = Meta::Barrier.key(&hub.config.region);
     let change = hub.write(moment, key, Some(Bytes::new()));
-    let write = change.entry.stamp;
+    let writes = Vector::from_iter([(change.entry.stamp.origin, change.entry.stamp.time)]);
     hub.log_changes(vec![change], None);
     let acks = BTreeMap::new();
-    Barrier { write, acks }
+    Barrier { writes, acks }
 }

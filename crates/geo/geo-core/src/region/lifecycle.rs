@@ -7,6 +7,7 @@ use crate::moment::{AHEAD_MAX_MS, Moment};
 use crate::region::clocks::Clocks;
 use crate::region::conflicts::Conflicts;
 use crate::region::horizon::Horizons;
+use crate::region::link::Lasting;
 use crate::region::members::Takeovers;
 use crate::region::outbox::{LogQueue, Outbox};
 use crate::region::peer::Seed;
@@ -53,6 +54,7 @@ impl Region {
             clocks: Clocks::new(moment),
             announced_correction: Clocks::new(moment).correction(),
             horizons: Horizons::default(),
+            unreported: Lasting::default(),
             transfers: Transfers::default(),
             peers: BTreeMap::new(),
             conflicts: Conflicts::default(),

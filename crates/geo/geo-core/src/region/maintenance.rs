@@ -6,9 +6,11 @@ use stdx::Instant;
 
 use crate::codec::Record;
 use crate::moment::Moment;
+use crate::planted::planted;
+use crate::region::link::SLOW_LAG_MS;
 use crate::region::peer::{Peer, Seed};
 use crate::region::tombstones::{Garbage, Replicas};
-use crate::region::{Region, horizon, members, packets, repair, sessions};
+use crate::region::{Region, horizon, members, packets, relay, repair, sessions};
 
 /// The interval between rounds.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -30,10 +32,14 @@ impl Region {
             return (0, 0);
         };
         let count = self.table.count_after(peer.out.confirmed) as u64;
-        let since =
-            self.feed_samples.get(first_unacknowledged(self, peer)).map_or(now, |(at, _)| *at);
-        let age = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX);
-        (count, if count == 0 { 0 } else { age })
+        (count, if count == 0 { 0 } else { self.unacknowledged_ms(peer, now) })
+    }
+
+    /// The age of the oldest position in the feed that a peer has not acknowledged.
+    pub(super) fn unacknowledged_ms(&self, peer: &Peer, now: Instant) -> u64 {
+        let since = self.feed_samples.get(first_unacknowledged(self, peer));
+        let age = since.map_or(Duration::ZERO, |(at, _)| now.since(*at));
+        u64::try_from(age.as_millis()).unwrap_or(u64::MAX)
     }
 }
 
@@ -66,12 +72,28 @@ pub(super) fn run(hub: &mut Region, moment: Moment) {
     hub.maintained_at = moment.now;
     members::inherit(hub, moment);
     repair::suspect(hub, moment);
+    watch_links(hub, moment.now);
+    if !planted!(hub.config, StableLinksOnly) {
+        relay::exchange(hub, moment);
+    }
     horizon::advance(hub, moment);
     let peers = &hub.peers;
-    hub.hidden.retain(|_, hidden| !peers.values().all(|peer| peer.known.dominates(hidden)));
+    hub.hidden.retain(|_, hidden| {
+        !peers.values().all(|peer| peer.progress().is_some_and(|it| it.known.dominates(hidden)))
+    });
     if hub.log.is_idle() && hub.membership.rejected_at.is_none() {
         // A peer may have forgotten this region during its absence.
         members::register(hub, moment);
+    }
+}
+
+/// Notes which links are slower than the writes.
+fn watch_links(hub: &mut Region, now: Instant) {
+    let lags: Vec<u64> = hub.peers.keys().map(|name| hub.behind(name, now).1).collect();
+    for (peer, outbound_ms) in hub.peers.values_mut().zip(lags) {
+        let is_connected = peer.is_connected(now);
+        peer.link.slow_outbound.observe(now, is_connected && outbound_ms >= SLOW_LAG_MS);
+        peer.link.slow_inbound.observe(now, is_connected && peer.lacks.1 >= SLOW_LAG_MS);
     }
 }
 
@@ -104,15 +126,15 @@ fn collect(hub: &mut Region, now: Instant) {
     let knows_all = hub.seeds.iter().all(|seed| is_tracked(hub, seed));
     let Region { config, table, known, hidden, peers, actors, tombstones, horizons, .. } = hub;
     let replicas = Replicas { now, config, table, known, hidden, peers, actors };
-    let absent = horizons.current.as_ref().and_then(|it| it.absent.as_ref());
+    let absent = horizons.shared_with_absent();
     let forced = absent.map(|it| tombstones.take_despite(it, replicas)).unwrap_or_default();
     let (mut garbage, orphans) =
         if knows_all { tombstones.take_acknowledged(replicas) } else { Default::default() };
     if !forced.is_empty() {
-        // Only a new session can be a full resync.
-        for peer in peers.values_mut().filter(|it| !it.is_reachable(now)) {
-            peer.out.restart_from(peer.out.confirmed);
-        }
+        peers
+            .values_mut()
+            .filter(|it| !it.is_present(now))
+            .for_each(|it| it.out.on_collected_without());
     }
     for (key, _) in &forced {
         hidden.remove(key);

@@ -13,7 +13,8 @@
 //!
 //! In a store with transactions, peers forward all that the receiver has not reported: a selection
 //! could contain a part of a third region's transaction. A transfer of several packets then reads
-//! a snapshot, so that it ends however fast clients write: see `transfer`.
+//! a snapshot, so that it ends however fast clients write: see `transfer`. So does a transfer on a
+//! link that is slower than the writes.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,9 +29,10 @@ use crate::meta::has_transactions;
 use crate::moment::Moment;
 use crate::planted::planted;
 use crate::region::admission::Ignored;
+use crate::region::link::SLOW_LAG_MS;
 use crate::region::outbox::Effects;
 use crate::region::peer::{Arrival, End, Flight, Peer, Snapshot};
-use crate::region::{GAP, Region, admission, claims, repair, transfer};
+use crate::region::{Config, GAP, Region, admission, claims, repair, transfer};
 use crate::stamp::{Incarnation, Origin, Time};
 use crate::table::{Row, Table};
 use crate::vector::Vector;
@@ -66,6 +68,7 @@ impl Region {
         if !admission::admit(self, moment, &packet, marks) {
             return Ok(());
         }
+        let hears_us = packet.hears.contains(&self.config.life);
         // The peer gets this region's writes directly.
         packet.hears.retain(|incarnation| *incarnation != self.config.life);
         let peer = self.peers.entry(packet.from.clone()).or_default();
@@ -76,6 +79,7 @@ impl Region {
             }
         }
         peer.observe(moment.now, &packet);
+        peer.link.one_way.observe(moment.now, !hears_us);
         peer.knows_us = packet.to == self.config.life;
         let echo = packet.echo.filter(|(left, _)| self.clocks.is_continuous(moment, *left));
         if let Some(echo) = echo {
@@ -246,14 +250,16 @@ fn deleted_at_sender(
 /// Sends every peer the packet that is due.
 pub(super) fn send(hub: &mut Region, moment: Moment) {
     dial(hub, moment);
-    let reachable = hub.peers.values().filter(|peer| peer.is_reachable(moment.now));
-    let hears: Vec<Incarnation> = reachable.filter_map(|peer| peer.incarnation).collect();
     let names = hub.peers.keys().filter(|name| !hub.membership.is_outdated(name));
     for name in names.cloned().collect::<Vec<_>>() {
-        if let Some((address, packet)) = compose(hub, &name, moment, &hears) {
+        if let Some((address, packet)) = compose(hub, &name, moment) {
             let peer = &hub.peers[&name];
             let marks = Marks {
                 is_contested: peer.is_contested(moment.now),
+                has_slow_source: hub
+                    .peers
+                    .values()
+                    .any(|it| it.link.slow_inbound.has_settled(moment.now)),
                 addressee: addressee(&name),
                 ..marks(hub)
             };
@@ -298,12 +304,7 @@ fn hello(hub: &Region, dialed: Box<str>, reached: Box<str>) -> Hello {
 }
 
 /// The next packet for a region, if one is due.
-fn compose(
-    hub: &mut Region,
-    name: &str,
-    moment: Moment,
-    hears: &[Incarnation],
-) -> Option<(Box<str>, Packet)> {
+fn compose(hub: &mut Region, name: &str, moment: Moment) -> Option<(Box<str>, Packet)> {
     let data = if hub.is_torn() { None } else { fill(hub, name, moment) };
     let peer = hub.peers.get(name)?;
     let address = peer.address.clone()?;
@@ -316,6 +317,7 @@ fn compose(
     let asks = peer.incarnation.is_none() || peer.is_stale;
     let greets = peer.greet || asks || !peer.knows_us || !peer.is_reachable(moment.now);
     let held = |at: Instant| u64::try_from(moment.now.since(at).as_millis()).unwrap_or(0);
+    let heard = hub.peers.values().filter(|it| it.is_declared_to(peer, moment.now));
     let packet = Packet {
         from: hub.config.region.clone(),
         life: hub.config.life,
@@ -326,7 +328,7 @@ fn compose(
         // A prompt answer tells a loss from congestion.
         asks: asks || peer.is_congested(moment.now),
         hello: greets.then(|| hello(hub, "".into(), peer.reached.clone())),
-        hears: hears.to_vec(),
+        hears: heard.filter_map(|it| it.incarnation).collect(),
         behind: hub.behind(name, moment.now),
         root: hub.tree.root(),
         data,
@@ -339,34 +341,20 @@ fn compose(
 
 /// The next payload for a peer, if one is due.
 fn fill(hub: &mut Region, name: &str, moment: Moment) -> Option<Data> {
+    let is_slow = hub.unacknowledged_ms(hub.peers.get(name)?, moment.now) >= SLOW_LAG_MS
+        && !planted!(hub.config, StableLinksOnly);
     let peer = hub.peers.get_mut(name)?;
     let incarnation = peer.incarnation?;
-    if peer.last_packet_at.is_some_and(|at| moment.now.since(at) >= SNAPSHOT_SILENCE) {
-        peer.out.snapshot = None;
-    }
-    if !peer.is_reachable(moment.now) || is_early(peer, moment.now) || peer.is_congested(moment.now)
-    {
+    if !prepare(peer, moment.now, hub.tombstones.collected(), &hub.config) {
         return None;
-    }
-    if peer.has_lost(moment.now) {
-        if planted!(hub.config, LostSkipped) {
-            peer.out.confirmed = peer.out.cursor;
-        }
-        peer.out.recover();
-    }
-    if peer.out.flights.len() >= FLIGHTS_MAX {
-        return None;
-    }
-    if !peer.out.is_open {
-        let full = !peer.known.dominates(hub.tombstones.collected());
-        peer.out.open(moment.now, full);
     }
     let (changes, at_head) =
         read_feed(peer, incarnation, (&hub.table, &hub.hidden), hub.config.packet_bytes);
     let out = &mut peer.out;
-    if !at_head && out.snapshot.is_none() && has_transactions(&hub.table) {
+    if !at_head && out.snapshot.is_none() && (is_slow || has_transactions(&hub.table)) {
         let (table, known) = (hub.table.share(), hub.known.clone());
-        out.snapshot = Some(Box::new(Snapshot { table, known }));
+        let collected = hub.tombstones.collected().clone();
+        out.snapshot = Some(Box::new(Snapshot { table, known, collected }));
     }
     let (known, repairs) = match &out.snapshot {
         // A repair could be a part of a later transaction.
@@ -410,6 +398,39 @@ fn fill(hub: &mut Region, name: &str, moment: Moment) -> Option<Data> {
         notes: data.notes.clone(),
     });
     Some(data)
+}
+
+/// Readies a peer's session for its next payload. Returns false if none may be sent now.
+fn prepare(peer: &mut Peer, now: Instant, collected: &Vector, config: &Config) -> bool {
+    if peer.last_packet_at.is_some_and(|at| now.since(at) >= SNAPSHOT_SILENCE) {
+        peer.out.snapshot = None;
+    }
+    if !peer.is_connected(now) || is_early(peer, now) || peer.is_congested(now) {
+        return false;
+    }
+    if peer.has_lost(now) {
+        if planted!(config, LostSkipped) {
+            peer.out.confirmed = peer.out.cursor;
+        }
+        peer.out.recover();
+    }
+    let out = &mut peer.out;
+    let must_restart = out.needs_session && out.snapshot.is_none();
+    if out.flights.len() >= if must_restart { 1 } else { FLIGHTS_MAX } {
+        return false;
+    }
+    if must_restart {
+        out.needs_session = false;
+        out.restart_from(out.confirmed);
+    }
+    if !out.is_open {
+        let collected = out.snapshot.as_ref().map_or(collected, |it| &it.collected);
+        out.open(now, !peer.known.dominates(collected));
+    }
+    if out.snapshot.is_none() {
+        peer.link.exposed_at = now;
+    }
+    true
 }
 
 /// Reads the feed for a peer. Returns the changes that fit a packet, and whether the feed has

@@ -11,6 +11,8 @@ use crate::message::{Data, Hello, Listing, Note, Packet};
 use crate::region::GAP;
 use crate::region::admission::Rival;
 use crate::region::clocks::OffsetSamples;
+use crate::region::link::Link;
+use crate::region::relay::Report;
 use crate::stamp::Incarnation;
 use crate::table::Table;
 use crate::vector::Vector;
@@ -88,12 +90,16 @@ pub(super) struct Peer {
     /// Its Merkle root in its last packet.
     pub(super) root: u64,
     pub(super) compared_at: Option<Instant>,
+    pub(super) link: Link,
+    /// Its progress, while that arrives only through other regions.
+    pub(super) report: Option<Report>,
     pub(super) out: Outgoing,
     pub(super) coming: Incoming,
 }
 
 /// The outgoing replication stream.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about one stream")]
 pub(super) struct Outgoing {
     pub(super) session: u64,
     pub(super) number: u64,
@@ -106,8 +112,10 @@ pub(super) struct Outgoing {
     /// The session is a full resync.
     pub(super) full: bool,
     pub(super) end: End,
-    /// The fixed end of the current atomic transfer. It outlasts sessions.
+    /// The fixed end of the current transfer, if that is atomic or slow. It outlasts sessions.
     pub(super) snapshot: Option<Box<Snapshot>>,
+    /// Tombstones were collected without the peer, so a new session must follow the snapshot.
+    pub(super) needs_session: bool,
     /// The session has begun.
     pub(super) is_open: bool,
     losses: u32,
@@ -130,11 +138,12 @@ pub(super) struct Outgoing {
     pub(super) listings: Vec<Listing>,
 }
 
-/// A copy-on-write clone of the hub's table, and the version vector that belongs to it.
+/// A copy-on-write clone of the hub's table, and the version vectors that belong to it.
 #[derive(Debug)]
 pub(super) struct Snapshot {
     pub(super) table: Table,
     pub(super) known: Vector,
+    pub(super) collected: Vector,
 }
 
 /// Whether the peer knows that it has the whole feed.
@@ -244,6 +253,7 @@ impl Peer {
             self.ask();
         }
         self.contests_us = marks.is_contested;
+        self.link.has_slow_source = marks.has_slow_source;
         let Some(hello) = &packet.hello else {
             return;
         };
@@ -331,6 +341,7 @@ impl Peer {
     pub(super) fn observe(&mut self, now: Instant, packet: &Packet) {
         // A peer that is back need not wait out the backoff of its absence.
         if !self.is_reachable(now) {
+            self.link = Link { exposed_at: self.link.exposed_at, ..Link::default() };
             self.out.losses = 0;
             self.owes |= !self.out.flights.is_empty();
             self.out.outage = Some((now, ACK_TIMEOUT_MIN.max(self.out.trip * 2)));
@@ -373,6 +384,15 @@ impl Outgoing {
         self.announced = Vector::default();
         self.confirmed = position;
         self.cursor = position;
+    }
+
+    /// Makes the peer's next session a full resync, if it lacks a tombstone that was collected. A
+    /// transfer with a fixed end goes on, because on a slow link a restarted one might never end.
+    pub(super) fn on_collected_without(&mut self) {
+        match self.snapshot {
+            Some(_) => self.needs_session = true,
+            None => self.restart_from(self.confirmed),
+        }
     }
 
     /// Retransmits from the last acknowledged position.

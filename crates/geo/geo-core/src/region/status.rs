@@ -7,6 +7,7 @@ use crate::moment::Moment;
 use crate::region::Region;
 use crate::region::admission::Ignored;
 use crate::region::clocks::is_far;
+use crate::region::link::Link;
 use crate::region::standing::Standing;
 
 /// The status of a region and its peers.
@@ -74,6 +75,10 @@ pub enum Warning {
     Unintroduced(Box<str>),
     /// The named member is unreachable.
     Away(Box<str>),
+    /// The named member's packets arrive, but it does not hear this region.
+    OneWay(Box<str>),
+    /// Replication with the named member lags by more than 15 s, in either direction.
+    Lagging(Box<str>),
     /// No region has answered at this `--join` address.
     Silent(Box<str>),
     /// This region's disk does not answer.
@@ -118,6 +123,16 @@ impl fmt::Display for Warning {
                  as unreachable",
             ),
             Self::Away(name) => write!(f, "region {name} is unreachable"),
+            Self::OneWay(name) => write!(
+                f,
+                "region {name} does not receive this region's packets, so nothing is replicated \
+                 with it directly: check its --advertise, and the firewall"
+            ),
+            Self::Lagging(name) => write!(
+                f,
+                "replication with region {name} is more than 15 s behind: the link or a disk is \
+                 slower than the writes"
+            ),
             Self::ClockOff(name) => write!(
                 f,
                 "the clock of region {name} is more than 10 s from other clocks, so keys expire at \
@@ -153,7 +168,16 @@ impl Region {
         for (name, peer) in &self.peers {
             if !peer.is_reachable(moment.now) {
                 warnings.push(Warning::Away(name.clone()));
-            } else if peer.offsets.ahead_ms().is_some_and(is_far) {
+                continue;
+            }
+            let Link { one_way, slow_outbound, slow_inbound, .. } = peer.link;
+            if one_way.has_settled(moment.now) {
+                warnings.push(Warning::OneWay(name.clone()));
+            } else if slow_outbound.has_settled(moment.now) || slow_inbound.has_settled(moment.now)
+            {
+                warnings.push(Warning::Lagging(name.clone()));
+            }
+            if peer.offsets.ahead_ms().is_some_and(is_far) {
                 distant.push(name.clone());
             }
         }

@@ -89,7 +89,11 @@ impl Tombstones {
     /// Takes the tombstones that every region has. Also returns the stamps of the *orphans*, which
     /// stay: no version vector covers them, and their writers have stopped.
     pub(super) fn take_acknowledged(&mut self, replicas: Replicas<'_>) -> (Garbage, Vector) {
-        if replicas.peers.values().all(|it| it.is_reachable(replicas.now)) {
+        if replicas
+            .peers
+            .values()
+            .all(|it| it.is_present(replicas.now) || it.is_relayed(replicas.now))
+        {
             self.deletions.append(&mut self.evictions);
         }
         let (mut garbage, mut orphans) = (Vec::new(), Vec::new());
@@ -136,6 +140,12 @@ impl Tombstones {
 
     /// Records that tombstones have been dropped, and returns the entries to log.
     pub(super) fn on_dropped(&mut self, garbage: &Garbage) -> Vector {
+        for queue in [&mut self.deletions, &mut self.evictions] {
+            // The peak of an outage would otherwise count against the memory limit for good.
+            if queue.capacity() > 4 * queue.len() + SUPERSEDED_MAX {
+                queue.shrink_to_fit();
+            }
+        }
         let collected = garbage.iter().map(|(_, it)| (it.origin, it.time)).collect();
         self.collected.join(&collected);
         collected
@@ -154,11 +164,14 @@ impl<'a> Replicas<'a> {
     }
 
     fn is_everywhere(self, row: &Row<'_>, position: u64) -> bool {
-        // No version vector shows an eviction, which has the stamp of the evicted write.
-        let is_sent = |peer: &Peer| !row.is_eviction() || peer.out.confirmed >= position;
+        // No version vector shows an eviction, which has the stamp of the evicted write. A region
+        // that relays it keeps it until it has passed it on.
+        let is_sent = |peer: &Peer| {
+            !row.is_eviction() || peer.out.confirmed >= position || peer.is_relayed(self.now)
+        };
         let has = |peer: &Peer| {
             planted!(self.config, EarlyCollection)
-                || peer.incarnation.is_some() && peer.known.covers(row.stamp)
+                || peer.progress().is_some_and(|it| it.known.covers(row.stamp))
         };
         self.is_at_actors(row.stamp, position)
             && self.peers.values().all(|it| is_sent(it) && has(it))
@@ -186,13 +199,15 @@ impl<'a> Replicas<'a> {
                 let (key, stamp) = (&tombstone.key, row.stamp);
                 let is_settled = |peer: &Peer| match peer.known.covers(stamp) {
                     true => !row.is_eviction() || peer.out.confirmed >= position,
-                    false => !peer.is_reachable(self.now),
+                    false => !peer.is_present(self.now),
                 };
+                let is_owed = |peer: &Peer| !peer.is_present(self.now) && !is_settled(peer);
                 // A resync deletes only what the vector covers, and is not due for an evicted write
                 // that the absent region has.
                 let is_covered = self.known.covers(stamp)
                     && self.hidden.get(key).is_none_or(|replaced| self.known.dominates(replaced));
-                if !is_covered || row.is_eviction() && absent.covers(stamp) {
+                let is_shared = || absent.covers(stamp) || self.peers.values().any(is_owed);
+                if !is_covered || row.is_eviction() && is_shared() {
                     kept.push(tombstone.clone());
                 } else if self.is_at_actors(stamp, position) && self.peers.values().all(is_settled)
                 {

@@ -72,10 +72,11 @@ impl Replica {
         after <= limit.max(self.clock.last()) || self.known.iter().any(|(_, time)| after <= time)
     }
 
-    /// What it may reclaim, if it is the region's first actor.
+    /// What it may reclaim, if it is the region's first actor: the horizon for all keys, and the one
+    /// for the keys that no absent region has.
     #[must_use]
-    pub const fn horizon(&self) -> Option<&Horizon> {
-        self.horizon.as_ref()
+    pub const fn horizons(&self) -> &[Option<Horizon>; 2] {
+        &self.horizons
     }
 
     /// Whether the region's version vector has reached this replica with a write.

@@ -49,7 +49,7 @@ fn a_set_lists_its_members_in_order() {
     one.commit(gone);
     let names = |after: Option<&[u8]>| -> Vec<Bytes> {
         let members = one.member_rows(b"s", after);
-        members.into_iter().map(|(name, _)| name).collect()
+        members.map(|(name, _)| Bytes::copy_from_slice(name)).collect()
     };
     assert_eq!(names(None), ["a", "c"]);
     assert_eq!(names(Some(b"a")), ["c"]);

@@ -136,10 +136,13 @@ impl Backdater {
 /// Evicts what no unreachable region has of a key's generation zero, if that has expired.
 pub(crate) fn evict_zero(keys: &mut Keyspace<'_>, key: &[u8], limit: Limit<'_>) -> Evicted {
     let view = View { now_ms: limit.time_ms, ..keys.view() };
-    let Some(absent) = limit.absent.filter(|_| view.is_expired(key)) else {
+    let Some(absent) =
+        limit.absent.filter(|_| view.is_expired(key) && !limit.is_key_in_use(view, key))
+    else {
         return Evicted::default();
     };
-    let unshared = |row: &Row<'_>| !absent.covers(row.stamp);
+    let unshared =
+        |row: &Row<'_>| !absent.shared.covers(row.stamp) && !absent.has_written(row.stamp);
     let generations = view.generations(key);
     let contents = elements(view, key, &generations).filter(|it| it.generation.is_zero());
     let contents =

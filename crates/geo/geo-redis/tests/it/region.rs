@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use geo_core::{
-    Change, Down, Horizon, Identity, Incarnation, Key, Origin, Replica, Space, Time, Vector,
+    Absence, Change, Down, Horizon, Identity, Incarnation, Key, Origin, Replica, Space, Time,
+    Vector,
 };
 use geo_redis::{
     Cursors, DEFAULT_USER, Keyspace, Login, Pipeline, Proof, Reclaimer, Route, Session, Settings,
@@ -141,6 +142,8 @@ impl Region {
         });
         while self.replica.merge(usize::MAX, |_, _| {}) {}
         let (mut reclaimer, time_ms) = (self.reclaimer.clone(), START_MS + horizon_ms);
+        let present = vec![self.replica.origin().life()];
+        let absent = absent.map(|shared| Absence { shared, present });
         let horizon = Horizon { time_ms, stamps_ms: time_ms, absent };
         while self.batch(ms, |keys| reclaimer.step(keys, &horizon).is_behind) {}
         self.reclaimer = reclaimer;

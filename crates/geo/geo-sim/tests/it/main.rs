@@ -1,5 +1,6 @@
 //! Seeds that must pass, runs that must be reproducible, and planted bugs that must be found.
 
+mod links;
 mod planted;
 mod unchanged;
 

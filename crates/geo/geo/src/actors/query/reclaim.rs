@@ -15,7 +15,8 @@ const RECORDS_MAX: usize = 2;
 
 #[derive(Debug)]
 pub(super) struct Sweep {
-    reclaimer: Reclaimer,
+    /// One for each horizon, so that each passes all keys.
+    reclaimers: [Reclaimer; 2],
     /// A tick has passed since the last step.
     pub(super) is_due: bool,
     pub(super) is_behind: bool,
@@ -24,7 +25,7 @@ pub(super) struct Sweep {
 impl Sweep {
     pub(super) fn new(incarnation: Incarnation, start: u64) -> Self {
         let reclaimer = Reclaimer::new(incarnation, start.saturating_sub(1));
-        Self { reclaimer, is_due: false, is_behind: false }
+        Self { reclaimers: [reclaimer.clone(), reclaimer], is_due: false, is_behind: false }
     }
 }
 
@@ -38,18 +39,20 @@ impl Query {
             return false;
         }
         (self.sweep.is_due, self.sweep.is_behind) = (false, false);
-        let Some(horizon) = self.replica.horizon().cloned() else {
-            return false;
-        };
-        let Transactions { staged, cursors, .. } = &mut self.transactions;
-        let mut keys = Keyspace::new(&mut self.replica, staged, cursors, self.wall_ms);
-        let progress = self.sweep.reclaimer.step(&mut keys, &horizon);
-        let changes = keys.into_changes();
-        if !changes.is_empty() {
-            self.log(context, changes, None);
+        for (at, horizon) in self.replica.horizons().clone().into_iter().enumerate() {
+            let Some(horizon) = horizon else {
+                continue;
+            };
+            let Transactions { staged, cursors, .. } = &mut self.transactions;
+            let mut keys = Keyspace::new(&mut self.replica, staged, cursors, self.wall_ms);
+            let progress = self.sweep.reclaimers[at].step(&mut keys, &horizon);
+            let changes = keys.into_changes();
+            if !changes.is_empty() {
+                self.log(context, changes, None);
+            }
+            self.gauges.expired.fetch_add(progress.expired as u64, Ordering::Relaxed);
+            self.sweep.is_behind |= progress.is_behind;
         }
-        self.gauges.expired.fetch_add(progress.expired as u64, Ordering::Relaxed);
-        self.sweep.is_behind = progress.is_behind;
-        progress.is_behind
+        self.sweep.is_behind
     }
 }

@@ -1,0 +1,75 @@
+//! The condition of the link to a peer, between up and down.
+//!
+//! A peer is *present* while it gets this region's writes as they happen. It is *absent* if it is
+//! unreachable, does not hear this region, or is busy with a snapshot that it has needed for a
+//! while. An absent peer receives nothing new, so what is created and expires meanwhile can be freed
+//! without it.
+
+use core::time::Duration;
+
+use stdx::Instant;
+
+use crate::region::peer::Peer;
+
+/// A condition counts once it has lasted this long. That exceeds the time in which a silent region
+/// is noticed, so every peer learns of a presence, however short.
+pub(super) const SETTLE: Duration = Duration::from_secs(5);
+
+/// With this lag a link is slower than the writes, and transfers get a fixed end.
+pub(super) const SLOW_LAG_MS: u64 = 15_000;
+
+/// A condition, and since when it has held.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Lasting(Option<Instant>);
+
+/// What is wrong with a link on which packets arrive.
+#[derive(Debug, Default)]
+pub(super) struct Link {
+    /// The peer does not hear this region.
+    pub(super) one_way: Lasting,
+    pub(super) slow_outbound: Lasting,
+    pub(super) slow_inbound: Lasting,
+    /// The peer has said that one of its own inbound links is slow.
+    pub(super) has_slow_source: bool,
+    /// The last time at which the peer may have learned of a new key from this region.
+    pub(super) exposed_at: Instant,
+}
+
+impl Lasting {
+    pub(super) fn observe(&mut self, now: Instant, holds: bool) {
+        self.0 = holds.then(|| self.0.unwrap_or(now));
+    }
+
+    pub(super) fn has_lasted(self, now: Instant, duration: Duration) -> bool {
+        self.0.is_some_and(|since| now.since(since) >= duration)
+    }
+
+    pub(super) fn has_settled(self, now: Instant) -> bool {
+        self.has_lasted(now, SETTLE)
+    }
+}
+
+impl Peer {
+    /// Whether packets pass in both directions.
+    pub(super) fn is_connected(&self, now: Instant) -> bool {
+        self.is_reachable(now) && !self.link.one_way.has_settled(now)
+    }
+
+    pub(super) fn is_present(&self, now: Instant) -> bool {
+        let is_backlogged =
+            self.out.snapshot.is_some() && now.since(self.link.exposed_at) >= SETTLE;
+        self.is_connected(now) && !is_backlogged
+    }
+
+    /// Whether a packet for `receiver` says that this region hears the peer. The receiver forwards
+    /// the writes of any other, and assumes that this region sends them nothing new.
+    pub(super) fn is_declared_to(&self, receiver: &Self, now: Instant) -> bool {
+        if self.incarnation == receiver.incarnation {
+            return self.is_reachable(now);
+        }
+        let has_better_link = self.link.slow_inbound.has_settled(now)
+            && !receiver.link.has_slow_source
+            && self.incarnation.is_some_and(|it| receiver.hears.contains(&it));
+        self.is_present(now) && !has_better_link
+    }
+}

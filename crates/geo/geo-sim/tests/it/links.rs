@@ -1,0 +1,40 @@
+//! Memory is bounded on every kind of bad link, and is not if reclaiming needs stable links.
+
+use geo_core::PlantedBug;
+use geo_sim::{BadLink, Scenario, run_bad_link};
+
+fn check(link: BadLink, regions: u64) {
+    let mut scenario = Scenario { regions, actors: 1, ..Scenario::draw(regions) };
+    run_bad_link(&scenario, link).unwrap_or_else(|it| panic!("{regions} regions: {it:?}"));
+    // Two regions treat a one-way link as a dead one, which the planted bug leaves as it is.
+    if (link, regions) != (BadLink::OneWay, 2) {
+        scenario.plant = |region, _| region.planted = Some(PlantedBug::StableLinksOnly);
+        let property = run_bad_link(&scenario, link).err().map(|it| it.property);
+        assert_eq!(property, Some("memory is bounded on every link"), "{regions} regions");
+    }
+}
+
+#[test]
+fn memory_is_bounded_on_a_link_that_flaps() {
+    (2..=3).for_each(|regions| check(BadLink::Flapping, regions));
+}
+
+#[test]
+fn memory_is_bounded_on_a_link_that_works_one_way() {
+    (2..=3).for_each(|regions| check(BadLink::OneWay, regions));
+}
+
+#[test]
+fn memory_is_bounded_where_two_regions_talk_through_a_third() {
+    check(BadLink::Bridged, 3);
+}
+
+#[test]
+fn memory_is_bounded_on_links_that_are_slower_than_the_writes() {
+    (2..=3).for_each(|regions| check(BadLink::Slow, regions));
+}
+
+#[test]
+fn memory_is_bounded_on_a_link_that_is_slow_both_ways() {
+    check(BadLink::SlowBothWays, 2);
+}
