@@ -27,6 +27,16 @@ pub(crate) fn family_of(space: Space, name: &[u8]) -> &[u8] {
     &name[..name.len() - suffix.map_or(0, <[u8]>::len)]
 }
 
+/// The prefix of all rows of the set or hash that a row belongs to.
+pub(crate) fn collection_of(space: Space, name: &[u8]) -> Option<&[u8]> {
+    let suffix = match space {
+        Space::Member => skip(name),
+        Space::Wish => skip(name.strip_prefix(HASH_PREFIX)?),
+        _ => None,
+    };
+    Some(&name[..name.len() - suffix?.len()])
+}
+
 /// What follows a string and its length.
 #[inline]
 fn skip(name: &[u8]) -> Option<&[u8]> {

@@ -52,6 +52,6 @@ pub use replica::{
 pub use share::{Absence, Horizon, LostWrites, Share};
 pub use stamp::{Clock, Incarnation, Origin, Stamp, Time};
 pub use state::State;
-pub use table::{Applied, Kind, Row, Staged, Table, WriteBuffer};
+pub use table::{Applied, Classes, Classify, Kind, Row, Staged, Table, WriteBuffer, reclassify};
 pub use text::{split_text, text_of, text_suffix};
 pub use vector::Vector;

@@ -17,7 +17,9 @@ use crate::moment::Correction;
 use crate::planted::planted;
 use crate::share::{Horizon, LOST_WRITERS_MAX, LostWrites, Share, SharedTable};
 use crate::stamp::{Clock, Origin, Stamp, Time};
-use crate::table::{Adoption, Applied, Row, Staged, TOGETHER, Table, WriteBuffer};
+use crate::table::{
+    Adoption, Applied, Classes, Classify, Row, Staged, TOGETHER, Table, WriteBuffer,
+};
 use crate::vector::Vector;
 
 mod account;
@@ -175,6 +177,12 @@ impl Replica {
     #[must_use]
     pub const fn table(&self) -> &Table {
         &self.table
+    }
+
+    /// Counts the elements of the set or hash whose rows have a prefix. For a large one, the table
+    /// then keeps the counts current, so `classify` must always be the same function.
+    pub fn tally(&mut self, space: Space, prefix: &[u8], classify: Classify) -> Classes {
+        self.table.tally(space, prefix, classify)
     }
 
     /// Stamps a write. `after` is the latest time that the client's session has seen.
@@ -425,7 +433,7 @@ impl Replica {
         self.overruled.write_again();
     }
 
-    /// A counter's value: the sum of all writers' parts.
+    /// The sum of all writers' parts of a counter, including those that have expired.
     #[must_use]
     pub fn count(&self, counter: &[u8]) -> i64 {
         let sum = counter_sum(&self.table, counter);

@@ -17,6 +17,7 @@ mod record;
 mod row;
 mod segment;
 mod staged;
+mod tally;
 #[cfg(test)]
 mod tests;
 
@@ -38,6 +39,8 @@ use partition::Partition;
 pub(crate) use prefetch::prefetch;
 pub use row::Row;
 pub use staged::Staged;
+use tally::Tallies;
+pub use tally::{Classes, Classify, reclassify};
 
 /// Keys that are prefetched together: somewhat more than the cache misses that a CPU overlaps.
 pub(crate) const TOGETHER: usize = 32;
@@ -77,6 +80,7 @@ struct Keys {
     deleted_bytes: usize,
     /// The number of rows of each [`Kind`].
     kinds: [usize; Kind::COUNT],
+    tallies: Tallies,
 }
 
 /// The effect of a change.
@@ -181,6 +185,20 @@ impl Table {
         mark: u64,
         inspect: impl FnOnce(Option<Row<'_>>) -> T,
     ) -> Result<T, Stamp> {
+        if self.spaces[row.space.number()].tallies.is_empty() {
+            self.store(row, mark, inspect)
+        } else {
+            self.merge_tallied(row, mark, inspect)
+        }
+    }
+
+    #[inline]
+    fn store<T>(
+        &mut self,
+        row: &Row<'_>,
+        mark: u64,
+        inspect: impl FnOnce(Option<Row<'_>>) -> T,
+    ) -> Result<T, Stamp> {
         let hash = self.hash(row.space, row.name);
         let keys = &mut self.spaces[row.space.number()];
         let at = keys.locate(row.name);
@@ -245,6 +263,7 @@ impl Table {
         keys.deleted -= 1;
         keys.deleted_bytes -= key.name.len();
         self.removals += 1;
+        self.untally(key.space, &key.name);
         true
     }
 
@@ -384,6 +403,7 @@ impl Keys {
             deleted: 0,
             deleted_bytes: 0,
             kinds: [0; Kind::COUNT],
+            tallies: Tallies::new(),
         }
     }
 

@@ -113,11 +113,16 @@ pub(crate) fn evict(
         let is_expired = !generations.is_live(element.generation);
         let can_go =
             has_expired && is_expired && id != Time::ZERO && is_final(id.min(element.since));
-        if let Some(found) = can_go.then(|| element.rows(view)).flatten() {
+        // It may have replaced an element of a linked generation that an absent region has.
+        let is_free = |rows: &Vec<Row<'_>>| {
+            is_final(generations.root(id)) || rows.iter().all(|it| it.seen == Time::ZERO)
+        };
+        if let Some(found) = can_go.then(|| element.rows(view)).flatten().filter(is_free) {
             rows.extend(found);
         } else {
             is_key = false;
             empty.remove(&id);
+            empty.remove(&generations.claims_on(id).map_or(id, |it| it.source));
             // A large collection is read to its end only if the key has something to evict.
             if empty.is_empty() && !has_expired {
                 break;

@@ -10,14 +10,10 @@
 
 use geo_core::{GENERATION_BYTES, Kind, Space, Time};
 
-use crate::hash::probe_fields;
 use crate::keyspace::Keyspace;
-use crate::lifetime::{Claim, FOREVER, claim_name};
-use crate::name::{Name, concat, member_name};
+use crate::lifetime::{Claim, Claimed, FOREVER, claim_name, combine};
+use crate::name::{Name, concat};
 use crate::view::{Cell, Counter, Head, View};
-
-/// The registers that a write examines to find the generation of a collection without deadlines.
-const PROBE_REGISTERS: usize = 16;
 
 /// The elements that `TTL` examines at least. Any may belong to a generation without a deadline.
 const DEADLINE_ELEMENTS: usize = 128;
@@ -41,8 +37,8 @@ pub(crate) struct Generations {
     string: Option<(Time, Generation)>,
     /// A renewal hides generation zero's members and fields up to this time.
     hidden: Time,
-    /// The generations that have claims, by ID, each with the time of its latest claim.
-    claimed: Vec<(Generation, Time)>,
+    /// The generations that have claims, by ID.
+    claimed: Vec<Claimed>,
 }
 
 impl Generation {
@@ -93,7 +89,12 @@ impl Generations {
     }
 
     pub(crate) fn claimed(&self) -> impl Iterator<Item = (Generation, Time)> {
-        self.claimed.iter().copied()
+        self.claimed.iter().map(|it| (it.generation, it.time))
+    }
+
+    /// Generation zero, if it has a deadline.
+    pub(crate) fn expiring_zero(&self) -> Option<Generation> {
+        Some(self.zero).filter(|it| it.deadline_ms != FOREVER)
     }
 
     /// The current generation of a counter's part, from the one that it stores.
@@ -107,17 +108,24 @@ impl Generations {
 
     /// As [`of_part`](Self::of_part), for a register of a set or hash that was written at `time`.
     ///
-    /// `EXPIRE` does not read a whole collection to find its generations. An element whose
-    /// generation has no claim therefore follows the oldest one that was claimed during its life.
+    /// An element whose generation has no claim follows the oldest one that has adopted it during
+    /// its life.
     pub(crate) fn of_element(&self, stored: Generation, time: Time) -> Generation {
-        let own = match stored.is_zero() {
-            true => Some(self.zero).filter(|it| it.deadline_ms != FOREVER),
-            false => self.find(stored.id),
-        };
-        let adopts = |claimed_at: Time| {
-            time <= claimed_at && claimed_at.millis().cast_signed() <= stored.deadline_ms
-        };
-        own.or_else(|| Some(self.claimed().find(|(_, at)| adopts(*at))?.0)).unwrap_or(stored)
+        let adopts = |at: Time| time <= at && at.millis().cast_signed() <= stored.deadline_ms;
+        let adopter = || self.claimed.iter().find(|it| it.adopts_through.is_some_and(adopts));
+        self.own(stored).or_else(|| Some(adopter()?.generation)).unwrap_or(stored)
+    }
+
+    /// As [`of_element`](Self::of_element), unless the time of an element matters.
+    pub(crate) fn of_all_elements(&self, stored: Generation) -> Option<Generation> {
+        let is_alone = || self.claimed.iter().all(|it| it.adopts_through.is_none());
+        let generation = self.own(stored).or_else(|| is_alone().then_some(stored));
+        generation.filter(|_| !stored.is_zero() || self.hidden == Time::ZERO)
+    }
+
+    /// An element's own generation, if a record or a claim has set its deadline.
+    fn own(&self, stored: Generation) -> Option<Generation> {
+        if stored.is_zero() { self.expiring_zero() } else { self.find(stored.id) }
     }
 
     /// The generation of a member or field, unless it has expired.
@@ -138,8 +146,17 @@ impl Generations {
 
     /// A generation that has claims.
     pub(crate) fn find(&self, id: Time) -> Option<Generation> {
-        let at = self.claimed.binary_search_by_key(&id, |(it, _)| it.id).ok()?;
-        Some(self.claimed[at].0)
+        self.claims_on(id).map(|it| it.generation)
+    }
+
+    pub(crate) fn claims_on(&self, id: Time) -> Option<Claimed> {
+        let at = self.claimed.binary_search_by_key(&id, |it| it.generation.id).ok()?;
+        Some(self.claimed[at])
+    }
+
+    /// The ID of the earliest generation whose claims count for this one.
+    pub(crate) fn root(&self, id: Time) -> Time {
+        self.claims_on(id).and_then(|it| it.link).unwrap_or(id)
     }
 }
 
@@ -157,7 +174,11 @@ impl<'a> View<'a> {
             zero,
             string: None,
             hidden: self.renewal(key).map_or(Time::ZERO, |it| it.members),
-            claimed: if self.has(Kind::Claim) { self.claimed(key) } else { Vec::new() },
+            claimed: if self.has(Kind::Claim) {
+                combine(self.generation_claims(key))
+            } else {
+                Vec::new()
+            },
         };
         all.string = head.value.map(|Cell { time: id, .. }| {
             let is_plain = deadline_ms == FOREVER;
@@ -166,19 +187,6 @@ impl<'a> View<'a> {
             (id, all.find(id).or(stored).unwrap_or(zero))
         });
         all
-    }
-
-    /// See [`Generations::claimed`].
-    fn claimed(self, key: &[u8]) -> Vec<(Generation, Time)> {
-        let mut claims = self.generation_claims(key);
-        claims.sort_by_key(|it| it.generation);
-        let combine = |claims: &[Claim<'_>]| {
-            let valid = claims.iter().filter(|it| !it.is_superseded(claims));
-            let deadline_ms = valid.map(|it| it.deadline_ms).max()?;
-            let time = claims.iter().map(|it| it.cell.time).max()?;
-            Some((Generation { deadline_ms, id: claims[0].generation }, time))
-        };
-        claims.chunk_by(|a, b| a.generation == b.generation).filter_map(combine).collect()
     }
 
     /// The deadline of a key that exists: the latest among its visible generations. In a large
@@ -226,13 +234,11 @@ impl<'a> View<'a> {
 impl Keyspace<'_> {
     /// The generation for a new member or field.
     pub(crate) fn join_collection(&mut self, key: &[u8]) -> Generation {
-        let view = self.view();
-        let has_deadlines = view.has_deadlines(key);
         // Without deadlines any generation will do, so the search need not pass removed elements.
-        let found = if has_deadlines {
+        let found = if self.view().has_deadlines(key) {
             self.witness(key).map(|it| self.view().generations(key).to_join(it))
         } else {
-            probe(view, key)
+            self.any_stored_generation(key).filter(|it| it.deadline_ms == FOREVER)
         };
         found.unwrap_or_else(|| self.start(key, FOREVER))
     }
@@ -250,62 +256,6 @@ impl Keyspace<'_> {
         names.iter().for_each(|name| self.write(Space::Wish, name, None));
         Generation { deadline_ms, id: self.next_time() }
     }
-
-    /// Sets the deadline of every visible generation of a key that exists.
-    pub(crate) fn expire(&mut self, key: &[u8], deadline_ms: i64) {
-        let element = self.witness(key);
-        let view = self.view();
-        let generations = view.generations(key);
-        let string = generations.live_string();
-        let parts = view.visible_parts(&Counter::of(key), &generations);
-        // Any generation that has a deadline may have further elements.
-        let zero = Some(generations.zero).filter(|it| it.deadline_ms != FOREVER);
-        let others = generations.claimed().map(|(it, _)| it).chain(zero);
-        let visible = parts.iter().map(|it| it.generation).chain(string).chain(element);
-        let visible = visible.chain(others.filter(|_| element.is_some()));
-        let mut ids: Vec<_> =
-            visible.filter(|it| generations.is_live(*it)).map(|it| it.id).collect();
-        drop(parts);
-        ids.sort_unstable();
-        ids.dedup();
-        if ids == [Time::ZERO] && element.is_some() {
-            // Its other elements may belong to generations that only a claim can reach.
-            ids.push(self.next_time());
-        }
-        for &id in &ids {
-            match (id, deadline_ms) {
-                (Time::ZERO, FOREVER) => self.persist_zero(key),
-                (Time::ZERO, _) => self.expire_zero(key, deadline_ms),
-                _ => self.claim_generation(key, Generation { deadline_ms, id }, &ids),
-            }
-        }
-    }
-
-    /// Writes this writer's claim on a generation, which supersedes all that it has of that.
-    ///
-    /// The claim is named by a slot, so that a key that is created again and again reuses its names.
-    /// An unexpired generation that is not `visible` has no contents, so its slot is free.
-    fn claim_generation(&mut self, key: &[u8], generation: Generation, visible: &[Time]) {
-        let (view, writer) = (self.view_without_values(), self.replica.writer());
-        let claims = view.generation_claims(key);
-        let own = || claims.iter().filter(|it| it.writer() == writer);
-        let is_free =
-            |it: &&Claim<'_>| it.deadline_ms >= view.now_ms && !visible.contains(&it.generation);
-        let reused =
-            own().find(|it| it.generation == generation.id).or_else(|| own().find(is_free));
-        let suffix = if let Some(claim) = reused {
-            Name::from_slice(claim.cell.name)
-        } else {
-            // The claims are in the order of their slots.
-            let suffix = |slot: u32| concat(&slot.to_be_bytes(), &writer.to_be_bytes());
-            let is_taken = |(slot, claim): &(u32, &Claim<'_>)| *claim.cell.name == *suffix(*slot);
-            suffix((0..).zip(own()).take_while(is_taken).last().map_or(0, |it| it.0 + 1))
-        };
-        let others =
-            claims.iter().filter(|it| it.generation == generation.id && *it.cell.name != *suffix);
-        let value = Claim::encode(generation, others);
-        self.write(Space::Wish, &claim_name(key, &suffix), Some(&value));
-    }
 }
 
 impl Cell<'_> {
@@ -319,16 +269,4 @@ impl Cell<'_> {
         let rest = self.value?.get(size_of::<i64>()..)?;
         matches!(rest.len(), 0 | GENERATION_BYTES).then(|| Generation::decode(rest))
     }
-}
-
-/// The generation of one of the first elements of a collection without deadlines.
-fn probe(view: View<'_>, key: &[u8]) -> Option<Generation> {
-    let members = view.has_any(Space::Member).then(|| {
-        let cells = view.range(Space::Member, &member_name(key, b""), None);
-        cells.take(PROBE_REGISTERS).filter_map(|it| it.value.map(Generation::decode))
-    });
-    let found = members.into_iter().flatten().next();
-    found
-        .or_else(|| probe_fields(view, key, PROBE_REGISTERS))
-        .filter(|it| it.deadline_ms == FOREVER)
 }

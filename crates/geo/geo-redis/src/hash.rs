@@ -109,6 +109,9 @@ impl Keyspace<'_> {
         value: Option<(Generation, &[u8])>,
     ) {
         let counter = field_counter(key, field);
+        if let Some((generation, _)) = value {
+            self.link_to_replaced(key, (Space::Wish, &counter.name(TEXT_SUFFIX)), generation);
+        }
         self.reset(&counter);
         let (name, other) = (counter.name(TEXT_SUFFIX), counter.prefix);
         let value = value.map(|(it, text)| concat(&it.encode(), text));
@@ -202,9 +205,4 @@ fn hash_cells<'a>(
         })
     });
     cells.into_iter().flatten()
-}
-
-/// The generation that the first live one among `count` registers of a hash stores.
-pub(crate) fn probe_fields(view: View<'_>, key: &[u8], count: usize) -> Option<Generation> {
-    hash_cells(view, key, None).take(count).find_map(|(_, cell)| cell.field_generation())
 }

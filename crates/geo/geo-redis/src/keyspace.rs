@@ -224,8 +224,11 @@ impl<'a> Keyspace<'a> {
 
     /// Adds a member to a generation, or removes it.
     pub(crate) fn set_member(&mut self, key: &[u8], name: &[u8], generation: Option<Generation>) {
-        let value = generation.map(|it| it.after(b""));
-        self.write(Space::Member, &member_name(key, name), value.as_deref());
+        let name = member_name(key, name);
+        if let Some(generation) = generation {
+            self.link_to_replaced(key, (Space::Member, &name), generation);
+        }
+        self.write(Space::Member, &name, generation.map(|it| it.after(b"")).as_deref());
     }
 
     /// Removes the increments, members and fields that this replica has seen, visible or not. On an

@@ -10,6 +10,7 @@
 //! `docs/geo/geo-redis.md` states the semantics, and `docs/internals/geo.md` the encodings.
 
 mod census;
+mod claims;
 mod commands;
 mod counter;
 mod evict;
@@ -30,6 +31,7 @@ mod scan;
 mod script;
 mod session;
 mod settings;
+mod tally;
 mod transaction;
 mod users;
 mod view;

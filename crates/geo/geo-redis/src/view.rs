@@ -8,7 +8,7 @@ use geo_core::{Key, Kind, RENEWAL_PREFIX, Replica, Row, Space, Staged, Time, spl
 use resp::parse_i64;
 use smallvec::SmallVec;
 
-use crate::generation::Generation;
+use crate::generation::{Generation, Generations};
 use crate::hash::HASH_PREFIX;
 use crate::lifetime::CLAIM_PREFIX;
 use crate::name::{Name, concat, member_name};
@@ -215,6 +215,17 @@ impl<'a> View<'a> {
         self.generations(key).show(cell.member_generation(), cell.time)
     }
 
+    /// As [`member`](Self::member), with the generations of the key.
+    pub(crate) fn member_among(
+        self,
+        generations: &Generations,
+        key: &[u8],
+        name: &[u8],
+    ) -> Option<Generation> {
+        let cell = self.get(Space::Member, &member_name(key, name))?;
+        generations.show(cell.member_generation(), cell.time)
+    }
+
     /// The live registers of a counter or set, named by what follows the key.
     pub(crate) fn elements(
         self,
@@ -290,7 +301,7 @@ impl<'a> View<'a> {
 
 impl<'a> Cell<'a> {
     #[inline]
-    const fn of(row: Row<'a>) -> Self {
+    pub(crate) const fn of(row: Row<'a>) -> Self {
         Self { name: row.name, time: row.stamp.time, value: row.value }
     }
 }

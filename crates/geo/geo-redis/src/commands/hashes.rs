@@ -13,6 +13,7 @@ use super::{Call, Outcome, Stop, WRONG_TYPE, integer, wrong_arity};
 use crate::hash::field_counter;
 use crate::queue::Arguments;
 use crate::scan::Position;
+use crate::tally::Collection;
 use crate::view::View;
 
 /// What is listed of each field.
@@ -124,7 +125,8 @@ fn read_fields(
 }
 
 pub(super) fn hlen(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
-    call.out.count(fields(call.keys.view(), &arguments[0], None)?.count());
+    check_type(call.keys.view(), &arguments[0])?;
+    call.out.count(call.keys.size(Collection::Hash, &arguments[0]));
     Ok(())
 }
 

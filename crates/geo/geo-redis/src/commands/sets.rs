@@ -1,7 +1,5 @@
 //! Commands on sets.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use geo_core::KEY_BYTES_MAX;
 
@@ -9,6 +7,7 @@ use super::keys::{Scan, scan_reply};
 use super::{Call, Outcome, Stop, WRONG_TYPE};
 use crate::queue::Arguments;
 use crate::scan::Position;
+use crate::tally::Collection;
 use crate::view::{Content, View};
 
 /// The bytes of registers that one command writes. Each repeats the collection's name.
@@ -47,8 +46,8 @@ pub(super) fn smismember(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> O
 }
 
 pub(super) fn scard(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
-    let count = members(call.keys.view(), &arguments[0], None)?.count();
-    call.out.count(count);
+    check_type(call.keys.view(), &arguments[0])?;
+    call.out.count(call.keys.size(Collection::Set, &arguments[0]));
     Ok(())
 }
 
@@ -58,16 +57,7 @@ pub(super) fn combine(
     arguments: Arguments<'_>,
     how: Combination,
 ) -> Outcome {
-    let view = call.keys.view();
-    let mut result: BTreeSet<&[u8]> = members(view, &arguments[0], None)?.collect();
-    for key in arguments.rest(1) {
-        if how == Combination::Union {
-            result.extend(members(view, key, None)?);
-        } else {
-            check_type(view, key)?;
-            result.retain(|it| view.is_member(key, it) == (how == Combination::Intersection));
-        }
-    }
+    let result = combination(call.keys.view(), &arguments.rest(0).collect::<Vec<_>>(), how)?;
     call.out.set(result.len());
     result.iter().for_each(|member| call.out.bulk(member));
     Ok(())
@@ -85,6 +75,46 @@ pub(super) fn sscan(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcom
     page.retain(|name| scan.matches(name));
     scan_reply(call, &page, next);
     Ok(())
+}
+
+/// The members of a combination of sets, in order.
+fn combination<'a>(
+    view: View<'a>,
+    keys: &[&[u8]],
+    how: Combination,
+) -> Result<Vec<&'a [u8]>, Stop> {
+    let sets = keys.iter().map(|key| members(view, key, None));
+    let mut sets = sets.collect::<Result<Vec<_>, _>>()?;
+    let (first, mut result) = match how {
+        Combination::Union => {
+            let mut all: Vec<_> = sets.into_iter().flatten().collect();
+            // This sort merges the sets, which are in order already.
+            all.sort();
+            all.dedup();
+            return Ok(all);
+        }
+        Combination::Difference => (0, sets.swap_remove(0).collect()),
+        Combination::Intersection => smallest(sets),
+    };
+    for (_, key) in keys.iter().enumerate().filter(|(at, _)| *at != first) {
+        let generations = view.generations(key);
+        let has = |name| view.member_among(&generations, key, name).is_some();
+        result.retain(|name| has(*name) == (how == Combination::Intersection));
+    }
+    Ok(result)
+}
+
+/// The index and the members of the smallest set. The others are read only as far as it is long.
+fn smallest<'a>(mut sets: Vec<impl Iterator<Item = &'a [u8]>>) -> (usize, Vec<&'a [u8]>) {
+    let mut read = vec![Vec::new(); sets.len()];
+    loop {
+        for (at, set) in sets.iter_mut().enumerate() {
+            match set.next() {
+                Some(name) => read[at].push(name),
+                None => return (at, read.swap_remove(at)),
+            }
+        }
+    }
 }
 
 /// Writes every member, also one that does not change here: the write must beat earlier ones from

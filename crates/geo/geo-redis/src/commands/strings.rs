@@ -84,7 +84,8 @@ pub(super) fn set(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome 
         return Err(SYNTAX.into());
     }
     let options = arguments.rest(2).filter(|word| !conditions.iter().any(|it| is(word, it)));
-    let deadline = match expiry(options, "KEEPTTL")? {
+    let expiry = expiry(options, "KEEPTTL")?;
+    let deadline = match expiry {
         None => None,
         Some(Expiry::Time(option, amount)) => Some(deadline(call, option, amount)?),
         Some(Expiry::Flag) => call.keys.view().deadline(key),
@@ -95,6 +96,8 @@ pub(super) fn set(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome 
         // Rate limiters open a window like this. A string would overwrite another region's block.
         let generation = call.keys.start(key, deadline.unwrap_or(FOREVER));
         call.keys.add_to(key, &Counter::of(key), generation, 0).ok_or(OVERFLOW)?;
+    } else if applies && matches!(expiry, Some(Expiry::Flag)) {
+        call.keys.set_keeping_expiry(key, value)?;
     } else if applies {
         call.keys.set(key, value, deadline)?;
     }

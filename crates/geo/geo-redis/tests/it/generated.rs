@@ -99,3 +99,34 @@ fn every_request_gets_exactly_one_reply() {
         region.run(ms, &command);
     }
 }
+
+#[test]
+fn the_size_of_a_large_collection_is_the_number_of_its_elements() {
+    let sets = ["SADD k _", "SADD k _ x", "SREM k _"];
+    let hashes = ["HSET k _ 1", "HINCRBY k _ 1", "HDEL k _"];
+    for seed in 0..20 {
+        let mut random = Prng::from_seed(seed);
+        let (writes, query) =
+            if seed % 2 == 0 { (sets, "SCARD k; SMEMBERS k") } else { (hashes, "HLEN k; HKEYS k") };
+        let mut regions = [0, 1].map(Region::new);
+        for ms in (10..2_000).step_by(10) {
+            let mut commands: Vec<_> = (0..random.below(12))
+                .map(|_| writes[random.index(3)].replace('_', &random.below(80).to_string()))
+                .collect();
+            match random.below(30) {
+                0..=2 => {
+                    heal(&mut regions.each_mut());
+                    regions[0].reclaim(ms, ms - 1);
+                }
+                3..=5 => commands.push(format!("PEXPIRE k {}", random.range(1..400))),
+                6 => commands.push("DEL k".to_owned()),
+                _ => {}
+            }
+            commands.push(query.to_owned());
+            let replies = regions[random.index(2)].run(ms, &commands.join(";"));
+            let (rest, listed) = replies.rsplit_once("; [").unwrap();
+            let size = listed.trim_end_matches(']').split_whitespace().count();
+            assert_eq!(rest.rsplit(' ').next(), Some(&*size.to_string()), "seed {seed} at {ms}");
+        }
+    }
+}

@@ -45,6 +45,66 @@ fn a_missed_extension_erases_nothing() {
 }
 
 #[test]
+fn an_expiry_leaves_a_part_that_its_region_has_not_seen_whole() {
+    check(&[
+        "PING | eu 1 HSET k name a | us 2 HSET k x b; PEXPIRE k 4 | eu 3 HSET k town c | 30 HKEYS k; HLEN k | [name town]; 2",
+        "PING | eu 1 SADD k a | us 2 SADD k x; PEXPIRE k 4 | eu 3 SADD k b | 30 SMEMBERS k; SCARD k | [a b]; 2",
+        "PING | eu 1 HINCRBY k n 1 | us 2 HSET k x b; PEXPIRE k 4 | 30 HGETALL k; TTL k | [n 1]; -1",
+    ]);
+}
+
+#[test]
+fn an_element_that_is_written_again_stays_in_a_key_that_another_region_has_extended() {
+    check(&[
+        "SADD k a b; PEXPIRE k 10 | eu 5 EXPIRE k 60 | us 20 SADD k a; PEXPIRE k 4 | 30 SMEMBERS k | [a b]",
+        "SADD k a; PEXPIRE k 10 | eu 5 PERSIST k | us 20 SADD k a; PEXPIRE k 4 | us 26 SADD k a; PEXPIRE k 1 | 30 SCARD k; TTL k | 1; -1",
+        "HSET k a 1 b 1; PEXPIRE k 10 | eu 5 EXPIRE k 60 | us 20 HSET k a 2; PEXPIRE k 4 | 30 HGETALL k | [a 2 b 1]",
+        "SADD k a b; PEXPIRE k 10 | us 20 SADD k a; PEXPIRE k 4 | 30 EXISTS k | 0",
+        "SADD k a b; PEXPIRE k 10 | us 20 SADD k a | 30 SMEMBERS k; TTL k | [a]; -1",
+    ]);
+}
+
+#[test]
+fn an_element_that_is_written_again_in_an_outage_is_kept_for_the_absent_region() {
+    let (mut eu, mut us) = (Region::new(0), Region::new(1));
+    eu.run(0, "SADD k a; PEXPIRE k 10");
+    heal(&mut [&mut eu, &mut us]);
+    let absent = us.known();
+    eu.run(5, "PERSIST k");
+    for window in 1..20 {
+        us.run(window * 100, &format!("SADD k a {window}; PEXPIRE k 4"));
+        us.reclaim_without(window * 100 + 50, window * 100 + 40, Some(absent.clone()));
+        assert!(us.live_registers() <= 4, "window {window}");
+    }
+    heal(&mut [&mut eu, &mut us]);
+    assert_eq!([eu.run(9_000, "SMEMBERS k"), us.run(9_000, "SMEMBERS k")], ["[a]"; 2]);
+}
+
+#[test]
+fn keepttl_keeps_a_concurrent_change_of_the_expiry() {
+    check(&[
+        "SET k a | eu 1 EXPIRE k 60 | us 5 SET k b KEEPTTL | 30 GET k; TTL k | b; 60",
+        "SET k a | us 1 SET k b KEEPTTL; SET k c KEEPTTL | eu 5 PEXPIRE k 10 | 30 EXISTS k | 0",
+        "SET k a; EXPIRE k 90 | eu 1 EXPIRE k 9 | us 5 SET k b KEEPTTL | 30 GET k; TTL k | b; 9",
+        "SET k a PX 20 | eu 1 PERSIST k | us 5 SET k b KEEPTTL | 30 GET k; TTL k | b; -1",
+        "SET k a | eu 1 EXPIRE k 60; SET k b KEEPTTL | us 5 SET k c KEEPTTL | 30 GET k; TTL k | c; 60",
+        "SET k a | eu 1 EXPIRE k 9 | us 5 SET k b KEEPTTL; EXPIRE k 60 | 30 TTL k | 60",
+        "SET k a | eu 1 EXPIRE k 9 | us 5 SET k b; SET k c KEEPTTL | 30 TTL k | -1",
+    ]);
+}
+
+#[test]
+fn an_expiry_covers_more_generations_than_it_names() {
+    let mut regions: Vec<_> = (0..20).map(Region::new).collect();
+    for (region, ms) in regions.iter_mut().zip(0..) {
+        region.run(ms, &format!("SADD k {ms}"));
+    }
+    heal(&mut Vec::from_iter(&mut regions));
+    assert_eq!(regions[0].run(30, "PEXPIRE k 10; SCARD k; PEXPIRE k 20"), "1; 20; 1");
+    assert_eq!([regions[0].run(50, "SCARD k"), regions[0].run(51, "SCARD k")], ["20", "0"]);
+}
+
+#[test]
 fn a_native_write_to_an_expired_key_erases_nothing() {
     check(&[
         "INCRBY k 7; PEXPIRE k 10 | eu 5 EXPIRE k 60 | us 20 geo incr k 1 | 30 GET k | 8",
@@ -153,6 +213,7 @@ fn a_key_that_is_created_again_and_again_takes_no_more_registers() {
         "HINCRBY k n 1; EXPIRE k 60; HDEL k n",
         "SET k 1 EX 60; INCR k",
         "SET k v; EXPIRE k 60",
+        "SET k v KEEPTTL; EXPIRE k 60; SET k w KEEPTTL",
     ] {
         let mut eu = Region::new(0);
         let rows = |ms| {

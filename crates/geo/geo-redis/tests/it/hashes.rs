@@ -77,3 +77,16 @@ fn a_hash_with_an_expiry_does_not_slow_down_with_its_removed_fields() {
     }
     assert_eq!(eu.run(0, "TTL k; HDEL k 8000; HSET k 1 v; TTL k"), "9; 1; 1; -1");
 }
+
+/// In a time that grows with the large collection, this exceeds the runner's limit.
+#[test]
+fn sizes_and_intersections_do_not_read_a_large_collection() {
+    let mut eu = Region::new(0);
+    let names: Vec<_> = (0..50_000).map(|it| it.to_string()).collect();
+    eu.run(0, &format!("SADD s {}; HSET h {} v; SADD few 7 x", names.join(" "), names.join(" v ")));
+    for count in 50_001..60_000 {
+        let commands =
+            format!("SADD s {count}; HINCRBY h {count} 1; SCARD s; HLEN h; SINTER s few");
+        assert_eq!(eu.run(0, &commands), format!("1; 1; {count}; {count}; [7]"));
+    }
+}
