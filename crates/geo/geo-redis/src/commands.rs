@@ -174,6 +174,8 @@ static ROWS: &[Row] = &[
     read("sunion", |c, a| sets::combine(c, a, Combination::Union)),
     read("sinter", |c, a| sets::combine(c, a, Combination::Intersection)),
     read("sdiff", |c, a| sets::combine(c, a, Combination::Difference)),
+    write("sunionstore", sets::sunionstore),
+    free("spop", sets::spop),
     read("sscan", sets::sscan),
     lua("evalsha", true),
     lua("eval", true),
@@ -245,7 +247,6 @@ static ROWS: &[Row] = &[
     local("acl|users", Local::Acl(Acl::Users)),
     local("acl|whoami", Local::Acl(Acl::WhoAmI)),
     refused("watch", TRANSACTION),
-    refused("spop", CLAIM),
     refused("smove", CLAIM),
     refused("append", REWRITE),
     refused("setrange", REWRITE),
@@ -328,6 +329,8 @@ impl Command {
                 };
                 found
             }
+            // With a count it empties a set in batches, which is harmless to do twice.
+            None if spec.name == "spop" && request.len() == 2 => (" without a count", CLAIM),
             Some(reason) => ("", reason),
             None => return Ok(()),
         };

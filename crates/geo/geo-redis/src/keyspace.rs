@@ -105,6 +105,17 @@ impl<'a> Keyspace<'a> {
         }
     }
 
+    /// Makes writes that must not be spread over several batches, within the limit of a transaction.
+    pub(crate) fn all_or_none<T>(
+        &mut self,
+        write: impl FnOnce(&mut Self) -> Result<T, BatchFull>,
+    ) -> Option<T> {
+        let savepoint = self.begin(false);
+        let result = write(self).ok().filter(|_| !self.is_full());
+        self.end(savepoint, result.is_some());
+        result
+    }
+
     /// The writes of this batch, in order.
     #[must_use]
     pub fn into_changes(self) -> Vec<Change> {
@@ -150,13 +161,18 @@ impl<'a> Keyspace<'a> {
             view.visible_elements(key, after).next().map(|(name, it)| (name.to_vec(), it))
         };
         let (found, generation) = last.and_then(|it| find(Some(it))).or_else(|| find(None))?;
+        self.resume_at(key, found);
+        Some(generation)
+    }
+
+    /// Remembers the element at which the next search of a collection begins.
+    pub(crate) fn resume_at(&mut self, key: &[u8], found: Vec<u8>) {
         if self.cursors.witnesses.len() == WITNESSES_MAX {
             self.cursors.witnesses.clear();
         }
         if key.len() + found.len() <= WITNESS_BYTES_MAX {
             self.cursors.witnesses.insert(key.to_vec(), found);
         }
-        Some(generation)
     }
 
     /// The write clock, from which a relative expiry counts.

@@ -2,9 +2,12 @@
 
 use bytes::Bytes;
 use geo_core::KEY_BYTES_MAX;
+use resp::parse_i64;
+use stdx::Prng;
 
 use super::keys::{Scan, scan_reply};
-use super::{Call, Outcome, Stop, WRONG_TYPE};
+use super::{Call, Outcome, SYNTAX, Stop, WRONG_TYPE};
+use crate::lifetime::FOREVER;
 use crate::queue::Arguments;
 use crate::scan::Position;
 use crate::tally::Collection;
@@ -12,6 +15,9 @@ use crate::view::{Content, View};
 
 /// The bytes of registers that one command writes. Each repeats the collection's name.
 const WRITE_BYTES_MAX: usize = 128 << 20;
+
+/// `SPOP` draws from this many consecutive members, or from as many as it takes.
+const POP_CANDIDATES: usize = 128;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Combination {
@@ -74,6 +80,58 @@ pub(super) fn sscan(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcom
         has_more.then(|| Position { phase: 0, after: page.last().cloned().map(Bytes::from) });
     page.retain(|name| scan.matches(name));
     scan_reply(call, &page, next);
+    Ok(())
+}
+
+pub(super) fn sunionstore(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let (target, sources) = (&arguments[0], Vec::from_iter(arguments.rest(1)));
+    let union = combination(call.keys.view(), &sources, Combination::Union)?;
+    check_size(target, union.iter().copied(), "member")?;
+    let union: Vec<_> = union.into_iter().map(<[u8]>::to_vec).collect();
+    // The target may be a source, so the command cannot start again after a part of the deletion.
+    let stored = call.keys.all_or_none(|keys| {
+        keys.delete(target)?;
+        let generation = keys.start(target, FOREVER);
+        union.iter().for_each(|name| keys.set_member(target, name, Some(generation)));
+        Ok(union.len())
+    });
+    call.out.count(stored.ok_or("ERR SUNIONSTORE would write more than 64 MiB")?);
+    Ok(())
+}
+
+pub(super) fn spop(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    if arguments.len() > 2 {
+        return Err(SYNTAX.into());
+    }
+    let count = arguments.get(1).map_or(Some(1), |it| usize::try_from(parse_i64(it)?).ok());
+    let (key, count) = (&arguments[0], count.ok_or("ERR value is out of range, must be positive")?);
+    let mut prng = Prng::from_seed(call.keys.next_time().raw() ^ call.keys.replica.writer());
+    // The search resumes where the last one ended, so that emptying a set is linear in its size.
+    let resume = call.keys.cursors.witnesses.get(key).cloned();
+    let (view, resume) = (call.keys.view(), resume.as_deref());
+    check_type(view, key)?;
+    let wrapped = resume
+        .into_iter()
+        .flat_map(|end| view.members(key, None).take_while(move |it| it.0 <= end));
+    let candidates = view.members(key, resume).chain(wrapped).take(count.max(POP_CANDIDATES));
+    let mut names: Vec<_> = candidates.map(|(name, _)| name.to_vec()).collect();
+    let last = names.last().cloned();
+    prng.shuffle(&mut names);
+    names.truncate(count);
+    let removed = call.keys.all_or_none(|keys| {
+        names.iter().for_each(|name| keys.set_member(key, name, None));
+        Ok(())
+    });
+    removed.ok_or("ERR SPOP would write more than 64 MiB: use a smaller count")?;
+    if let Some(last) = last {
+        call.keys.resume_at(key, last);
+    }
+    if arguments.len() == 1 {
+        call.out.optional_bulk(names.first().map(Vec::as_slice));
+    } else {
+        call.out.set(names.len());
+        names.iter().for_each(|name| call.out.bulk(name));
+    }
     Ok(())
 }
 

@@ -78,6 +78,37 @@ fn the_examples_of_the_manual_have_their_results() {
 }
 
 #[test]
+fn popping_empties_a_set_of_any_size_and_leaves_a_concurrent_member() {
+    for size in [1, 100, 1_000] {
+        let (mut eu, mut us) = (Region::new(0), Region::new(1));
+        let mut members: Vec<_> = (0..size).map(|it| it.to_string()).collect();
+        eu.run(0, &format!("SADD tag {}", members.join(" ")));
+        heal(&mut [&mut eu, &mut us]);
+        eu.run(5, "SADD tag late");
+        let mut popped = vec![us.run(10, "SPOP tag")];
+        for _ in 0..size / 30 + 1 {
+            let reply = us.run(10, "SPOP tag 30").replace(['[', ']'], "");
+            popped.extend(reply.split_whitespace().map(str::to_owned));
+        }
+        popped.sort_unstable();
+        members.sort_unstable();
+        assert_eq!(popped, members);
+        heal(&mut [&mut eu, &mut us]);
+        assert_eq!(eu.run(20, "SPOP tag 0; SPOP tag 5; SPOP tag"), "[]; [late]; nil");
+    }
+}
+
+#[test]
+fn a_stored_union_replaces_its_target_which_may_be_a_source() {
+    let mut eu = Region::new(0);
+    eu.run(0, "SADD a 1 2; SADD b 2 3; EXPIRE a 60; SET text v");
+    assert_eq!(eu.run(0, "SUNIONSTORE a a b; SMEMBERS a; TTL a"), "3; [1 2 3]; -1");
+    assert!(eu.run(0, "SUNIONSTORE a text").starts_with("WRONGTYPE"));
+    assert_eq!(eu.run(0, "SUNIONSTORE text b; TYPE text"), "2; set");
+    assert_eq!(eu.run(0, "SUNIONSTORE a missing; EXISTS a"), "0; 0");
+}
+
+#[test]
 fn keys_of_every_type_expire_and_are_reclaimed_entirely() {
     let mut eu = Region::new(0);
     eu.run(0, "SET v 1 PX 100; INCR c; PEXPIRE c 100; SADD s a b; PEXPIRE s 100");
