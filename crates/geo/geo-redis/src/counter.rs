@@ -70,12 +70,6 @@ impl<'a> View<'a> {
         let generations = self.generations_at(key, head);
         add_up(base, &parts_in(Space::Count, &cells, &generations), &generations)
     }
-
-    /// The sum of the increments of a key that have not expired.
-    #[must_use]
-    pub fn count(self, key: &[u8]) -> i64 {
-        self.number(key, self.head(key), 0).unwrap_or(0)
-    }
 }
 
 impl Keyspace<'_> {

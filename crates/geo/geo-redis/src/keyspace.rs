@@ -80,14 +80,14 @@ impl<'a> Keyspace<'a> {
 
     /// Starts writes that take effect together or not at all. They may be nested.
     pub(crate) fn begin(&mut self, may_write: bool) -> Savepoint {
-        let marker = transactions_key();
-        let is_first = self.view().get(marker.space, &marker.name).is_none() && may_write;
+        let marker = may_write.then(transactions_key);
+        let missing = marker.filter(|it| self.view().get(it.space, &it.name).is_none());
         let is_nested = core::mem::replace(&mut self.is_in_transaction, true);
         let savepoint = Savepoint { last: self.staged.last(), bytes: self.bytes, is_nested };
         if !is_nested {
             self.bytes_max = self.bytes + TRANSACTION_BYTES_MAX;
         }
-        if is_first {
+        if let Some(marker) = missing {
             self.write(marker.space, &marker.name, Some(b""));
         }
         savepoint
@@ -227,6 +227,12 @@ impl<'a> Keyspace<'a> {
     /// The deadlines stay for concurrent increments and members, which survive, until they are
     /// reclaimed.
     pub(crate) fn delete(&mut self, key: &[u8]) -> Result<(), BatchFull> {
+        self.delete_all_but_string(key)?;
+        self.write(Space::Value, key, None);
+        Ok(())
+    }
+
+    pub(crate) fn delete_all_but_string(&mut self, key: &[u8]) -> Result<(), BatchFull> {
         self.clear_collections(key)?;
         if self.view_without_values().get_expiry(key).is_some() {
             match self.view().zero_deadline(key) {
@@ -234,7 +240,6 @@ impl<'a> Keyspace<'a> {
                 None => self.drop_expiry(key),
             }
         }
-        self.write(Space::Value, key, None);
         Ok(())
     }
 

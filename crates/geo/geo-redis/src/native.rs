@@ -1,16 +1,42 @@
-//! The writes of the native protocol, in which a name's value, counter and set are separate.
+//! The native protocol on the Redis keyspace: a name is the same key in both.
 //!
-//! They start and join generations as Redis commands do, so none erases what has expired.
+//! Unlike Redis commands, its counters and sets do not check the key's type. Old data can have a
+//! value, a counter and a set of one name, and all three must stay readable.
 
 use bytes::Bytes;
-use geo_core::text_suffix;
+use geo_core::{Kind, Space, text_suffix};
+use resp::parse_i64;
 
-use crate::generation::Generation;
 use crate::keyspace::Keyspace;
 use crate::lifetime::FOREVER;
-use crate::view::{Counter, View};
+use crate::name::member_name;
+use crate::view::{Content, Counter, View};
 
 impl View<'_> {
+    /// The value of a string that has been incremented.
+    #[must_use]
+    pub fn incremented(self, key: &[u8]) -> Option<i64> {
+        match self.has_any(Space::Count).then(|| self.string(key))?? {
+            Content::Number(number) => Some(number),
+            _ => None,
+        }
+    }
+
+    /// The value of a counter: the key's increments, plus its text if that is an integer.
+    #[must_use]
+    pub fn count(self, key: &[u8]) -> i64 {
+        let head = self.head(key);
+        let base = self.text(key, head).and_then(parse_i64).unwrap_or(0);
+        self.number(key, head, base).unwrap_or(base)
+    }
+
+    /// Whether storing or deleting a string writes nothing but its value register, for any key.
+    #[must_use]
+    pub fn has_only_strings(self) -> bool {
+        !(self.has_any(Space::Count) || self.has_any(Space::Member))
+            && !(self.has(Kind::Field) || self.has(Kind::Expiry))
+    }
+
     /// The value register for a text that is stored now, without an expiry.
     #[must_use]
     pub fn value_register(self, key: &[u8], text: Bytes) -> Bytes {
@@ -18,18 +44,6 @@ impl View<'_> {
             Some(suffix) => [&text[..], &suffix].concat().into(),
             None => text,
         }
-    }
-
-    /// The value of a member that is added now.
-    #[must_use]
-    pub fn member_value(self, key: &[u8], wall_ms: u64) -> Bytes {
-        if !self.has_deadlines(key) {
-            return Bytes::new();
-        }
-        let found = self.visible_elements(key, None).next();
-        let next = Generation { deadline_ms: FOREVER, id: self.replica.next_time(wall_ms) };
-        let generation = found.map_or(next, |(_, it)| self.generations(key).to_join(it));
-        Bytes::copy_from_slice(&generation.after(b""))
     }
 
     /// The deadline that a new string without an expiry must store. A plain one would cancel the
@@ -40,13 +54,28 @@ impl View<'_> {
 }
 
 impl Keyspace<'_> {
-    /// Adds to a counter, whatever else has its name. Returns the
-    /// sum of its increments, or `None` if that would overflow.
+    /// Adds to a counter. Returns its [value](View::count), or `None` if that would overflow.
     pub fn add(&mut self, key: &[u8], by: i64) -> Option<i64> {
         let after = self.view().count(key).checked_add(by)?;
         let generation = self.join_counter(key).or_else(|| self.witness(key));
         let generation = generation.unwrap_or_else(|| self.start(key, FOREVER));
         self.add_to(key, &Counter::of(key), generation, by)?;
         Some(after)
+    }
+
+    /// Makes all writes of `SET` or `DEL` but that of the value register, which the caller stamps
+    /// after its client's session. Returns `None` if they exceed the limit of a transaction.
+    pub fn vacate(&mut self, key: &[u8], is_deletion: bool) -> Option<()> {
+        self.all_or_none(|keys| match is_deletion {
+            true => keys.delete_all_but_string(key),
+            false => keys.clear_collections(key),
+        })
+    }
+
+    /// Makes all writes of `SADD` but that of the member's register, and returns the value for that.
+    pub fn admit_member(&mut self, key: &[u8], name: &[u8]) -> Bytes {
+        let generation = self.join_collection(key);
+        self.link_to_replaced(key, (Space::Member, &member_name(key, name)), generation);
+        Bytes::copy_from_slice(&generation.after(b""))
     }
 }

@@ -436,6 +436,7 @@ impl Query for QueryService {
     ) -> Result<Response<pb::StatusResponse>, Status> {
         caller(&request)?.allow("info", &[])?;
         let health = self.hub.ask(HubMessage::Health).await.map_err(gone)?;
+        let health = self.first_actor.complete(health, true).await;
         let mut warnings: Vec<_> = health.warnings.iter().map(ToString::to_string).collect();
         if self.disk.is_recent() {
             warnings.push("writes to the disk fail: see the region's log".to_owned());

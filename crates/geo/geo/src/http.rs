@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use crate::actors::{Health, HubMessage};
 use crate::journal::Failures;
+use crate::local::Local;
 use crate::redis::Statistics;
 use crate::security::Security;
 use crate::users::{Authenticator, Denial};
@@ -21,6 +22,7 @@ use crate::users::{Authenticator, Denial};
 #[derive(Clone, Debug)]
 pub(crate) struct Monitor {
     pub(crate) hub: ActorRef<HubMessage>,
+    pub(crate) local: Local,
     pub(crate) disk: Arc<Failures>,
     pub(crate) security: Security,
     pub(crate) authenticator: Authenticator,
@@ -32,6 +34,10 @@ impl Monitor {
     pub(crate) async fn serve(self, listener: Listener, shutdown: Boxed<'static, ()>) {
         let port = Port::new(listener, self.security.entrance(Alpn::Http1));
         port.run(Arc::new(self), shutdown).await;
+    }
+
+    async fn counted_health(&self) -> Result<Health, Refusal> {
+        Ok(self.local.complete(self.health().await?, false).await)
     }
 
     async fn health(&self) -> Result<Health, Refusal> {
@@ -60,7 +66,7 @@ impl Service for Monitor {
     }
 
     fn metrics(&self) -> Reply<'_, Exposition> {
-        Box::pin(async move { Ok(Metrics(self.health().await?, self).render()) })
+        Box::pin(async move { Ok(Metrics(self.counted_health().await?, self).render()) })
     }
 
     fn authorize<'a>(&'a self, request: &'a Request) -> Reply<'a, ()> {
@@ -84,7 +90,7 @@ impl Service for Monitor {
         Box::pin(async move {
             self.authorize(request).await?;
             match name {
-                "state" => Ok(console::state(&self.health().await?, self)),
+                "state" => Ok(console::state(&self.counted_health().await?, self)),
                 _ => Err(Refusal::not_found("there is no such page")),
             }
         })
@@ -119,7 +125,7 @@ impl Metrics<'_> {
         let users = monitor.authenticator.users().iter().len();
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         [
-            ("keys", "Keys that hold a value", status.keys),
+            ("keys", "Keys of all types", status.keys),
             ("tombstones", "Tombstones awaiting collection", status.deleted),
             ("conflicts", "Recorded write conflicts", status.conflicts),
             ("loading", "1 while the region loads the store", is_loading.into()),

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
 use crate::actors::{
-    Answer, Batch, Event, Mode, Operation, QueryMessage, Refusal, Transaction, WISH_AGAIN,
+    Answer, Batch, Event, Health, Mode, Operation, QueryMessage, Refusal, Transaction, WISH_AGAIN,
 };
 
 /// The first character of names that clients cannot write. They belong to embedded services.
@@ -113,6 +113,15 @@ impl Local {
                 (None, next) => count = next,
             }
         }
+    }
+
+    /// A region's condition, with the keys of all types.
+    pub(crate) async fn complete(&self, mut health: Health, is_exact: bool) -> Health {
+        // A region that serves no reads reports the strings that it has.
+        if let Ok((keys, _)) = self.key_counts(is_exact).await {
+            health.status.keys = keys as u64;
+        }
+        health
     }
 
     /// The approximate memory of the region's tombstones; 0 while its first actor starts.

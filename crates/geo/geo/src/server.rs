@@ -253,6 +253,7 @@ impl Server {
         };
         Monitor {
             hub: self.hub.clone(),
+            local: self.local(),
             disk: Arc::clone(&self.disk),
             authenticator: Authenticator::new(self.local(), security.clone()),
             security,

@@ -110,7 +110,7 @@ fn a_native_write_to_an_expired_key_erases_nothing() {
         "INCRBY k 7; PEXPIRE k 10 | eu 5 EXPIRE k 60 | us 20 geo incr k 1 | 30 GET k | 8",
         "SET k 7 PX 10 | eu 5 EXPIRE k 60 | us 20 geo incr k 1 | 30 GET k | 8",
         "SET k 7; PEXPIRE k 10 | eu 5 PERSIST k | us 20 geo incr k 1 | 30 GET k | 8",
-        "INCRBY k 7; PEXPIRE k 10 | eu 5 EXPIRE k 60 | us 20 geo put k 10 | 30 GET k | 17",
+        "INCRBY k 7; PEXPIRE k 10 | eu 5 EXPIRE k 60 | us 20 geo put k 10 | 30 GET k | 10",
         "geo incr k 7 | eu 1 PEXPIRE k 10 | us 5 geo incr k 1 | 30 DBSIZE | 0",
         "INCRBY k 7; PEXPIRE k 10 | eu 5 geo incr k 1 | us 20 geo incr k 1 | 30 GET k; TTL k | 1; -1",
         "INCRBY k 7; PEXPIRE k 10 | us 20 geo put k 10 | 30 GET k; TTL k | 10; -1",
@@ -119,7 +119,7 @@ fn a_native_write_to_an_expired_key_erases_nothing() {
 
 #[test]
 fn a_native_write_to_an_expired_key_of_generation_zero_erases_and_revives_nothing() {
-    for (write, alone, merged) in [("geo incr k 1", "1", "8"), ("geo put k 10", "10", "17")] {
+    for (write, alone, merged) in [("geo incr k 1", "1", "8"), ("geo put k 10", "10", "10")] {
         for is_extended in [false, true] {
             let (mut eu, mut us) = (Region::new(0), Region::new(1));
             eu.write_old(0, "INCRBY k 7; PEXPIRE k 10");

@@ -106,6 +106,7 @@ impl Region {
             }
             ["put", key, text] => {
                 let (wall_ms, name) = (START_MS + ms, Bytes::from(key.to_owned()));
+                self.batch(ms, |keys| keys.vacate(&name, false)).unwrap();
                 let view = View::new(&self.replica, wall_ms);
                 let value = view.value_register(&name, text.to_owned().into());
                 let key = Key { space: Space::Value, name };

@@ -1,6 +1,7 @@
 //! The actors that answer clients, each from its own replica.
 
 mod idempotency;
+mod native;
 mod pending;
 mod read;
 mod reclaim;
@@ -15,9 +16,8 @@ use actors::{Actor, ActorRef, Context, Failure, Reply, TellError, Work};
 use bytes::Bytes;
 use geo_core::{
     Access, AccountError, Applied, Change, Down, GAP, Identity, Key, LostWrites, Moment, Record,
-    Replica, Session, Share, Space, Time, Up, member, text_of,
+    Replica, Session, Share, Space, Time, Up, text_of,
 };
-use geo_redis::View;
 use parking_lot::Mutex;
 use stdx::Instant;
 use tokio::sync::mpsc;
@@ -265,16 +265,8 @@ impl Query {
     fn step(&mut self, operation: Operation, wall: u64, after: Time) -> Result<Step, Refusal> {
         let replica = &mut self.replica;
         Ok(match operation {
-            Operation::Put(name, text) => {
-                let value = text.map(|it| View::new(replica, wall).value_register(&name, it));
-                let change = replica.write(wall, Key { space: Space::Value, name }, value, after);
-                Step::Write(change, Answer::Done)
-            }
-            Operation::Member(set, name, is_in) => {
-                let value = is_in.then(|| View::new(replica, wall).member_value(&set, wall));
-                let change = replica.write(wall, member(&set, &name), value, after);
-                Step::Write(change, Answer::Done)
-            }
+            Operation::Put(name, text) => self.put(name, text, after)?,
+            Operation::Member(set, name, is_in) => self.change_member(&set, &name, is_in, after),
             Operation::Add(counter, by) => {
                 let (changes, total) = self.add(&counter, by)?;
                 Step::Writes(changes, Answer::Number(total))

@@ -1,16 +1,15 @@
-//! Functions that run on an actor's Redis keyspace, and expiry for the native operations.
+//! Functions that run on an actor's Redis keyspace.
 
 use core::fmt;
 use std::sync::atomic::Ordering;
 
 use actors::{Context, Reply};
-use bytes::Bytes;
 use geo_core::{Access, Change, Session};
-use geo_redis::{Cursors, Keyspace, Staged, View};
+use geo_redis::{Cursors, Keyspace, Staged};
 use tokio::sync::mpsc;
 
 use super::{Pending, QUEUED_BYTES_MAX, Step, UNSENT_MAX};
-use crate::actors::{Answer, Answers, Collection, Operation, Query, QueryMessage, Refusal};
+use crate::actors::{Answers, Query, QueryMessage, Refusal};
 
 /// A function that runs without interruption. Its writes are logged in one record.
 pub struct Transaction {
@@ -47,7 +46,7 @@ pub(crate) enum Mode {
 /// The state that transactions share.
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
-    /// The writes of transactions and the native increments that are not durable yet.
+    /// The writes of transactions and native operations that are not durable yet.
     pub(super) staged: Staged,
     pub(super) cursors: Cursors,
     /// Notified when users or the region's access may have changed.
@@ -137,74 +136,12 @@ impl Query {
         self.enqueue(context, pending);
     }
 
-    /// Stamps a native increment. Returns its changes, and the counter's new total.
-    pub(super) fn add(&mut self, counter: &[u8], by: i64) -> Result<(Vec<Change>, i64), Refusal> {
-        let Transactions { staged, cursors, .. } = &mut self.transactions;
-        let mut keys = Keyspace::new(&mut self.replica, staged, cursors, self.wall_ms);
-        let (total, overflow) = (keys.add(counter, by), "the counter would overflow 64 bits");
-        Ok((keys.into_changes(), total.ok_or_else(|| Refusal::Overflow(overflow.into()))?))
-    }
-
     /// Advances the count of keys that `INFO` has started, if there is one.
     pub(super) fn continue_count(&mut self) {
         let cursors = &mut self.transactions.cursors;
         if cursors.is_counting() {
             Keyspace::new(&mut self.replica, &mut Staged::new(), cursors, self.wall_ms)
                 .continue_count();
-        }
-    }
-
-    /// Runs a native read, without the keys that have expired.
-    pub(super) fn read_unexpired(&self, operation: Operation, session: &mut Session) -> Answer {
-        let view = View::new(&self.replica, self.wall_ms);
-        match operation {
-            // The registers of a counter or set have their own deadlines, and a deleted counter
-            // keeps its parts.
-            Operation::Get(_) | Operation::List(..) if !view.has_expiries() => {
-                self.read(operation, session)
-            }
-            Operation::Get(key) if view.hides_value(&key) => {
-                // The session must still see a deletion.
-                self.read(Operation::Get(key), session);
-                Answer::Value(None)
-            }
-            Operation::Count(key) => Answer::Number(view.count(&key)),
-            Operation::Members(key, after) => {
-                let read = |after| self.read(Operation::Members(key.clone(), after), session);
-                filtered_page(after, read, |name| view.is_member(&key, name))
-            }
-            Operation::List(prefix, after, limit) => {
-                let read =
-                    |after| self.read(Operation::List(prefix.clone(), after, limit), session);
-                filtered_page(after, read, |key| !view.hides_value(key))
-            }
-            Operation::Names(collection, after) => {
-                let read = |after| self.read(Operation::Names(collection, after), session);
-                filtered_page(after, read, |name| match collection {
-                    Collection::Counters => view.has_counter(name),
-                    Collection::Sets => view.has_set(name),
-                    Collection::Accounts => true,
-                })
-            }
-            _ => self.read(operation, session),
-        }
-    }
-}
-
-/// The first page that has entries to show, since a client continues after a page's last entry.
-fn filtered_page(
-    mut after: Option<Bytes>,
-    mut read: impl FnMut(Option<Bytes>) -> Answer,
-    is_shown: impl Fn(&[u8]) -> bool,
-) -> Answer {
-    loop {
-        let Answer::Entries(mut page, more) = read(after) else {
-            unreachable!("a listing has entries");
-        };
-        after = page.last().map(|(name, _)| name.clone());
-        page.retain(|(name, _)| is_shown(name));
-        if !page.is_empty() || !more || after.is_none() {
-            return Answer::Entries(page, more);
         }
     }
 }
