@@ -44,6 +44,8 @@ pub fn run(options: Options, link: UnixStream) -> Boxed<'static, Result<(), Star
         let mut geo_options = geo::Options::new(&region, options.geo_port, 1);
         geo_options.host = options.geo_host;
         geo_options.advertise = options.geo_advertise;
+        // No region stays joined to a game whose port changes at each start.
+        geo_options.is_only_region = options.joins.is_empty() && options.geo_port == 0;
         geo_options.joins = options.joins;
         geo_options.data_dir = Some(dir.join("world"));
         let is_open = options.reach == Reach::Anybody;

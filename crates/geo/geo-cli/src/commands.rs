@@ -412,6 +412,12 @@ pub(super) async fn forget(args: ForgetArgs) -> Result<ExitCode> {
     Ok(ExitCode::from(NO))
 }
 
+pub(super) async fn confirm_alone(at: At) -> Result<ExitCode> {
+    at.answer(at.stub()?.confirm_alone(pb::ConfirmAloneRequest {}).await)?;
+    say!("this is the store's only region");
+    Ok(ExitCode::SUCCESS)
+}
+
 pub(super) async fn confirm_clock(at: At) -> Result<ExitCode> {
     let mut stub = StoreTimeClient::new(at.answer(at.client()?.signed_channel())?);
     let response = stub.confirm_clock(pb::ConfirmClockRequest {}).await;

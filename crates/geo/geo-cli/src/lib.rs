@@ -64,8 +64,10 @@ enum GeoCommand {
     Conflicts(commands::ConflictsArgs),
     /// Show each region's replication lag and clock offset. Exits with 1 if there is a warning.
     Status(status::StatusArgs),
-    /// Remove a region that will never return. Its coins pass to one of the remaining regions.
+    /// Remove a stopped region that will never return. Its coins pass to one of the remaining regions.
     Forget(commands::ForgetArgs),
+    /// Let a restored region spend, if the store has no other region.
+    ConfirmAlone(At),
     /// Count new deadlines from this region's system clock again, after it was set back.
     ConfirmClock(At),
     /// Save a consistent backup of a running region.
@@ -191,6 +193,7 @@ async fn dispatch(args: GeoArgs) -> Result<ExitCode> {
         GeoCommand::Conflicts(args) => commands::conflicts(args).await,
         GeoCommand::Status(args) => status::run(args).await,
         GeoCommand::Forget(args) => commands::forget(args).await,
+        GeoCommand::ConfirmAlone(at) => commands::confirm_alone(at).await,
         GeoCommand::ConfirmClock(at) => commands::confirm_clock(at).await,
         GeoCommand::Backup(args) => backup::backup(args).await,
         GeoCommand::Restore(args) => backup::restore(&args),

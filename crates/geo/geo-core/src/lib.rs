@@ -44,7 +44,7 @@ pub use moment::{AHEAD_MAX_MS, Moment};
 pub use old_data::Shift;
 #[cfg(feature = "planted")]
 pub use planted::PlantedBug;
-pub use region::{Access, CONTACT_WAIT, Config, GAP, PeerStatus, Region, Status, Warning};
+pub use region::{Access, CONTACT_WAIT, Config, GAP, PeerStatus, Region, Removal, Status, Warning};
 pub use replica::{
     AccountError, Balance, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Replica, member,
     prefixed_name, set_of,

@@ -51,6 +51,7 @@ use clocks::Clocks;
 use conflicts::{Conflicts, judge};
 use horizon::Horizons;
 use link::Lasting;
+pub use members::Removal;
 use members::Takeovers;
 use outbox::{Effects, LogQueue, Outbox};
 use peer::{Peer, Seed};
@@ -91,6 +92,8 @@ pub struct Config {
     pub life: Incarnation,
     /// The data directory is the original, and so the newest. A copy may be stale.
     pub proven: bool,
+    /// The data directory is a copy, so regions may have joined the store that it does not list.
+    pub is_copy: bool,
     /// The limit on bytes of changes in one packet; a single change may exceed it. It also scales
     /// the backlog at which actors get the whole table. Simulations use a small value.
     pub packet_bytes: usize,
@@ -111,6 +114,7 @@ impl Config {
             writers: Vec::new(),
             life: incarnation,
             proven: false,
+            is_copy: false,
             packet_bytes: PACKET_BYTES_MAX,
             #[cfg(feature = "planted")]
             planted: None,

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use crate::change::Change;
 use crate::codec::Record;
-use crate::meta;
 use crate::old_data::Shift;
 use crate::stamp::{Origin, Time};
 use crate::table::{TOGETHER, Table};
@@ -76,12 +75,6 @@ impl State {
         }
         self.known.join(&record.known);
         self.collected.join(&record.collected);
-    }
-
-    /// Whether this region is the only one that was ever a member. False for an empty state.
-    #[must_use]
-    pub fn has_only_region(&self, region: &str) -> bool {
-        meta::regions(&self.table).map(|(name, _)| name).eq([region])
     }
 
     fn merge(&mut self, change: &Change) {

@@ -56,6 +56,8 @@ impl Run<'_> {
         self.world.schedule(Duration::ZERO, Task::Start(region));
         let delete = Operation::Put(key.to_owned().into(), None);
         self.retry_until_ok(PROPERTY, region, &Session::default(), &delete)?;
+        // A region forgets no other before that has had time to reach it.
+        self.pass(geo_core::CONTACT_WAIT + STEP)?;
         for &other in all {
             self.world.act(region, |node, context| node.forget(context, other));
         }

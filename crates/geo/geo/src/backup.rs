@@ -173,7 +173,7 @@ pub fn restore(path: &Path, dir: &Path) -> Result<Summary, BackupError> {
         let summary = verify(&source, &mut out)?;
         out.flush()?;
         out.get_ref().sync_all()?;
-        DataDir::open(dir, &summary.region, 0)??;
+        DataDir::open(dir, &summary.region, 0)??.disprove(0)?;
         fs::rename(&staged, &checkpoint)?;
         files::sync_names_around(&checkpoint)?;
         Ok::<_, BackupError>(summary)

@@ -15,6 +15,9 @@ use crate::journal::JournalError;
 
 const NAME: &str = "GEO";
 const PROOF_NAME: &str = "place";
+/// What stands in for the proof in a directory that was created empty, and in a copy.
+const NEW: &str = "new";
+const NO_PROOF: &str = "none";
 /// Opening a directory raises its version, so that no earlier program misreads it. One that wrote
 /// version 1 would miss the per-writer parts of accounts, and one that wrote 2 the generations.
 const FIRST_LINE: &str = "kontiki geo 3";
@@ -48,6 +51,8 @@ pub(crate) struct DataDir {
     pub(crate) writer: u64,
     /// The directory is the original, so no newer state of this region exists.
     pub(crate) is_proven: bool,
+    /// It is neither proven nor new, so it may lack regions that have joined the store.
+    pub(crate) is_copy: bool,
 }
 
 impl DataDir {
@@ -65,11 +70,12 @@ impl DataDir {
             region: region.to_owned(),
             writer: random,
             is_proven: false,
+            is_copy: false,
         };
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                data_dir.write("none")?;
+                data_dir.write(NEW)?;
                 return Ok(Ok(data_dir));
             }
             Err(error) => return Err(JournalError::io("read", &path)(error)),
@@ -99,7 +105,8 @@ impl DataDir {
             }
         } else {
             // It stays unproven until its peers have confirmed that it is current.
-            data_dir.write("none")?;
+            data_dir.is_copy = proof != NEW;
+            data_dir.write(if data_dir.is_copy { NO_PROOF } else { NEW })?;
         }
         Ok(Ok(data_dir))
     }
@@ -116,8 +123,8 @@ impl DataDir {
 
     /// Treats the directory as a copy from now on, with `random` as its new writer ID.
     pub(crate) fn disprove(&mut self, random: u64) -> Result<(), JournalError> {
-        (self.is_proven, self.writer) = (false, random);
-        self.write("none")
+        (self.is_proven, self.is_copy, self.writer) = (false, true, random);
+        self.write(NO_PROOF)
     }
 
     fn proof(&self) -> io::Result<String> {
@@ -149,6 +156,7 @@ mod tests {
         assert!(!data_dir.is_proven);
         assert!(!open(&one, "eu", 2).is_proven, "no peer has confirmed it");
         let data_dir = open(&one, "eu", 3);
+        assert!(!data_dir.is_copy);
         data_dir.prove().unwrap();
         let again = open(&one, "eu", 4);
         assert_eq!((again.is_proven, again.writer), (true, 3));
@@ -165,8 +173,8 @@ mod tests {
             fs::copy(one.join(name), two.join(name)).unwrap();
         }
         let copy = open(&two, "eu", 5);
-        assert_eq!((copy.is_proven, copy.writer), (false, 5));
-        assert!(!open(&two, "eu", 6).is_proven);
+        assert_eq!((copy.is_proven, copy.is_copy, copy.writer), (false, true, 5));
+        assert!(open(&two, "eu", 6).is_copy);
         let other = DataDir::open(&one, "us", 7).unwrap().unwrap_err();
         assert!(matches!(other, PlaceError::OtherRegion { .. }), "{other}");
     }

@@ -6,14 +6,17 @@ mod pipeline;
 mod users;
 mod watch;
 
+use core::time::Duration;
 use std::sync::Arc;
 
 use actors::{ActorRef, AskError};
 use bytes::Bytes;
 use geo_core::{
-    Access, AccountError, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX, Space, VALUE_BYTES_MAX,
+    Access, AccountError, GAP, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX, Removal, Space,
+    VALUE_BYTES_MAX,
 };
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -29,6 +32,9 @@ pub(crate) use users::UserService;
 
 /// The permission for backups, for removing regions and for confirming a clock.
 const ADMINISTRATION: &str = "kontiki.admin";
+
+/// How long `Forget` waits for a region that has just been stopped to count as silent.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The `Query` service of one actor.
 #[derive(Clone, Debug)]
@@ -491,10 +497,37 @@ impl Query for QueryService {
         request: Request<pb::ForgetRequest>,
     ) -> Result<Response<pb::ForgetResponse>, Status> {
         caller(&request)?.allow(ADMINISTRATION, &[])?;
-        let region = request.into_inner().region.into();
-        let make = |reply| HubMessage::Forget(region, reply);
-        let found = self.hub.ask(make).await.map_err(gone)?;
-        Ok(Response::new(pb::ForgetResponse { found }))
+        let (region, started) = (request.into_inner().region, Instant::now());
+        loop {
+            let forget = |reply| HubMessage::Forget(region.as_str().into(), reply);
+            let found = match self.hub.ask(forget).await.map_err(gone)? {
+                Removal::Done => true,
+                Removal::Unknown => false,
+                Removal::Running if started.elapsed() < SILENCE_TIMEOUT => {
+                    sleep(GAP).await;
+                    continue;
+                }
+                Removal::Running => {
+                    return Err(Status::failed_precondition(format!(
+                        "region {region} is still running, and could spend its coins a second \
+                         time: stop it first"
+                    )));
+                }
+            };
+            return Ok(Response::new(pb::ForgetResponse { found }));
+        }
+    }
+
+    async fn confirm_alone(
+        &self,
+        request: Request<pb::ConfirmAloneRequest>,
+    ) -> Result<Response<pb::ConfirmAloneResponse>, Status> {
+        caller(&request)?.allow(ADMINISTRATION, &[])?;
+        if !self.hub.ask(HubMessage::ConfirmAlone).await.map_err(gone)? {
+            let text = "the store has other regions: start them, or run `kontiki geo forget`";
+            return Err(Status::failed_precondition(text));
+        }
+        Ok(Response::new(pb::ConfirmAloneResponse {}))
     }
 }
 

@@ -91,6 +91,8 @@ pub struct Options {
     pub resp_local_conditions: bool,
     /// The resident size of the process beyond which clients can only read and delete.
     pub memory_bytes_max: Option<u64>,
+    /// The store has no other region, so a copy of the data directory may spend at once.
+    pub is_only_region: bool,
 }
 
 impl Options {
@@ -118,6 +120,7 @@ impl Options {
             client_allowance: Allowance::default(),
             resp_local_conditions: false,
             memory_bytes_max: None,
+            is_only_region: false,
         }
     }
 }
@@ -198,6 +201,8 @@ impl Server {
             config.joins = options.joins.iter().map(|address| address.as_str().into()).collect();
             config.actors = options.actors;
             config.proven = data_dir.as_ref().is_some_and(|data_dir| data_dir.is_proven);
+            config.is_copy =
+                !options.is_only_region && data_dir.as_ref().is_some_and(|it| it.is_copy);
             let node = match options.tls.clone() {
                 Some(tls) => Node::with_connect(incarnation, security::connect(tls)),
                 None => Node::new(incarnation),
@@ -459,7 +464,6 @@ async fn load(
     let (Some(dir), region) = (options.data_dir.clone(), options.region.clone()) else {
         return Ok((None, None, State::new(seed)));
     };
-    let has_joins = !options.joins.is_empty();
     let opened = tokio::task::spawn_blocking(move || {
         files::restoring::check(&dir).map_err(JournalError::io("open", &dir))?;
         let mut data_dir = DataDir::open(&dir, &region, writer)??;
@@ -470,14 +474,6 @@ async fn load(
                 dir.display()
             );
             data_dir.disprove(writer)?;
-        }
-        if !has_joins && !data_dir.is_proven && state.has_only_region(&region) {
-            tracing::warn!(
-                "{} may be a copy, and knows no other region: it will spend account balances \
-                 as if it were the only region. If \
-                 the store has other regions, restart with --join (the game: --geo)",
-                dir.display()
-            );
         }
         Ok((Some(data_dir), Some(disk), state))
     });
@@ -555,7 +551,7 @@ fn spawn(
     let net = Transport::new(node.clone(), options.data_dir.as_deref());
     let (clock, to) = (Arc::clone(&options.clock), actors.clone());
     let thread = HubThread::start();
-    let changes = Arc::clone(&thread.changes);
+    let (changes, gauges) = (Arc::clone(&thread.changes), gauges.clone());
     let mut parts = Some((config, state, Arc::new(net)));
     let make = move || {
         let (config, state, net) = parts.take().expect("without a budget it is made once");
@@ -569,7 +565,7 @@ fn spawn(
             Arc::clone(&clock),
             Instant::EPOCH,
         )
-        .counting(Arc::clone(&changes))
+        .monitored(Arc::clone(&changes), gauges.clone())
     };
     let setup = Setup::named("region").room(1 << 15).budget(Budget::NONE);
     let hub = thread.enter(|| system.spawn(setup, make));

@@ -8,19 +8,31 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use stdx::Instant;
 
 use crate::change::{Key, Space};
 use crate::meta;
 use crate::meta::Meta;
 use crate::moment::Moment;
 use crate::region::barrier::Barrier;
-use crate::region::peer::Seed;
-use crate::region::standing::Standing;
+use crate::region::peer::{Peer, Seed};
+use crate::region::standing::{CONTACT_WAIT, Standing};
 use crate::region::{Region, barrier};
 use crate::replica::{Parts, account_of};
 
 /// Accounts that the heir takes over in one log record.
 const ACCOUNTS_PER_RECORD: usize = 64;
+
+/// The outcome of [`Region::forget`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Removal {
+    /// The region has been removed.
+    Done,
+    /// There is no other region of that name.
+    Unknown,
+    /// Nothing has changed. The region may be running, and could spend the coins that its heir gets.
+    Running,
+}
 
 /// The forgotten regions whose heir this region is.
 #[derive(Debug, Default)]
@@ -46,23 +58,37 @@ impl Takeovers {
 
 impl Region {
     /// Removes a region permanently: tombstones are no longer kept for it, and its coins pass to
-    /// another region. If it returns, it gets a full resync. False if there is no such region.
-    pub fn forget(&mut self, moment: Moment, region: &str) -> bool {
+    /// another region. If it returns, it gets a full resync.
+    pub fn forget(&mut self, moment: Moment, region: &str) -> Removal {
         if *region == *self.config.region {
-            return false;
+            return Removal::Unknown;
+        }
+        if self.peers.get(region).is_some_and(|peer| self.may_be_running(peer, moment.now)) {
+            return Removal::Running;
         }
         let address = match self.table.get(Space::Region, region.as_bytes()) {
             Some(entry) if entry.value.is_some() => entry.value.clone(),
             // Old data can lack the record of a removal, and still have the coins.
             None if holds_coins(self, region) => None,
-            _ => return self.peers.remove(region).is_some(),
+            _ => return self.peers.remove(region).map_or(Removal::Unknown, |_| Removal::Done),
         };
         let mut changes = vec![self.write(moment, member_key(region), None)];
         if let Some(address) = address.as_deref().and_then(|it| str::from_utf8(it).ok()) {
             changes.push(self.write(moment, Meta::Vacated.key(address), Some(Bytes::new())));
         }
         self.log_changes(changes, None);
-        true
+        Removal::Done
+    }
+
+    /// Whether this region or one of its peers hears a region, or has had no time to.
+    fn may_be_running(&self, peer: &Peer, now: Instant) -> bool {
+        let others = || self.peers.values().filter(|it| it.is_reachable(now));
+        let is_known = |life| self.peers.values().any(|it| it.incarnation == Some(life));
+        // This region may never have heard its current incarnation.
+        let mut heard = others().flat_map(|it| &it.hears);
+        peer.is_reachable(now)
+            || heard.any(|life| peer.incarnation == Some(*life) || !is_known(*life))
+            || now.since(self.membership.started_at) < CONTACT_WAIT
     }
 
     /// Updates the peers after an entry of [`Space::Region`] has changed.

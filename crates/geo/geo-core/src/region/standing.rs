@@ -16,7 +16,7 @@ use crate::region::barrier::Barrier;
 use crate::region::peer::Peer;
 use crate::region::{Region, barrier};
 
-/// How long a copied directory that knows no other region waits for one to contact it before it
+/// How long a region with unproven data that knows no other region waits for one to contact it before it
 /// spends: a connection attempt that times out (3 s), the pause after it, and one heartbeat.
 pub const CONTACT_WAIT: Duration = Duration::from_secs(5);
 
@@ -55,6 +55,7 @@ pub enum Access {
 }
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about one region")]
 pub(super) struct Membership {
     pub(super) standing: Standing,
     /// The standing last handed to the log.
@@ -64,6 +65,10 @@ pub(super) struct Membership {
     pub(super) access: Access,
     /// This process started a new store.
     pub(super) is_founder: bool,
+    /// It runs on a copy that knows no other region. None may have reached it yet, however long it
+    /// has waited, so only a peer or an operator can tell that it has all payments.
+    pub(super) is_lone_copy: bool,
+    pub(super) started_at: Instant,
     /// The end of [`CONTACT_WAIT`].
     waits_until: Instant,
     /// The end of [`TOMBSTONE_WAIT`].
@@ -98,6 +103,12 @@ impl Region {
         self.membership.access
     }
 
+    /// Lets a copy spend that knows no other region, for an operator. False if it knows one.
+    pub fn confirm_alone(&mut self) -> bool {
+        self.membership.is_lone_copy = false;
+        self.peers.is_empty()
+    }
+
     /// Lowers the standing. Regaining it takes a fresh greeting from every peer.
     pub(super) fn demote(&mut self, standing: Standing) {
         let membership = &mut self.membership;
@@ -128,6 +139,8 @@ pub(super) fn resume(hub: &mut Region, moment: Moment) {
     let membership = &mut hub.membership;
     membership.standing = membership.standing.min(standing);
     membership.recorded = stored;
+    membership.started_at = moment.now;
+    membership.is_lone_copy = hub.config.is_copy && hub.peers.is_empty() && !hub.table.is_empty();
     membership.is_founder = hub.table.is_empty() && hub.seeds.is_empty();
     if !hub.table.is_empty() {
         membership.waits_until = moment.now.after(CONTACT_WAIT);
@@ -176,6 +189,7 @@ pub(super) fn advance(hub: &mut Region, moment: Moment) {
     hub.membership.ignored.retain(|_, at| is_recent(at));
     hub.membership.rejected_at.take_if(|at| !is_recent(at));
     let is_rejected = hub.membership.rejected_at.is_some();
+    hub.membership.is_lone_copy &= hub.peers.is_empty();
     let has_met_all = has_met_all(hub, moment);
     if hub.membership.standing == Standing::Joining {
         advance_joining(hub, has_met_all);
@@ -184,6 +198,7 @@ pub(super) fn advance(hub: &mut Region, moment: Moment) {
     if hub.membership.standing == Standing::Recovering
         && has_met_all
         && !is_rejected
+        && !hub.membership.is_lone_copy
         && !hub.peers.values().any(contests)
         && is_readmitted(hub, moment)
     {

@@ -81,6 +81,10 @@ pub enum Warning {
     Lagging(Box<str>),
     /// No region has answered at this `--join` address.
     Silent(Box<str>),
+    /// This region runs on a copy of its data, and knows no other region.
+    LoneCopy,
+    /// The process has reached its memory limit.
+    OutOfMemory,
     /// This region's disk does not answer.
     DiskStalled,
     /// The named region's wall clock is more than 10 s from the others, or from the write clock.
@@ -117,6 +121,15 @@ impl fmt::Display for Warning {
                 f,
                 "region {name} runs an earlier release, which cannot read this store's data, so \
                  nothing is replicated with it: upgrade it"
+            ),
+            Self::LoneCopy => f.write_str(
+                "this region runs on a restored or copied directory and knows no other region, so \
+                 it cannot spend: restart it with the other regions in --join or, if there are \
+                 none, run `kontiki geo confirm-alone`",
+            ),
+            Self::OutOfMemory => f.write_str(
+                "the region has reached its memory limit and refuses writes: delete keys, or raise \
+                 --max-memory",
             ),
             Self::DiskStalled => f.write_str(
                 "the disk has not answered for 3 s: writes wait, and other regions see this one \
@@ -155,6 +168,7 @@ impl Region {
         let mut warnings = Vec::from_iter(match membership.standing {
             _ if membership.rejected_at.is_some() => Some(Warning::NameTaken),
             Standing::Joining => Some(Warning::Loading),
+            Standing::Recovering if membership.is_lone_copy => Some(Warning::LoneCopy),
             Standing::Recovering => Some(Warning::Unconfirmed),
             Standing::Member => None,
         });

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use geo_core::{Access, AccountError, GAP, Session, Warning};
+use geo_core::{Access, AccountError, GAP, Removal, Session, Warning};
 
 use crate::regions::World;
 
@@ -45,9 +45,31 @@ fn warnings(world: &World, region: &str) -> Vec<Warning> {
     world.pairs[region].region.warnings(world.moment())
 }
 
-fn forget(world: &mut World, at: &str, region: &str) {
+fn try_forget(world: &mut World, at: &str, region: &str) -> Removal {
     let moment = world.moment();
-    assert!(world.pairs.get_mut(at).unwrap().region.forget(moment, region));
+    world.pairs.get_mut(at).unwrap().region.forget(moment, region)
+}
+
+/// Forgets a region once it has been silent for a while.
+fn forget(world: &mut World, at: &str, region: &str) {
+    world.run(5 * SECOND);
+    assert_eq!(try_forget(world, at, region), Removal::Done);
+}
+
+#[test]
+fn a_region_that_any_other_hears_is_not_forgotten() {
+    let mut world = store(&["a", "b", "c"]);
+    for partitioned in [None, Some(["a", "c"])] {
+        world.partitioned = partitioned;
+        for _ in 0..2 {
+            world.run(10 * SECOND);
+            assert_eq!(try_forget(&mut world, "a", "c"), Removal::Running);
+            world.restart("a");
+            assert_eq!(try_forget(&mut world, "a", "c"), Removal::Running);
+        }
+    }
+    world.pairs.remove("c");
+    forget(&mut world, "a", "c");
 }
 
 #[test]
@@ -150,11 +172,15 @@ fn a_copy_waits_for_a_join_address_whose_earlier_region_was_forgotten() {
 }
 
 #[test]
-fn a_copy_of_the_only_region_spends_after_a_wait() {
+fn a_copy_that_knows_no_other_region_spends_only_once_an_operator_confirms_that() {
     let mut world = store(&["eu"]);
     deposit(&mut world, "eu", 100);
     world.restore("eu", world.pairs["eu"].log.clone());
-    world.run(geo_core::CONTACT_WAIT + SECOND);
+    world.run(600 * SECOND);
+    assert_eq!(spend(&mut world, "eu", 100), Err(AccountError::Unconfirmed));
+    assert_eq!(warnings(&world, "eu"), [Warning::LoneCopy]);
+    assert!(world.pairs.get_mut("eu").unwrap().region.confirm_alone());
+    world.run(SECOND);
     assert_eq!(spend(&mut world, "eu", 100), Ok(()));
 }
 

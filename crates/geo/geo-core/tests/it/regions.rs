@@ -236,6 +236,7 @@ impl World {
         self.restarts += 1;
         let mut config = Config::new(name, name, Incarnation::new(1_000 + self.restarts));
         (config.packet_bytes, config.proven) = (self.packet_bytes, proven);
+        config.is_copy = !proven;
         config.joins = joins.iter().map(|address| (*address).into()).collect();
         let moment = self.moment_of(name);
         self.pairs.get_mut(name).unwrap().restart(config, moment);

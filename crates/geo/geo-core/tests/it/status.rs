@@ -224,10 +224,11 @@ fn a_forgotten_region_is_not_waited_for() {
     let mut world = World::new(&["a", "b"]);
     world.run(3 * SECOND);
     world.is_cut = true;
+    world.run(4 * SECOND);
     let moment = world.moment();
     let region = &mut world.pairs.get_mut("a").unwrap().region;
     for (name, is_known) in [("nobody", false), ("a", false), ("b", true)] {
-        assert_eq!(region.forget(moment, name), is_known, "{name}");
+        assert_eq!(region.forget(moment, name) == geo_core::Removal::Done, is_known, "{name}");
     }
     world.put("a", "k", None);
     world.run(3 * SECOND);
@@ -248,4 +249,23 @@ fn the_lag_of_a_peer_keeps_growing_in_a_long_partition() {
     let status = world.pairs["eu"].region.status(world.moment());
     let elapsed_ms = world.moment().wall_ms - start_ms;
     assert!(status.peers[0].lacks.1.abs_diff(elapsed_ms) < 1_000, "{status:?}");
+}
+
+#[test]
+fn a_link_that_works_one_way_or_lags_is_a_warning_until_it_heals() {
+    use geo_core::Warning;
+    for (deaf, carried_bytes_max, expected) in [
+        (Some("b"), usize::MAX, Warning::OneWay("b".into())),
+        (None, 500, Warning::Lagging("b".into())),
+    ] {
+        let mut world = World::new(&["a", "b"]);
+        world.run(3 * SECOND);
+        (world.deaf, world.carried_bytes_max) = (deaf, carried_bytes_max);
+        world.put("a", "k", Some(&"v".repeat(1_000)));
+        world.run(25 * SECOND);
+        assert_eq!(world.pairs["a"].region.warnings(world.moment()), [expected]);
+        (world.deaf, world.carried_bytes_max) = (None, usize::MAX);
+        world.run(40 * SECOND);
+        assert_eq!(world.pairs["a"].region.warnings(world.moment()), []);
+    }
 }

@@ -9,11 +9,11 @@ use actors::remote::Wire;
 use actors::{Actor, ActorRef, Context, Failure, Reply, TellError, Work};
 use bytes::Bytes;
 use geo_core::{
-    Access, Config, Down, GAP, Moment, Note, Record, Region, Share, Space, State, Status, Up,
-    Vector, Warning, WriteBuffer,
+    Access, Config, Down, GAP, Moment, Note, Record, Region, Removal, Share, Space, State, Status,
+    Up, Vector, Warning, WriteBuffer,
 };
 
-use crate::actors::{Journal, Net, QueryMessage, Sequence, Wall};
+use crate::actors::{Gauges, Journal, Net, QueryMessage, Sequence, Wall};
 
 /// The limits on keys and bytes in one checkpoint step. A single key may exceed the byte limit.
 const STEP_KEYS: usize = 2_048;
@@ -61,7 +61,9 @@ pub enum HubMessage {
     /// Requests the resolved conflicts.
     Notes(Reply<Vec<Note>>),
     /// Removes a region permanently.
-    Forget(Box<str>, Reply<bool>),
+    Forget(Box<str>, Reply<Removal>),
+    /// An operator confirms that the store has no other region. False if it is known to have one.
+    ConfirmAlone(Reply<bool>),
     /// Requests the region's condition.
     Health(Reply<Health>),
     /// Sessions at an actor are waiting for these writes.
@@ -109,6 +111,7 @@ pub struct Hub {
     aside: u64,
     /// Publishes [`Region::changes`].
     changes: Arc<AtomicU64>,
+    gauges: Gauges,
     /// The warnings that were logged last, and when.
     warned: (BTreeSet<Warning>, stdx::Instant),
 }
@@ -153,13 +156,14 @@ impl Hub {
             wall,
             aside: 0,
             changes: Arc::default(),
+            gauges: Gauges::default(),
             warned: (BTreeSet::new(), now),
         }
     }
 
-    /// Publishes the number of applied changes in this counter.
-    pub(crate) fn counting(self, changes: Arc<AtomicU64>) -> Self {
-        Self { changes, ..self }
+    /// Publishes the number of applied changes in a counter, and warns of what the gauges show.
+    pub(crate) fn monitored(self, changes: Arc<AtomicU64>, gauges: Gauges) -> Self {
+        Self { changes, gauges, ..self }
     }
 
     /// The region's state machine.
@@ -179,6 +183,8 @@ impl Hub {
     fn warnings(&self, moment: Moment) -> Vec<Warning> {
         let mut warnings = self.region.warnings(moment);
         warnings.extend(self.is_stalled().then_some(Warning::DiskStalled));
+        let is_out_of_memory = self.gauges.is_out_of_memory.load(Ordering::Relaxed);
+        warnings.extend(is_out_of_memory.then_some(Warning::OutOfMemory));
         warnings
     }
 
@@ -384,6 +390,7 @@ impl Actor for Hub {
                 self.region.ask_actors();
             }
             HubMessage::ConfirmClock(reply) => reply.send(self.region.confirm_clock(moment)),
+            HubMessage::ConfirmAlone(reply) => reply.send(self.region.confirm_alone()),
             HubMessage::Notes(reply) => reply.send(self.region.notes().cloned().collect()),
             HubMessage::Forget(region, reply) => reply.send(self.region.forget(moment, &region)),
         }
