@@ -13,7 +13,7 @@ use super::At;
 
 #[derive(Args, Debug)]
 pub(crate) struct BackupArgs {
-    /// The file to write; an existing one is replaced only by a complete backup
+    /// The file to write; an existing one must be a backup of the same store
     file: PathBuf,
     #[command(flatten)]
     at: At,

@@ -24,15 +24,16 @@ const ALLOCATOR: Allocator = Allocator {
 
 /// Run a region: actors that serve clients locally, each from its own full replica.
 ///
-/// Two regions on this machine, the second with a directory:
+/// Two regions on this machine:
 ///
 ///   kontiki geo serve --region eu --port 6000 --actors 4
-///   kontiki geo serve --region us --port 7000 --join 127.0.0.1:6000 --data-dir us
+///   kontiki geo serve --region us --port 7000 --join 127.0.0.1:6000
 ///
 /// Clients connect to any actor: 6001 to 6004, and 7001. Redis clients connect to --resp-listen.
 /// Users are managed with `kontiki user ... --endpoint ACTOR`.
 #[derive(Args, Debug)]
 #[command(verbatim_doc_comment)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub(crate) struct ServeArgs {
     /// The region's name, unique within the store
     #[arg(long, env = "KONTIKI_GEO_REGION", default_value = "home", value_name = "NAME")]
@@ -46,9 +47,12 @@ pub(crate) struct ServeArgs {
     /// The host:port of other regions; one running region is enough
     #[arg(long, value_delimiter = ',', value_name = "ADDR,..", value_parser = trimmed)]
     join: Vec<String>,
-    /// Data directory; without it, data is kept in memory and reloaded from other regions
+    /// Data directory [default: kontiki-geo-NAME, with the name of the region]
     #[arg(long, env = "KONTIKI_GEO_DATA_DIR", value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// Keep nothing on disk. A restart loses all that no other region has
+    #[arg(long, conflicts_with = "data_dir")]
+    in_memory: bool,
     /// The address to listen on
     #[arg(long, default_value = "127.0.0.1", value_name = "HOST")]
     host: String,
@@ -118,7 +122,8 @@ fn options(args: ServeArgs) -> Result<Options> {
     let mut options = Options::new(&args.region, args.port, args.actors);
     options.host = args.host;
     options.joins = args.join;
-    options.data_dir = args.data_dir;
+    options.data_dir =
+        (!args.in_memory).then(|| args.data_dir.unwrap_or_else(|| default_dir(&args.region)));
     options.advertise = args.advertise;
     options.http_listen = args.http_listen;
     options.resp_listen = args.resp_listen;
@@ -176,6 +181,11 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     }
     server.stop().await;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Several regions often run in one working directory, so each has its own.
+fn default_dir(region: &str) -> PathBuf {
+    format!("kontiki-geo-{}", region.replace('%', "%25").replace('/', "%2F")).into()
 }
 
 /// A region is identified by its exact address, and lists are often written with spaces.

@@ -9,12 +9,13 @@
 
 pub mod fuzz;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use geo_core::{Change, Entry, Key, Record, Space, Stamp, Time};
+use geo_core::{Change, Entry, Incarnation, Key, Record, Space, Stamp, Time};
 use thiserror::Error;
 use tonic::{Status, Streaming};
 
@@ -39,7 +40,6 @@ const RECORD_BYTES_MAX: u32 = 64 << 20;
 
 /// The contents of a backup.
 #[derive(Clone, Debug, Eq, PartialEq)]
-#[non_exhaustive]
 pub struct Summary {
     /// The region that it was taken from.
     pub region: String,
@@ -47,6 +47,10 @@ pub struct Summary {
     pub keys: u64,
     /// The size of the file.
     pub bytes: u64,
+    /// The incarnations in its version vector. Backups of one store share some.
+    history: BTreeSet<Incarnation>,
+    /// It has a key of any type, an account or a user.
+    has_data: bool,
 }
 
 /// Why a backup was not saved or restored.
@@ -68,6 +72,9 @@ pub enum BackupError {
     /// The target directory of a restore is not empty.
     #[error("{} is not empty: restore into a new directory", .0.display())]
     NotEmpty(PathBuf),
+    /// Saving would destroy a file that the new backup does not stand in for.
+    #[error("the file exists and {0}: choose another name, or remove it")]
+    Occupied(&'static str),
     /// A file could not be read or written.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -126,7 +133,8 @@ impl Iterator for Encoder {
 }
 
 /// Writes the response of `Query.Backup` to a file that only its owner can read. An existing file
-/// is replaced only by a backup that is complete, verified and durable. This blocks on file I/O.
+/// must be a backup of the same store. It is replaced only by one that is complete, verified and
+/// durable, and not by an empty one. This blocks on file I/O.
 ///
 /// # Errors
 ///
@@ -145,9 +153,28 @@ pub async fn save(
     }
     file.sync_all()?;
     let summary = verify(File::open(&staged)?, &mut io::sink())?;
+    check_replaceable(path, &summary)?;
     fs::rename(&staged, path)?;
     files::sync_names_around(path)?;
     Ok(summary)
+}
+
+fn check_replaceable(path: &Path, new: &Summary) -> Result<(), BackupError> {
+    match fs::metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(error.into()),
+        Ok(found) if !found.is_file() => return Err(BackupError::Occupied("is no regular file")),
+        Ok(found) if found.len() == 0 => return Ok(()),
+        Ok(_) => {}
+    }
+    Err(BackupError::Occupied(match verify(File::open(path)?, &mut io::sink()) {
+        Ok(old) if !old.has_data => return Ok(()),
+        Ok(old) if old.history.is_disjoint(&new.history) => "is a backup of another store",
+        Ok(_) if !new.has_data => "has data, whereas the store is empty",
+        Ok(_) => return Ok(()),
+        Err(BackupError::Io(error)) => return Err(error.into()),
+        Err(_) => "is not a whole backup of a geo store",
+    }))
 }
 
 /// Creates the data directory of the backup's region. `dir` must be absent or empty.
@@ -200,6 +227,7 @@ fn verify(source: impl Read, body: &mut impl Write) -> Result<Summary, BackupErr
         None => return Err(BackupError::Foreign),
     }
     let (mut region, mut keys, mut offset) = (None, 0, MAGIC.len() as u64);
+    let (mut history, mut has_data) = (BTreeSet::new(), false);
     loop {
         let damaged = move || BackupError::Damaged(offset);
         let prefix: [u8; 4] = read(4)?.try_into().map_err(|_| damaged())?;
@@ -212,17 +240,22 @@ fn verify(source: impl Read, body: &mut impl Write) -> Result<Summary, BackupErr
                 region: region.filter(|_| is_end).ok_or_else(damaged)?,
                 keys,
                 bytes: offset,
+                history,
+                has_data,
             });
         }
         let bytes = read(length.min(RECORD_BYTES_MAX))?;
         let record = Record::decode(&bytes).ok();
         let record = record.filter(|_| bytes.len() as u64 == u64::from(length));
-        let changes = record.ok_or_else(damaged)?.changes;
+        let Record { changes, known, .. } = record.ok_or_else(damaged)?;
         if region.is_none() {
             let name = changes.first().map(|label| label.key.name.to_vec());
             region = Some((name.and_then(|it| String::from_utf8(it).ok())).ok_or_else(damaged)?);
             continue;
         }
+        history.extend(known.iter().map(|(origin, _)| origin.life()));
+        has_data |=
+            changes.iter().any(|it| it.key.space != Space::Region && it.entry.value.is_some());
         let is_value = |it: &&Change| it.key.space == Space::Value && it.entry.value.is_some();
         keys += changes.iter().filter(is_value).count() as u64;
         body.write_all(&prefix)?;

@@ -15,6 +15,8 @@ use crate::journal::JournalError;
 
 const NAME: &str = "GEO";
 const PROOF_NAME: &str = "place";
+/// What a new file system has, and what a start or a restore writes before the owner's file.
+const UNOWNED_NAMES: [&str; 4] = ["lost+found", "GEO.new", "RESTORING", "state.new"];
 /// What stands in for the proof in a directory that was created empty, and in a copy.
 const NEW: &str = "new";
 const NO_PROOF: &str = "none";
@@ -32,6 +34,14 @@ pub enum PlaceError {
         /// The directory.
         dir: PathBuf,
         /// The region that owns it.
+        found: String,
+    },
+    /// It is not a region's directory, and not empty.
+    #[error("{} holds {found}, which is not a geo region's: choose a new or empty directory", dir.display())]
+    Foreign {
+        /// The directory.
+        dir: PathBuf,
+        /// One of its entries.
         found: String,
     },
     /// It was made by something else, or by a newer version.
@@ -63,6 +73,9 @@ impl DataDir {
         region: &str,
         random: u64,
     ) -> Result<Result<Self, PlaceError>, JournalError> {
+        if let Some(found) = foreign_entry(dir).map_err(JournalError::io("read", dir))? {
+            return Ok(Err(PlaceError::Foreign { dir: dir.to_owned(), found }));
+        }
         files::make_private_dir(dir).map_err(JournalError::io("make", dir))?;
         let path = dir.join(NAME);
         let mut data_dir = Self {
@@ -138,6 +151,20 @@ impl DataDir {
         let text = format!("{FIRST_LINE}\nregion {region}\nwriter {writer:x}\nplace {proof}\n");
         files::replace(&path, text.as_bytes()).map_err(JournalError::io("write", &path))
     }
+}
+
+/// An entry that shows that a directory without an owner's file belongs to something else.
+fn foreign_entry(dir: &Path) -> io::Result<Option<String>> {
+    if !dir.is_dir() || dir.join(NAME).exists() {
+        return Ok(None);
+    }
+    for entry in fs::read_dir(dir)? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if !name.starts_with('.') && !UNOWNED_NAMES.contains(&&*name) {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
 }
 
 #[cfg(test)]

@@ -161,6 +161,8 @@ impl Bench {
                 .args(["--resp-listen", &format!("127.0.0.1:{}", self.port)]);
             if is_durable {
                 command.arg("--data-dir").arg(self.directory.join("geo"));
+            } else {
+                command.arg("--in-memory");
             }
         } else {
             command = Command::new(VALKEY);

@@ -66,9 +66,9 @@ fn watch_a_job(browser: &mut Chromium, dir: &Path) {
 fn watch_a_region(browser: &mut Chromium, dir: &Path) {
     let port = free_ports(5);
     let http = format!("127.0.0.1:{}", port + 4);
-    let words = format!("geo serve --region=eu --port={port} --http-listen={http}");
+    let words = format!("geo serve --in-memory --region=eu --port={port} --http-listen={http}");
     let _eu = start_ready(dir, &words, &[]);
-    let words = format!("geo serve --port={} --join=127.0.0.1:{port}", port + 2);
+    let words = format!("geo serve --in-memory --port={} --join=127.0.0.1:{port}", port + 2);
     let other = start_ready(dir, &words, &["--region", HOSTILE]);
 
     let tab = browser.person(&format!("http://{http}/"));

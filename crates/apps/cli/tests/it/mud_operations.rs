@@ -425,8 +425,10 @@ fn check_accepts_the_bundled_worlds_and_names_an_unreachable_room() {
 fn input_that_is_not_utf_8_does_not_end_a_game() {
     let dir = tempfile::tempdir().unwrap();
     let port = free_ports(2);
-    let mut region =
-        Process::start(&words(&format!("geo serve --port={port}")), &dir.path().join("log"));
+    let mut region = Process::start(
+        &words(&format!("geo serve --in-memory --port={port}")),
+        &dir.path().join("log"),
+    );
     region.wait_for_line("ready").unwrap();
     let mut classic =
         Dialog::start(kontiki().args(["mud", "classic", &format!("127.0.0.1:{}", port + 1)]));
