@@ -74,6 +74,8 @@ pub enum Proof {
     Password(Arc<str>),
     /// It has a client certificate with this name.
     Certificate,
+    /// It has such a certificate, and is also [trusted](Self::Trusted).
+    TrustedCertificate,
     /// It has a node certificate, with which it could replicate any write.
     Node,
 }
@@ -230,11 +232,12 @@ impl Users {
             Proof::Password(hash) => {
                 account.filter(|account| account.user.passwords.iter().any(|it| **it == **hash))
             }
-            Proof::Certificate if account.is_some() || self.removed.contains(&login.name) => {
-                account
+            Proof::TrustedCertificate
+                if account.is_none() && !self.removed.contains(&login.name) =>
+            {
+                self.get(DEFAULT_USER).filter(is_open)
             }
-            // Certificates keep working while a store that had no users gets them.
-            Proof::Certificate => self.get(DEFAULT_USER).filter(is_open),
+            Proof::Certificate | Proof::TrustedCertificate => account,
         };
         admitted.filter(|account| account.user.is_on).cloned()
     }

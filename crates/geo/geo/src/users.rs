@@ -177,6 +177,9 @@ impl Authenticator {
     /// The login of a peer that has sent no password.
     pub(crate) fn login_of(&self, peer: &Peer) -> Login {
         let (name, proof) = match peer.identity.as_deref() {
+            Some(Identity::Client(name)) if self.0.security.is_trusted(peer) => {
+                (&**name, Proof::TrustedCertificate)
+            }
             Some(Identity::Client(name)) => (&**name, Proof::Certificate),
             Some(Identity::Node) => (DEFAULT_USER, Proof::Node),
             None if self.0.security.is_trusted(peer) => (DEFAULT_USER, Proof::Trusted),

@@ -212,9 +212,21 @@ fn put(region: &mut Region, ms: u64, name: &str, rules: &str) -> Result<(), User
 }
 
 fn admitted(region: &mut Region, name: &str) -> Option<String> {
-    let login = Login { name: name.as_bytes().into(), proof: Proof::Certificate };
+    let login = Login { name: name.as_bytes().into(), proof: Proof::TrustedCertificate };
     let account = region.batch(0, |keys| Users::read(keys.view()).admit(&login));
     account.map(|it| String::from_utf8_lossy(&it.name).into_owned())
+}
+
+#[test]
+fn a_certificate_whose_name_is_no_user_admits_no_remote_client() {
+    let mut eu = Region::new(0);
+    let is_admitted = |region: &mut Region, name: &str| {
+        let login = Login { name: name.as_bytes().into(), proof: Proof::Certificate };
+        region.batch(0, |keys| Users::read(keys.view()).admit(&login)).is_some()
+    };
+    assert!(!is_admitted(&mut eu, "bob"));
+    put(&mut eu, 0, "bob", "on +get").unwrap();
+    assert!(is_admitted(&mut eu, "bob") && !is_admitted(&mut eu, "eve"));
 }
 
 #[test]
