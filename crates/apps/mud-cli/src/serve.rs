@@ -352,7 +352,8 @@ fn start_error(error: StartError) -> anyhow::Error {
 async fn regions(addresses: Vec<String>) -> Result<Vec<String>> {
     let mut regions = Vec::new();
     for address in addresses {
-        let mut stub = geo::Client::new(geo::Always::new(&address)).stub()?;
+        let mut stub =
+            geo::Client::new(geo::Always::new(&address)).with_system_user().signed_stub()?;
         let status =
             tokio::time::timeout(LOOKUP_TIMEOUT, stub.status(geo::proto::StatusRequest {}));
         let status = status.await.ok().and_then(Result::ok);

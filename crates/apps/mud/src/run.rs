@@ -50,6 +50,7 @@ pub fn run(options: Options, link: UnixStream) -> Boxed<'static, Result<(), Star
         geo_options.data_dir = Some(dir.join("world"));
         let is_open = options.reach == Reach::Anybody;
         geo_options.reach = Reach::of_flags(is_open, options.geo_tls.is_some());
+        geo_options.is_private = true;
         geo_options.tls = options.geo_tls;
         let mut geo = geo::Server::start(geo_options).await?;
 

@@ -23,6 +23,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::task::AbortHandle;
+use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::actor_ref::{ActorRef, TellError};
@@ -53,6 +54,9 @@ pub type Connect = Arc<dyn Fn(Endpoint, &str) -> Connecting + Send + Sync>;
 /// The result of [`Connect`].
 pub type Connecting =
     Pin<Box<dyn Future<Output = Result<Channel, tonic::transport::Error>> + Send>>;
+
+/// The metadata, such as credentials, for a new connection to the node at `host:port`.
+pub type Sign = Arc<dyn Fn(&str) -> MetadataMap + Send + Sync>;
 
 /// The version of the protocol between nodes.
 const VERSION: u32 = 1;
@@ -98,6 +102,7 @@ pub enum RemoteError {
 #[derive(Clone)]
 pub struct Node {
     inner: Arc<Inner>,
+    sign: Sign,
 }
 
 struct Inner {
@@ -174,7 +179,14 @@ impl Node {
                 inbound: Inbound::new(Arc::clone(&names)),
                 names,
             }),
+            sign: Arc::new(|_| MetadataMap::new()),
         }
+    }
+
+    /// Sends metadata on the links that it opens from now on.
+    #[must_use]
+    pub fn with_metadata(self, sign: Sign) -> Self {
+        Self { sign, ..self }
     }
 
     /// Publishes an actor under a name, replacing any previous one.
@@ -207,7 +219,8 @@ impl Node {
             let sender = self.inner.incarnation ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let link = Arc::new(Link::new(sender, address));
             let connect = Arc::clone(&self.inner.connect);
-            let task = tokio::spawn(link::run(Arc::clone(&link), connect)).abort_handle();
+            let task = tokio::spawn(link::run(Arc::clone(&link), connect, Arc::clone(&self.sign)))
+                .abort_handle();
             links.insert(address.into(), (link, task));
         }
         let (link, _) = &links[address];

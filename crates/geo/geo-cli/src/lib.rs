@@ -114,7 +114,7 @@ impl Login {
     ///
     /// If the certificates or the password cannot be read.
     pub fn client(&self, address: &str) -> Result<Client> {
-        let mut client = Client::new(Always::new(address));
+        let mut client = Client::new(Always::new(address)).with_system_user();
         if let Some(dir) = &self.tls_dir {
             client = client.with_tls(Tls::open(dir, Demand::Always)?);
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use listen::{Tls, grpc};
+use listen::{Secret, Tls, grpc};
 use parking_lot::Mutex;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
@@ -16,6 +16,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
+use crate::owner;
 use crate::proto as pb;
 use crate::proto::query_client::QueryClient;
 
@@ -68,6 +69,7 @@ pub struct Client {
     session: Option<Arc<Mutex<Session>>>,
     tls: Option<Tls>,
     signature: Signature,
+    owner: Option<Secret>,
 }
 
 /// A stub whose calls carry the client's credentials.
@@ -75,7 +77,11 @@ pub type SignedStub = QueryClient<InterceptedService<Channel, Signature>>;
 
 /// Adds a user's name and password, if there are any, to every call.
 #[derive(Clone, Debug, Default)]
-pub struct Signature(Option<AsciiMetadataValue>);
+pub struct Signature {
+    authorization: Option<AsciiMetadataValue>,
+    /// Shows that the client runs as the region's system user.
+    pass: Option<AsciiMetadataValue>,
+}
 
 impl Signature {
     /// The credentials of a user.
@@ -85,14 +91,17 @@ impl Signature {
         // Base64 is always a valid header value.
         let mut header = header.parse::<AsciiMetadataValue>().ok();
         header.iter_mut().for_each(|it| it.set_sensitive(true));
-        Self(header)
+        Self { authorization: header, pass: None }
     }
 }
 
 impl Interceptor for Signature {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(header) = &self.0 {
+        if let Some(header) = &self.authorization {
             request.metadata_mut().insert("authorization", header.clone());
+        }
+        if let Some(pass) = &self.pass {
+            request.metadata_mut().insert(owner::HEADER, pass.clone());
         }
         Ok(request)
     }
@@ -108,6 +117,7 @@ impl Client {
             session: None,
             tls: None,
             signature: Signature::default(),
+            owner: None,
         }
     }
 
@@ -133,6 +143,13 @@ impl Client {
         self
     }
 
+    /// Shows on every call which system user it runs as, as the regions of a game demand.
+    #[must_use]
+    pub fn with_system_user(mut self) -> Self {
+        self.owner = owner::find_secret();
+        self
+    }
+
     /// The current session token; empty without a session.
     #[must_use]
     pub fn session(&self) -> Session {
@@ -145,7 +162,8 @@ impl Client {
     ///
     /// If the router's address is invalid.
     pub fn stub(&self) -> Result<QueryClient<Channel>, Status> {
-        Ok(QueryClient::new(self.channel()?).max_decoding_message_size(ANSWER_BYTES))
+        let channel = self.channel(self.router.next_address())?;
+        Ok(QueryClient::new(channel).max_decoding_message_size(ANSWER_BYTES))
     }
 
     /// A stub for the next call, for the operations that this type has no method for.
@@ -163,11 +181,13 @@ impl Client {
     ///
     /// If the router's address is invalid.
     pub fn signed_channel(&self) -> Result<InterceptedService<Channel, Signature>, Status> {
-        Ok(InterceptedService::new(self.channel()?, self.signature.clone()))
+        let address = self.router.next_address();
+        let pass = self.owner.as_ref().and_then(|secret| owner::pass_for(secret, &address));
+        let signature = Signature { pass, ..self.signature.clone() };
+        Ok(InterceptedService::new(self.channel(address)?, signature))
     }
 
-    fn channel(&self) -> Result<Channel, Status> {
-        let address = self.router.next_address();
+    fn channel(&self, address: String) -> Result<Channel, Status> {
         let mut connections = self.connections.lock();
         if let Some(channel) = connections.get(&address) {
             return Ok(channel.clone());

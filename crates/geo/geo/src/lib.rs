@@ -25,6 +25,7 @@ mod http;
 mod journal;
 mod limit;
 mod local;
+mod owner;
 mod redis;
 mod security;
 mod server;

@@ -5,14 +5,17 @@ use std::error::Error;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use actors::remote::Connect;
+use actors::remote::{Connect, Sign};
 use listen::grpc::{Connector, Peer};
 use listen::{
     Alpn, ClientQuotas, Demand, HTTP_REFUSAL, Identity, ListenerPolicy, NODES_FILE, Reach, Tls,
     is_here,
 };
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
+
+use crate::owner::{self, Owner};
 
 /// The limit on distinct warnings about misconfigured peers.
 const WARNINGS_MAX: usize = 256;
@@ -23,6 +26,8 @@ pub(crate) struct Security {
     pub(crate) reach: Reach,
     pub(crate) tls: Option<Tls>,
     pub(crate) quotas: Option<ClientQuotas>,
+    /// Set if being on this machine is not enough to be trusted.
+    pub(crate) owner: Option<Owner>,
 }
 
 /// Rejects calls on the replication port that do not come from a region.
@@ -54,6 +59,22 @@ impl Security {
         }
     }
 
+    /// Refuses a local client without a certificate, unless it shows that it is the region's owner.
+    pub(crate) fn check_owner(&self, peer: &Peer, pass: Option<&[u8]>) -> Result<(), Status> {
+        let is_needed =
+            self.reach != Reach::Anybody && peer.identity.is_none() && self.is_trusted(peer);
+        let Some(owner) = self.owner.as_ref().filter(|_| is_needed) else {
+            return Ok(());
+        };
+        if pass.zip(peer.local).is_some_and(|(pass, local)| owner.admits(local.port(), pass)) {
+            return Ok(());
+        }
+        Err(Status::permission_denied(
+            "this port serves only the system user who runs the region: connect as that user, with \
+             the same HOME and XDG_STATE_HOME",
+        ))
+    }
+
     /// Whether a peer is on this machine, or the operator has declared the network trusted.
     pub(crate) fn is_trusted(&self, peer: &Peer) -> bool {
         self.reach == Reach::Anybody || peer.address.is_some_and(|it| is_here(it, peer.local))
@@ -63,7 +84,11 @@ impl Security {
 impl Interceptor for RegionsOnly {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let peer = request.extensions().get::<Peer>();
-        if peer.is_some_and(|peer| self.0.admits_region(peer)) {
+        if let Some(peer) = peer.filter(|peer| self.0.admits_region(peer)) {
+            let pass = request.metadata().get(owner::HEADER).map(MetadataValue::as_bytes);
+            self.0.check_owner(peer, pass).inspect_err(|_| {
+                warn_once("refused a local region of another system user: use TLS".to_owned());
+            })?;
             return Ok(request);
         }
         let address = peer.and_then(|peer| peer.address).map(|it| it.ip());
@@ -115,6 +140,18 @@ pub(crate) fn connect(tls: Tls) -> Connect {
     })
 }
 
+/// Presents the user's pass to other regions. A peer that needs it may create the secret later.
+pub(crate) fn sign(own: Option<Owner>) -> Sign {
+    Arc::new(move |address| {
+        let secret = own.as_ref().map(|it| it.secret.clone()).or_else(owner::find_secret);
+        let mut metadata = MetadataMap::new();
+        if let Some(pass) = secret.and_then(|it| owner::pass_for(&it, address)) {
+            metadata.insert(owner::HEADER, pass);
+        }
+        metadata
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -126,7 +163,7 @@ mod tests {
             local: "192.0.2.1:6000".parse().ok(),
             identity: identity.map(Arc::new),
         };
-        let security = Security { reach: Reach::Known, tls: None, quotas: None };
+        let security = Security { reach: Reach::Known, tls: None, quotas: None, owner: None };
         let client = Identity::Client(b"ann"[..].into());
         for (peer, expected) in [
             (peer("192.0.2.2:1", None), false),

@@ -25,6 +25,7 @@ use crate::http::Monitor;
 use crate::journal::{self, Disk, JournalError};
 use crate::limit;
 use crate::local::Local;
+use crate::owner::{self, Owner};
 use crate::proto::query_server::QueryServer;
 use crate::proto::store_time_server::StoreTimeServer;
 use crate::redis::{Frontend, scripting};
@@ -93,6 +94,8 @@ pub struct Options {
     pub memory_bytes_max: Option<u64>,
     /// The store has no other region, so a copy of the data directory may spend at once.
     pub is_only_region: bool,
+    /// The replication port and the actors' ports refuse the machine's other system users.
+    pub is_private: bool,
 }
 
 impl Options {
@@ -121,6 +124,7 @@ impl Options {
             resp_local_conditions: false,
             memory_bytes_max: None,
             is_only_region: false,
+            is_private: false,
         }
     }
 }
@@ -152,6 +156,9 @@ pub enum StartError {
     /// The system's random number generator failed.
     #[error("cannot get random numbers from the system")]
     Random(#[source] std::io::Error),
+    /// The secret of a private region cannot be read or written.
+    #[error("cannot store the secret that keeps other system users out: set XDG_STATE_HOME")]
+    Secret(#[source] std::io::Error),
     /// An actor ended during startup.
     #[error("an actor ended while the region started")]
     Ended,
@@ -203,10 +210,12 @@ impl Server {
             config.proven = data_dir.as_ref().is_some_and(|data_dir| data_dir.is_proven);
             config.is_copy =
                 !options.is_only_region && data_dir.as_ref().is_some_and(|it| it.is_copy);
+            let owner = owner(&options)?;
             let node = match options.tls.clone() {
                 Some(tls) => Node::with_connect(incarnation, security::connect(tls)),
                 None => Node::new(incarnation),
             };
+            let node = node.with_metadata(security::sign(owner.clone()));
             let writer = data_dir.as_ref().map_or(writer, |data_dir| data_dir.writer);
             config.writers = (0..options.actors).map(|at| part_of(writer, at)).collect();
             let gauges = Gauges::default();
@@ -231,7 +240,7 @@ impl Server {
                 gauges,
                 started: tokio::time::Instant::now(),
             };
-            let monitor = server.monitor(&options);
+            let monitor = server.monitor(&options, owner);
             server.open(sockets, &monitor, options.services.as_ref())?;
             for actor in &actors {
                 let ready = actor.ask(QueryMessage::IsReady).await;
@@ -250,11 +259,12 @@ impl Server {
     }
 
     /// The state that the listeners share with the monitoring port.
-    fn monitor(&self, options: &Options) -> Monitor {
+    fn monitor(&self, options: &Options, owner: Option<Owner>) -> Monitor {
         let security = Security {
             reach: options.reach,
             tls: options.tls.clone(),
             quotas: ClientQuotas::new(options.client_allowance),
+            owner,
         };
         Monitor {
             hub: self.hub.clone(),
@@ -478,6 +488,13 @@ async fn load(
         Ok((Some(data_dir), Some(disk), state))
     });
     opened.await.map_err(|_| StartError::Ended)?
+}
+
+fn owner(options: &Options) -> Result<Option<Owner>, StartError> {
+    let secret = options.is_private.then(|| owner::create_secret(options.data_dir.as_deref()));
+    let advertised_port = options.advertise.as_deref().and_then(owner::port_of);
+    let secret = secret.transpose().map_err(StartError::Secret)?;
+    Ok(secret.map(|secret| Owner { secret, advertised_port }))
 }
 
 fn bind(options: &Options) -> Result<Vec<Socket>, StartError> {

@@ -166,6 +166,10 @@ impl Authenticator {
         }
     }
 
+    pub(crate) fn security(&self) -> &Security {
+        &self.0.security
+    }
+
     pub(crate) fn subscribe(&self) -> watch::Receiver<Directory> {
         self.0.directory.subscribe()
     }
@@ -349,7 +353,7 @@ mod tests {
             let directory = Directory {
                 users: Arc::default(),
                 doubt: Some(Refusal::Loading),
-                security: Security { reach, tls: None, quotas: None },
+                security: Security { reach, tls: None, quotas: None, owner: None },
             };
             assert_eq!(directory.users_for(&peer).is_ok(), is_served, "{peer:?}");
         }

@@ -137,6 +137,7 @@ fn a_full_disk_pauses_the_game_and_players_and_probes_are_told() {
     // Use up the space that the log has preallocated.
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let store = geo::Client::new(geo::Always::new(&format!("127.0.0.1:{}", port + 1)));
+        let store = store.with_system_user();
         for bytes in [1 << 20, 1 << 16, 1 << 12, 1 << 8, 1] {
             while store.put("k", vec![0; bytes]).await.is_ok() {}
         }

@@ -11,13 +11,13 @@ use stdx::error::describe;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
 use tonic::transport::Channel;
+use tonic::{Request, Status};
 
 use super::proto::remote_client::RemoteClient;
 use super::proto::{Frame, Letter as WireLetter};
 use super::{
-    Connect, FRAME_BYTES, LETTER_BYTES_MAX, QUEUE_BYTES_MAX, QUEUE_LETTERS_MAX, RemoteError,
+    Connect, FRAME_BYTES, LETTER_BYTES_MAX, QUEUE_BYTES_MAX, QUEUE_LETTERS_MAX, RemoteError, Sign,
     VERSION,
 };
 
@@ -160,13 +160,13 @@ impl Link {
 }
 
 /// Keeps a connection open while there are messages to send.
-pub(crate) async fn run(link: Arc<Link>, connect: Connect) {
+pub(crate) async fn run(link: Arc<Link>, connect: Connect, sign: Sign) {
     let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     let mut complained = false;
     loop {
         link.letters_after(|_| 0).await;
         let before = link.queue.lock().first;
-        let failure = match run_connection(&link, &connect).await {
+        let failure = match run_connection(&link, &connect, &sign).await {
             Ok(()) => "it closed the connection".to_owned(),
             Err(error) => error,
         };
@@ -183,7 +183,7 @@ pub(crate) async fn run(link: Arc<Link>, connect: Connect) {
 }
 
 /// Runs one connection until it ends.
-async fn run_connection(link: &Link, connect: &Connect) -> Result<(), String> {
+async fn run_connection(link: &Link, connect: &Connect, sign: &Sign) -> Result<(), String> {
     let endpoint = listen::grpc::endpoint(&link.address)
         .map_err(|error| error.to_string())?
         .connect_timeout(CONNECT_TIMEOUT)
@@ -194,8 +194,10 @@ async fn run_connection(link: &Link, connect: &Connect) -> Result<(), String> {
     let channel = connect(endpoint, &link.address).await.map_err(|error| describe(&error))?;
     link.queue.lock().sent = 0;
     let (frames, stream) = mpsc::channel(FRAMES_AHEAD);
+    let mut request = Request::new(ReceiverStream::new(stream));
+    *request.metadata_mut() = sign(&link.address);
     tokio::select! {
-        ended = take_receipts(link, channel, stream) => ended.map_err(|status| describe(&status)),
+        ended = take_receipts(link, channel, request) => ended.map_err(|status| describe(&status)),
         () = send_frames(link, frames) => Ok(()),
     }
 }
@@ -215,10 +217,10 @@ async fn send_frames(link: &Link, frames: mpsc::Sender<Frame>) {
 async fn take_receipts(
     link: &Link,
     channel: Channel,
-    frames: mpsc::Receiver<Frame>,
+    frames: Request<ReceiverStream<Frame>>,
 ) -> Result<(), Status> {
     let mut client = RemoteClient::new(channel);
-    let receipts = client.deliver(ReceiverStream::new(frames)).await?;
+    let receipts = client.deliver(frames).await?;
     let mut receipts = receipts.into_inner();
     while let Some(receipt) = receipts.message().await? {
         link.on_receipt(receipt.through);

@@ -11,6 +11,7 @@ use tonic::{Request, Status};
 use tower_layer::Layer;
 
 use crate::grpc::status_of;
+use crate::owner;
 use crate::users::{Authenticator, Caller, Denial};
 
 /// Puts a [`Caller`] into the extensions of each request, or refuses it.
@@ -50,11 +51,15 @@ where
         // The call needs the instance that was polled for readiness.
         let next = self.clone();
         let mut this = core::mem::replace(self, next);
-        let peer = request.extensions().get::<Peer>().cloned();
+        let peer = request.extensions().get::<Peer>().cloned().unwrap_or_default();
+        let pass = request.headers().get(owner::HEADER).map(http::HeaderValue::as_bytes);
+        if let Err(status) = this.authenticator.security().check_owner(&peer, pass) {
+            return Box::pin(async move { Ok(rejected(status).into_http()) });
+        }
         let header = request.headers_mut().remove(http::header::AUTHORIZATION);
         Box::pin(async move {
             let header = header.as_ref().map(http::HeaderValue::as_bytes);
-            let caller = this.authenticator.identify(peer.unwrap_or_default(), header);
+            let caller = this.authenticator.identify(peer, header);
             match caller.await {
                 Ok(caller) => {
                     request.extensions_mut().insert(caller);
