@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use crate::change::{Change, Entry, KEY_BYTES_MAX, Key, Space, VALUE_BYTES_MAX};
 use crate::family::GENERATION_BYTES;
-use crate::old_data::Shift;
+use crate::shift::Shift;
 use crate::stamp::{Origin, Stamp, Time};
 use crate::vector::Vector;
 
@@ -50,6 +50,11 @@ impl Writer {
 
     pub(crate) fn number(&mut self, number: u64) {
         stdx::leb128::write(number, |byte| self.out.push(byte));
+    }
+
+    /// A signed number in zigzag encoding.
+    pub(crate) fn signed(&mut self, number: i64) {
+        self.number((number.cast_unsigned() << 1) ^ (number >> 63).cast_unsigned());
     }
 
     pub(crate) fn fixed(&mut self, number: u64) {
@@ -312,7 +317,7 @@ impl Record {
         self.encode_with(self.changes.iter())
     }
 
-    /// Encodes the record of an actor's own changes, without collecting them.
+    /// Encodes the record of an actor's own changes, without collecting them. Internal.
     pub fn encode_own<'a>(changes: impl Iterator<Item = &'a Change> + Clone) -> Bytes {
         let stamps = changes.clone().map(|change| change.row().stamp);
         let known = stamps.map(|stamp| (stamp.origin, stamp.time)).collect();
