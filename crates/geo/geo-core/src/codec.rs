@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use crate::change::{Change, Entry, KEY_BYTES_MAX, Key, Space, VALUE_BYTES_MAX};
 use crate::family::GENERATION_BYTES;
-use crate::shift::Shift;
+use crate::old_data::Shift;
 use crate::stamp::{Origin, Stamp, Time};
 use crate::vector::Vector;
 
@@ -53,7 +53,7 @@ impl Writer {
     }
 
     /// A signed number in zigzag encoding.
-    pub(crate) fn signed(&mut self, number: i64) {
+    fn signed(&mut self, number: i64) {
         self.number((number.cast_unsigned() << 1) ^ (number >> 63).cast_unsigned());
     }
 
@@ -317,7 +317,7 @@ impl Record {
         self.encode_with(self.changes.iter())
     }
 
-    /// Encodes the record of an actor's own changes, without collecting them. Internal.
+    /// Encodes the record of an actor's own changes, without collecting them.
     pub fn encode_own<'a>(changes: impl Iterator<Item = &'a Change> + Clone) -> Bytes {
         let stamps = changes.clone().map(|change| change.row().stamp);
         let known = stamps.map(|stamp| (stamp.origin, stamp.time)).collect();

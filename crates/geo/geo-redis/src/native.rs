@@ -33,8 +33,8 @@ impl View<'_> {
     /// Whether storing or deleting a string writes nothing but its value register, for any key.
     #[must_use]
     pub fn has_only_strings(self) -> bool {
-        !(self.has_any(Space::Count) || self.has_any(Space::Member))
-            && !(self.has(Kind::Field) || self.has(Kind::Expiry))
+        let has_elements = self.has_any(Space::Member) || self.has(Kind::Field);
+        !(has_elements || self.has_any(Space::Count) || self.has(Kind::Expiry))
     }
 
     /// The value register for a text that is stored now, without an expiry.

@@ -88,7 +88,7 @@ impl Reclaimer {
             stamps: Time::of_millis(horizon.stamps_ms),
             absent: horizon.absent.as_ref(),
         };
-        let pages = self.next_pages(keys.view(), limit.time_ms);
+        let pages = self.next_pages(keys.view(), limit);
         let (mut progress, mut total) = (Progress::default(), Evicted::default());
         let zero = pages.expiring.iter().filter(|_| limit.absent.is_some()).map(|key| (key, None));
         for (key, passed) in zero.chain(pages.evictable.iter().map(|(key, it)| (key, Some(it)))) {
@@ -118,7 +118,7 @@ impl Reclaimer {
         progress
     }
 
-    fn next_pages(&mut self, view: View<'_>, time_ms: i64) -> Pages {
+    fn next_pages(&mut self, view: View<'_>, limit: Limit<'_>) -> Pages {
         let mut pages = Pages::default();
         for cell in page(view, Space::Wish, EXPIRY_PREFIX, &mut self.after_expiry) {
             pages.expiring.push(Bytes::copy_from_slice(&cell.name[EXPIRY_PREFIX.len()..]));
@@ -134,7 +134,9 @@ impl Reclaimer {
             }
         }
         let mut check = |key: &[u8], stored: Option<Generation>| {
-            if let Some(stored) = stored.filter(|it| it.deadline_ms < time_ms) {
+            if let Some(stored) =
+                stored.filter(|it| it.deadline_ms < limit.time_ms && limit.is_unshared(it.id))
+            {
                 pages.evictable.entry(Bytes::copy_from_slice(key)).or_default().insert(stored.id);
             }
         };

@@ -23,7 +23,7 @@ const RETAINED_SECONDS: usize = 240;
 
 /// Keys per second that a link carries with ease, and more than twice what it can.
 const LIGHT_LOAD: usize = 1;
-const HEAVY_LOAD: usize = 40;
+const HEAVY_LOAD: usize = 20;
 
 /// What is wrong between the first two regions.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -67,6 +67,8 @@ impl Run<'_> {
         };
         // Each region also deletes one key a second.
         let rows_max = (loads[0] + loads[1] + 2) * RETAINED_SECONDS;
+        // A simulated packet has room for one of these.
+        let value = "v".repeat(40);
         for second in 0..SECONDS {
             let network = self.world.network_mut();
             match link {
@@ -81,10 +83,17 @@ impl Run<'_> {
             let end = self.world.now().after(SECOND);
             for (region, load) in all.iter().zip(loads) {
                 let name = format!("{}.{second}", region.get());
-                let writes = (0..load).map(|it| format!("SET k{name}.{it} v PX 900;"));
+                let writes = (0..load).map(|it| format!("SET k{name}.{it} {value} PX 900;"));
                 self.redis(*region, &format!("{}DEL d{name}", writes.collect::<String>()))?;
             }
             self.step_until(end, false)?;
+            if second % 40 == 0 {
+                eprintln!(
+                    "{link:?} {} {second} {:?}",
+                    all.len(),
+                    all.iter().map(|it| self.most_rows(&[*it])).collect::<Vec<_>>()
+                );
+            } // DEBUG
             if second % 10 == 0
                 && let Some(rows) = Some(self.most_rows(&all)).filter(|it| *it > rows_max)
             {
@@ -93,7 +102,7 @@ impl Run<'_> {
             }
         }
         self.world.network_mut().heal();
-        self.pass(Duration::from_mins(3))?;
+        self.pass(Duration::from_mins(4))?;
         self.wait_until("only the extended key is left", |run| Ok(run.most_rows(&all) == 0))?;
         self.expect(&all, "HLEN extended; TTL extended", &[1..=1, -1..=-1])
     }

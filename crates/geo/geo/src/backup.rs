@@ -132,9 +132,11 @@ impl Iterator for Encoder {
     }
 }
 
-/// Writes the response of `Query.Backup` to a file that only its owner can read. An existing file
-/// must be a backup of the same store. It is replaced only by one that is complete, verified and
-/// durable, and not by an empty one. This blocks on file I/O.
+/// Writes the response of `Query.Backup` to a file that only its owner can read. This blocks on
+/// file I/O.
+///
+/// An existing file must be a backup of the same store. It is replaced only by a backup that is
+/// complete, verified and durable, and never by that of an empty store.
 ///
 /// # Errors
 ///

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use crate::cluster::{Process, free_ports, run, wait_until};
+use crate::cluster::{Process, free_ports, kontiki, run, wait_until};
 use crate::tls::{Certificates, flag, said};
 
 /// A running region with one actor and a monitoring port. Dropping it kills it.
@@ -264,4 +264,81 @@ fn a_store_migrates_to_mtls_one_region_at_a_time() {
         let text = said(&run(&["geo", "status", &at, &certificate]));
         assert!(text.contains("requires a node certificate"), "{text}");
     }
+}
+
+#[test]
+fn a_region_without_flags_keeps_its_data_and_only_on_request_does_not() {
+    for (flags, is_kept) in [("", true), ("--in-memory", false)] {
+        let (root, port) = (tempfile::tempdir().unwrap(), free_ports(3));
+        let start = || {
+            let mut command = kontiki();
+            command.current_dir(root.path()).args(["geo", "serve", &format!("--port={port}")]);
+            command.args(flags.split_whitespace());
+            let log = root.path().join("log");
+            let mut process = Process::spawn(command, &[], &log);
+            process.wait_for_line("ready").unwrap();
+            Region { port, log, _process: process }
+        };
+        start().await_answer(&["put", "k", "v"], "");
+        assert_eq!(start().ask(&["get", "k"]).0 == 0, is_kept);
+        assert_eq!(root.path().join("kontiki-geo-home").exists(), is_kept);
+    }
+}
+
+#[test]
+fn a_region_and_its_backup_leave_other_files_alone() {
+    let (root, port) = (tempfile::tempdir().unwrap(), free_ports(9));
+    let [notes, file] = ["notes", "backup"].map(|it| root.path().join(it).display().to_string());
+    fs::write(&notes, "precious").unwrap();
+    let dir = format!("--data-dir={}", root.path().display());
+    let text = said(&run(&["geo", "serve", &format!("--port={}", port + 6), &dir]));
+    assert!(text.contains("choose a new or empty directory"), "{text}");
+    assert!(!root.path().join("GEO").exists());
+
+    let eu = Region::start(root.path(), "eu", "eu", port, &[]);
+    let other = Region::start(root.path(), "other", "eu", port + 3, &[]);
+    for region in [&eu, &other] {
+        region.await_answer(&["put", "k", "v"], "");
+    }
+    for _ in 0..2 {
+        assert_eq!(eu.ask(&["backup", &file]).0, 0);
+    }
+    let saved = fs::read(&file).unwrap();
+    eu.await_answer(&["del", "k"], "");
+    for (region, path, why) in [
+        (&other, &notes, "not a whole backup"),
+        (&other, &file, "another store"),
+        (&eu, &file, "the store is empty"),
+    ] {
+        let (code, text) = region.ask(&["backup", path]);
+        assert!(code != 0 && text.contains(why), "{text}");
+    }
+    assert_eq!((fs::read(&notes).unwrap(), fs::read(&file).unwrap()), ("precious".into(), saved));
+}
+
+#[test]
+fn a_region_that_is_restored_without_join_spends_only_after_a_confirmation() {
+    let (root, port) = (tempfile::tempdir().unwrap(), free_ports(3));
+    let [file, dir] = ["backup", "restored"].map(|it| root.path().join(it).display().to_string());
+    let eu = Region::start(root.path(), "eu", "eu", port, &[]);
+    eu.await_answer(&["account", "deposit", "ann", "10"], "10");
+    assert_eq!(eu.ask(&["backup", &file]).0, 0);
+    drop(eu);
+    assert!(run(&["geo", "restore", &file, "--data-dir", &dir]).status.success());
+    let eu = Region::start(root.path(), "restored", "eu", port, &[]);
+    let (code, text) = eu.ask(&["account", "spend", "ann", "10"]);
+    assert!(code > 1 && text.contains("geo status"), "{text}");
+    eu.await_warning("kontiki geo confirm-alone");
+    assert_eq!(eu.ask(&["confirm-alone"]).0, 0);
+    eu.await_answer(&["account", "spend", "ann", "10", "--idempotency-key=once"], "0");
+}
+
+#[test]
+fn the_status_warns_of_a_wrong_advertised_address_and_of_the_memory_limit() {
+    let (root, port) = (tempfile::tempdir().unwrap(), free_ports(7));
+    let eu = Region::start(root.path(), "eu", "eu", port, &["--max-memory=1KiB"]);
+    eu.await_warning("memory limit");
+    let advertise = format!("--advertise=localhost:{}", port + 6);
+    let _us = Region::start(root.path(), "us", "us", port + 3, &[&join(port), &advertise]);
+    eu.await_warning("region us does not receive this region's packets");
 }

@@ -155,6 +155,33 @@ fn a_full_disk_pauses_the_game_and_players_and_probes_are_told() {
 }
 
 #[test]
+fn another_system_user_can_neither_read_the_world_nor_join_it() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_ports(4));
+    let _game = Game::start(dir.path(), &[&format!("--geo-port={port}")]);
+    // A user cannot read another's state directory.
+    let as_other_user = || {
+        let mut command = crate::cluster::kontiki();
+        command.env("XDG_STATE_HOME", dir.path().join("other"));
+        command
+    };
+    let list = ["geo", "list", &format!("--endpoint=127.0.0.1:{}", port + 1)];
+    assert!(run(&list).status.success());
+    let refused = as_other_user().args(list).output().unwrap();
+    let text = String::from_utf8_lossy(&refused.stderr);
+    assert!(text.contains("only the system user") && refused.stdout.is_empty(), "{text}");
+
+    let serve = format!("geo serve --in-memory --port={} --join=127.0.0.1:{port}", port + 2);
+    let serve: Vec<_> = serve.split(' ').map(str::to_owned).collect();
+    let other = Process::spawn(as_other_user(), &serve, &dir.path().join("other.log"));
+    let log = || std::fs::read_to_string(dir.path().join("log")).unwrap();
+    wait_until("the region is refused", || log().contains("another system user"));
+    drop(other);
+    let _own = Process::start(&serve, &dir.path().join("own.log"));
+    let status = ["geo", "status", &format!("--endpoint=127.0.0.1:{}", port + 3)];
+    wait_until("the owner's region joins", || run(&status).status.success());
+}
+
+#[test]
 fn lines_on_a_pipe_are_done_before_the_end() {
     let dir = tempfile::tempdir().unwrap();
     let game = Game::start(dir.path(), &[]);

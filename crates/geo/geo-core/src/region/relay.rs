@@ -77,7 +77,9 @@ pub(super) fn closed_group(
 pub(super) fn exchange(hub: &mut Region, moment: Moment) {
     for (name, peer) in &mut hub.peers {
         let row = hub.table.row(Space::Region, &Meta::Report.key(name).name);
-        let is_needed = |stamp| !peer.is_connected(moment.now) && !peer.known.covers(stamp);
+        // What a silent peer has said itself may be newer than its last report.
+        let is_newer = |stamp| peer.is_reachable(moment.now) || !peer.known.covers(stamp);
+        let is_needed = |stamp| !peer.is_connected(moment.now) && is_newer(stamp);
         let Some(row) = row.filter(|it| is_needed(it.stamp)) else {
             peer.report = None;
             continue;

@@ -91,7 +91,9 @@ pub enum AccountError {
     #[error("the account would overflow 64 bits")]
     Overflow,
     /// This region's data may be an old copy, and its peers have not ruled that out yet.
-    #[error("this region cannot spend until it has synchronized with every other region")]
+    #[error(
+        "this region cannot spend until it has synchronized with every other region: see `kontiki geo status`"
+    )]
     Unconfirmed,
 }
 

@@ -46,8 +46,8 @@ fn sim_finds_stamps_from_the_wall_clock_alone() {
         PlantedBug::WallClockOnly,
         plant!(WallClockOnly),
         // Tombstones are never collected either: a writer that doesn't advance its clock may still
-        // write something older.
-        &[AGREE, LAST, SESSION],
+        // write something older. And a counter's running total can lose against its earlier one.
+        &[AGREE, LAST, SESSION, "counters add up"],
         50,
     );
 }

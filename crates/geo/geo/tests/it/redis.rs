@@ -150,7 +150,6 @@ async fn a_region_that_restarts_in_isolation_answers_once_it_has_settled_its_tim
     eu.relay.block(true);
     drop(us);
     let us = start("us", &[], Some(dir.path())).await;
-    // Before that, the reply would be `LOADING`.
     assert_eq!(Redis::of(&us).await.ask("INCR n").await, "1");
 }
 
@@ -180,6 +179,25 @@ async fn both_protocols_share_values_counters_sets_and_expiry() {
 }
 
 #[tokio::test]
+async fn a_key_has_one_meaning_in_both_protocols() {
+    go_virtual();
+    let region = start("eu", &[], None).await;
+    let (mut redis, client) = (Redis::of(&region).await, region.client(0));
+    let mut stub = client.stub().unwrap();
+    redis.ask("INCRBY visits 7; SET n 10; INCR n; HSET h f v; SADD s m").await;
+    assert_eq!(client.get("visits").await.unwrap().unwrap(), "7");
+    assert_eq!(everything(&client).await, [("n".into(), "11".into())]);
+    let added = stub.add(pb::AddRequest { counter: "n".into(), amount: 1 }).await;
+    assert_eq!(added.unwrap().into_inner().total, 12);
+    assert_eq!(stub.status(pb::StatusRequest {}).await.unwrap().into_inner().keys, 4);
+    client.put("visits", "1").await.unwrap();
+    for key in ["n", "h", "s"] {
+        client.delete(key).await.unwrap();
+    }
+    assert_eq!(redis.ask("GET visits; EXISTS n h s; DBSIZE").await, "1; 0; 1");
+}
+
+#[tokio::test]
 async fn native_reads_do_not_show_what_a_renewed_key_held_before() {
     go_virtual();
     let region = start("eu", &[], None).await;
@@ -187,7 +205,7 @@ async fn native_reads_do_not_show_what_a_renewed_key_held_before() {
     redis.ask("SET n 7 EX 1; SADD s a b; EXPIRE s 1").await;
     sleep(Duration::from_secs(2)).await;
     assert_eq!(redis.ask("INCR n; SADD s b c").await, "1; 2");
-    assert_eq!(client.get("n").await.unwrap(), None);
+    assert_eq!(client.get("n").await.unwrap().unwrap(), "1");
     assert_eq!(everything(&client).await, []);
     let request = pb::MembersRequest { set: "s".into(), ..Default::default() };
     let page = client.stub().unwrap().members(request).await.unwrap();
@@ -439,7 +457,7 @@ async fn native_writes_to_an_expired_key_keep_what_another_region_has_extended()
     client.put("m", "10").await.unwrap();
     partition(&regions, false);
     for redis in [&mut eu, &mut us] {
-        redis.await_replies("MGET n m v", "[6 15 8]").await;
+        redis.await_replies("MGET n m v", "[6 10 8]").await;
     }
 }
 
