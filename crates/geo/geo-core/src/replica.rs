@@ -142,6 +142,19 @@ impl Replica {
         }
     }
 
+    /// An empty replica of the same owner.
+    #[must_use]
+    pub fn blank(&self) -> Self {
+        Self::new(self.identity.clone())
+    }
+
+    /// A copy of its keys and clocks, for writes that are tried and then discarded.
+    #[must_use]
+    pub fn fork(&self) -> Self {
+        let (table, clock) = (self.table.clone(), Clock::after(self.clock.last()));
+        Self { table, clock, correction_ms: self.correction_ms, ..self.blank() }
+    }
+
     /// Whether it has everything that its region had when it started.
     #[must_use]
     pub const fn is_ready(&self) -> bool {

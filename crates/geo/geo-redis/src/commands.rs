@@ -7,7 +7,7 @@ mod sets;
 mod strings;
 
 use std::borrow::Cow;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use accounts::catalogue::Catalogue;
 use accounts::commands::{ADMINISTRATION, Categories};
@@ -24,6 +24,7 @@ use crate::keyspace::{BatchFull, Keyspace};
 use crate::local::{Acl, Client, Introspection, Local};
 use crate::queue::Arguments;
 use crate::scan::Position;
+use crate::script::Attempt;
 use crate::settings::Settings;
 use crate::users::Account;
 use crate::{RESERVED, is_reserved, script};
@@ -82,6 +83,7 @@ pub(crate) struct Carry {
     pub(crate) count: usize,
     pub(crate) position: Position,
     pub(crate) keys: KeyCount,
+    pub(crate) attempt: Attempt,
 }
 
 /// The environment of a running command.
@@ -89,7 +91,7 @@ pub(crate) struct Call<'a, 'k> {
     pub(crate) command: Command,
     pub(crate) keys: &'a mut Keyspace<'k>,
     pub(crate) out: Encoder<'a>,
-    pub(crate) restricted: Option<&'a Account>,
+    pub(crate) restricted: Option<&'a Arc<Account>>,
     pub(crate) settings: &'a Settings,
     pub(crate) carry: &'a mut Carry,
 }

@@ -1,5 +1,7 @@
 //! Writes to the Redis keyspace. They are stamped here; the actor logs and commits them.
 
+use core::mem::swap;
+
 use geo_core::{Change, Kind, Replica, Space, Staged, Time, text_suffix, transactions_key};
 
 use crate::generation::Generation;
@@ -31,13 +33,54 @@ pub struct Keyspace<'a> {
     pub(crate) is_out_of_memory: bool,
 }
 
+/// A keyspace that owns its data, so that it can move to another thread.
+#[derive(Debug)]
+pub struct OwnedKeyspace {
+    replica: Replica,
+    cursors: Cursors,
+    staged: Staged,
+    wall_ms: u64,
+    bytes: usize,
+    bytes_max: usize,
+    is_in_transaction: bool,
+    is_out_of_memory: bool,
+}
+
+impl OwnedKeyspace {
+    fn new(replica: Replica, keys: &Keyspace<'_>) -> Self {
+        Self {
+            replica,
+            cursors: Cursors::default(),
+            staged: Staged::new(),
+            wall_ms: keys.wall_ms,
+            bytes: 0,
+            bytes_max: BATCH_BYTES_MAX,
+            is_in_transaction: false,
+            is_out_of_memory: keys.is_out_of_memory,
+        }
+    }
+
+    pub(crate) fn with<T>(&mut self, run: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
+        let mut keys = Keyspace {
+            bytes: self.bytes,
+            bytes_max: self.bytes_max,
+            is_in_transaction: self.is_in_transaction,
+            is_out_of_memory: self.is_out_of_memory,
+            ..Keyspace::new(&mut self.replica, &mut self.staged, &mut self.cursors, self.wall_ms)
+        };
+        let result = run(&mut keys);
+        self.bytes = keys.bytes;
+        result
+    }
+}
+
 /// The state at the start of a transaction or script.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Savepoint {
     /// The number of the last staged write.
     last: u64,
     bytes: usize,
-    is_nested: bool,
+    pub(crate) is_nested: bool,
 }
 
 /// The batch is full, and a large set has been deleted only in part.
@@ -76,6 +119,29 @@ impl<'a> Keyspace<'a> {
     /// Refuses the commands that may need more memory.
     pub const fn set_out_of_memory(&mut self, is_out_of_memory: bool) {
         self.is_out_of_memory = is_out_of_memory;
+    }
+
+    /// A copy of the durable keys, on which a [slow script](crate::Pipeline::rehearse) can run.
+    #[must_use]
+    pub fn fork(&self) -> OwnedKeyspace {
+        OwnedKeyspace::new(self.replica.fork(), self)
+    }
+
+    /// An empty keyspace to [swap](Self::swap) with.
+    pub(crate) fn blank(&self) -> OwnedKeyspace {
+        OwnedKeyspace::new(self.replica.blank(), self)
+    }
+
+    /// Exchanges all data with another keyspace, without copying any key.
+    pub(crate) const fn swap(&mut self, other: &mut OwnedKeyspace) {
+        swap(self.replica, &mut other.replica);
+        swap(self.cursors, &mut other.cursors);
+        swap(self.staged, &mut other.staged);
+        swap(&mut self.wall_ms, &mut other.wall_ms);
+        swap(&mut self.bytes, &mut other.bytes);
+        swap(&mut self.bytes_max, &mut other.bytes_max);
+        swap(&mut self.is_in_transaction, &mut other.is_in_transaction);
+        swap(&mut self.is_out_of_memory, &mut other.is_out_of_memory);
     }
 
     /// Starts writes that take effect together or not at all. They may be nested.

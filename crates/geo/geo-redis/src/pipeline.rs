@@ -7,9 +7,10 @@ use geo_core::Replica;
 use resp::{Encoder, Protocol};
 
 use crate::commands::{Call, Carry, Command, Stop};
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Keyspace, OwnedKeyspace};
 use crate::prefetch::prefetch;
 use crate::queue::{Entry, Queue};
+use crate::script::Attempt;
 use crate::settings::Settings;
 use crate::transaction;
 use crate::users::Account;
@@ -86,7 +87,7 @@ impl Pipeline {
                 command: Command(0),
                 keys,
                 out: Encoder::new(&mut self.output, self.protocol),
-                restricted: self.restricted.as_deref(),
+                restricted: self.restricted.as_ref(),
                 settings,
                 carry: &mut self.carry,
             };
@@ -115,6 +116,34 @@ impl Pipeline {
             }
             self.carry = Carry::default();
             self.done += 1;
+        }
+    }
+
+    /// Whether its next command is a slow script, which must be [rehearsed](Self::rehearse) before
+    /// the next run.
+    #[must_use]
+    pub const fn needs_rehearsal(&self) -> bool {
+        matches!(self.carry.attempt, Attempt::Deferred)
+    }
+
+    /// Runs the slow script on a [copy](Keyspace::fork) of the keyspace. This blocks for as long as
+    /// the script takes.
+    pub fn rehearse(&mut self, mut copy: OwnedKeyspace) {
+        let (Some(settings), (Entry::Command(command), arguments)) =
+            (self.settings.as_deref(), self.queue.get(self.done))
+        else {
+            unreachable!("only a script outside a transaction is deferred");
+        };
+        let mut output = BytesMut::new();
+        let outcome = copy.with(|keys| {
+            let out = Encoder::new(&mut output, self.protocol);
+            let (restricted, carry) = (self.restricted.as_ref(), &mut self.carry);
+            command.run(&mut Call { command, keys, out, restricted, settings, carry }, arguments)
+        });
+        match (outcome, &mut self.carry.attempt) {
+            (Err(Stop::Error(text)), attempt) => *attempt = Attempt::Failed(text.into_owned()),
+            (_, Attempt::Rehearsed(_, reply)) => *reply = output,
+            _ => unreachable!("a rehearsal leaves its transcript"),
         }
     }
 

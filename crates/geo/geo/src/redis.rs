@@ -15,6 +15,7 @@ use geo_core::GAP;
 use geo_redis::Settings;
 use listen::{Alpn, Arrivals, ClientQuotas, Listener, ListenerPolicy};
 use tokio::io::AsyncWriteExt as _;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -26,6 +27,9 @@ pub(crate) use scripts::scripting;
 
 /// Concurrent connections, as in Redis.
 const CLIENTS_MAX: usize = 10_000;
+
+/// Slow scripts that run at once. Each has a thread, and a copy of the recent changes.
+pub(crate) const REHEARSALS_MAX: usize = 2;
 
 /// How long connections wait after a restart for the region to compare its clock with its peers'.
 /// Until then, a wrong clock would hide live keys and give new ones wrong deadlines. It must exceed
@@ -49,6 +53,8 @@ pub(crate) struct Frontend {
     pub(crate) expired: Arc<AtomicU64>,
     pub(crate) quotas: Option<ClientQuotas>,
     pub(crate) settings: Arc<Settings>,
+    /// Has [`REHEARSALS_MAX`] permits.
+    pub(crate) rehearsals: Arc<Semaphore>,
     pub(crate) is_durable: bool,
     pub(crate) started: Instant,
 }

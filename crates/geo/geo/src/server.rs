@@ -28,7 +28,7 @@ use crate::local::Local;
 use crate::owner::{self, Owner};
 use crate::proto::query_server::QueryServer;
 use crate::proto::store_time_server::StoreTimeServer;
-use crate::redis::{Frontend, scripting};
+use crate::redis::{Frontend, REHEARSALS_MAX, scripting};
 use crate::security::{self, RegionsOnly, Security};
 use crate::users::Authenticator;
 
@@ -345,6 +345,7 @@ impl Server {
                     memory_bytes_max: options.memory_bytes_max.unwrap_or(0),
                     scripting: Some(scripting()),
                 }),
+                rehearsals: Arc::new(Semaphore::new(REHEARSALS_MAX)),
                 is_durable: options.data_dir.is_some(),
                 started: self.started,
             };

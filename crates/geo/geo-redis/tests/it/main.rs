@@ -7,5 +7,6 @@ mod generations;
 mod hashes;
 mod old_data;
 mod region;
+mod scripts;
 mod stories;
 mod transactions;

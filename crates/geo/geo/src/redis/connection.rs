@@ -198,6 +198,10 @@ impl Connection {
             if self.pipeline.waiting() == 0 {
                 return Ok(());
             }
+            if self.pipeline.needs_rehearsal() {
+                self.rehearse().await?;
+                continue;
+            }
             let mode = if self.pipeline.has_writes() { Mode::Write } else { Mode::Read };
             let pipeline = core::mem::take(&mut self.pipeline);
             let ran = self.frontend.local.transact_with(mode, pipeline, Pipeline::run);
@@ -209,6 +213,25 @@ impl Connection {
                 Err(refusal) => self.pipeline.fail(&error_of(&refusal)),
             }
         }
+    }
+
+    /// Runs a slow script on a copy of the keyspace, while the actor serves other clients.
+    async fn rehearse(&mut self) -> io::Result<()> {
+        let permit = Arc::clone(&self.frontend.rehearsals).acquire_owned().await;
+        let permit = permit.map_err(io::Error::other)?;
+        match self.frontend.local.transact(Mode::Read, |keys| keys.fork()).await {
+            Ok(copy) => {
+                let mut pipeline = core::mem::take(&mut self.pipeline);
+                let rehearsal = tokio::task::spawn_blocking(move || {
+                    pipeline.rehearse(copy);
+                    drop(permit);
+                    pipeline
+                });
+                self.pipeline = rehearsal.await?;
+            }
+            Err(refusal) => self.pipeline.fail(&error_of(&refusal)),
+        }
+        Ok(())
     }
 
     async fn act(&mut self, action: Action<'_>, request: &Request<'_>) -> io::Result<()> {

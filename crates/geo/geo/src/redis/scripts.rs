@@ -1,45 +1,54 @@
-//! Lua scripts: the script cache, and the thread that runs the interpreter.
+//! Lua scripts: the script cache, and the threads that run the interpreter.
 //!
-//! The interpreter needs a large stack and cannot move between threads, whereas the keyspace
-//! belongs to the actor. The actor therefore waits for the script, and answers its calls.
+//! The interpreter needs a large stack and cannot move between threads. The keyspace moves to it
+//! instead, so that a script crosses threads twice, however many commands it runs.
 
 use core::cell::RefCell;
 use core::time::Duration;
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
 
 use bytes::BytesMut;
-use geo_redis::{ScriptAction, ScriptCall, Scripting};
+use geo_redis::{Sandbox, ScriptAction, ScriptCall, Scripting};
 use kv_script::{Abort, Call, Flags, Host, Interpreter, KillSwitch, Limits, STACK_BYTES, Script};
 use parking_lot::Mutex;
 use resp::{Encoder, Protocol, parse_i64};
 
-/// All Redis clients of the region wait for a script, and so does the actor's part in replication.
 const LIMITS: Limits = Limits { time: Duration::from_secs(2), memory_bytes: 64 << 20 };
+
+/// A script that takes longer is deferred, because the actor and all Redis clients wait for it.
+const PROMPT_TIME: Duration = Duration::from_millis(50);
+
+/// The interval at which such a script is told to stop. It may not have begun yet.
+const KILL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The limits of the cache. The oldest scripts go first, and clients load them again.
 const CACHE_SCRIPTS_MAX: usize = 10_000;
 const CACHE_BYTES_MAX: usize = 64 << 20;
 
-const STOPPED: &str = "ERR the script interpreter has failed: no write of the script was applied";
-
 #[derive(Default)]
 struct Scripts {
-    /// The scripts by digest.
-    cache: HashMap<String, Script>,
-    order: VecDeque<Script>,
-    bytes: usize,
-    /// Started by the first script.
-    worker: Option<Worker>,
+    cache: Mutex<Cache>,
+    /// The idle threads: one for the actor, and one for each concurrent rehearsal.
+    workers: Mutex<Vec<Worker>>,
 }
 
-/// The actor's ends of the channels. The thread ends when they are dropped.
+#[derive(Default)]
+struct Cache {
+    /// The scripts by digest.
+    scripts: HashMap<String, Script>,
+    order: VecDeque<Script>,
+    bytes: usize,
+}
+
+/// The caller's ends of the channels. The thread ends when they are dropped.
 struct Worker {
     jobs: SyncSender<Job>,
-    answers: SyncSender<Answer>,
-    events: Receiver<Event>,
+    outcomes: Receiver<(Box<Sandbox>, Outcome)>,
+    switch: KillSwitch,
+    spare: Option<Box<Sandbox>>,
 }
 
 struct Job {
@@ -47,35 +56,27 @@ struct Job {
     /// `KEYS` and `ARGV`, and the number of keys. Without them the script is only compiled.
     inputs: Option<(Vec<Vec<u8>>, usize)>,
     protocol: Protocol,
+    sandbox: Box<Sandbox>,
 }
 
-enum Event {
-    Call(Vec<u8>, Protocol),
-    Allows(Vec<u8>),
-    /// The encoded reply, or the error after which the writes are discarded.
-    Done(Result<BytesMut, String>),
-}
+/// The encoded reply, or the error after which the writes are discarded. `None` if it was killed.
+type Outcome = Option<Result<BytesMut, String>>;
 
-enum Answer {
-    Reply(BytesMut),
-    Allows(Option<bool>),
-    Abort,
-}
-
-/// The thread's view of the actor.
-struct ActorHost {
-    events: SyncSender<Event>,
-    answers: Receiver<Answer>,
+/// The keyspace while a script runs, and the error with which that has stopped the script.
+#[derive(Default)]
+struct SandboxHost {
+    sandbox: Option<Box<Sandbox>>,
+    failure: Option<String>,
 }
 
 /// A region's scripts.
 pub(crate) fn scripting() -> Scripting {
-    let scripts = Mutex::new(Scripts::default());
-    Box::new(move |call| scripts.lock().answer(call))
+    let scripts = Scripts::default();
+    Box::new(move |call| scripts.answer(call))
 }
 
 impl Scripts {
-    fn answer(&mut self, call: &mut ScriptCall<'_, '_, '_>) -> Result<(), String> {
+    fn answer(&self, call: &mut ScriptCall<'_, '_, '_>) -> Result<(), String> {
         let words = core::mem::take(&mut call.arguments);
         match call.action {
             ScriptAction::Load => {
@@ -96,7 +97,7 @@ impl Scripts {
                 if words.len() > 2 || words.get(1).is_some_and(|it| !is_mode(it)) {
                     return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".to_owned());
                 }
-                *self = Self::default();
+                *self.cache.lock() = Cache::default();
                 call.out().ok();
             }
             ScriptAction::Eval | ScriptAction::EvalSha => self.eval(call, &words)?,
@@ -104,7 +105,7 @@ impl Scripts {
         Ok(())
     }
 
-    fn eval(&mut self, call: &mut ScriptCall<'_, '_, '_>, words: &[&[u8]]) -> Result<(), String> {
+    fn eval(&self, call: &mut ScriptCall<'_, '_, '_>, words: &[&[u8]]) -> Result<(), String> {
         let count = parse_i64(words[1]).ok_or("ERR value is not an integer or out of range")?;
         let count = usize::try_from(count).map_err(|_| "ERR Number of keys can't be negative")?;
         if count > words.len() - 2 {
@@ -115,7 +116,7 @@ impl Scripts {
         } else {
             let script = Script::new(words[0]);
             self.load(call, &script)?;
-            self.find(script.sha().as_bytes())
+            Some(script)
         };
         let script = found.ok_or("NOSCRIPT No matching script. Please use EVAL.")?;
         call.is_read_only |= script.flags()?.is_some_and(Flags::no_writes);
@@ -126,115 +127,130 @@ impl Scripts {
     }
 
     fn find(&self, sha: &[u8]) -> Option<Script> {
-        self.cache.get(&str::from_utf8(sha).ok()?.to_ascii_lowercase()).cloned()
+        self.cache.lock().scripts.get(&str::from_utf8(sha).ok()?.to_ascii_lowercase()).cloned()
     }
 
     /// Compiles and caches a script, unless it is cached.
-    fn load(&mut self, call: &mut ScriptCall<'_, '_, '_>, script: &Script) -> Result<(), String> {
-        if self.cache.contains_key(script.sha()) {
+    fn load(&self, call: &mut ScriptCall<'_, '_, '_>, script: &Script) -> Result<(), String> {
+        if self.cache.lock().scripts.contains_key(script.sha()) {
             return Ok(());
         }
         self.run(call, script.clone(), None)?;
+        self.cache.lock().insert(script);
+        Ok(())
+    }
+
+    fn run(
+        &self,
+        call: &mut ScriptCall<'_, '_, '_>,
+        script: Script,
+        inputs: Option<(Vec<Vec<u8>>, usize)>,
+    ) -> Result<BytesMut, String> {
+        let idle = self.workers.lock().pop();
+        let mut worker = idle.map_or_else(Worker::start, Ok)?;
+        let (protocol, may_defer) = (call.out().protocol(), call.may_defer() && inputs.is_some());
+        let job = Job { script, inputs, protocol, sandbox: call.lend(worker.spare.take()) };
+        // If the thread has panicked, the replica is gone, and the actor must restart too.
+        let (mut sandbox, outcome) = worker.run(job, may_defer).expect("the interpreter answers");
+        call.take_back(&mut sandbox);
+        worker.spare = Some(sandbox);
+        self.workers.lock().push(worker);
+        outcome.unwrap_or_else(|| {
+            call.defer();
+            Ok(BytesMut::new())
+        })
+    }
+}
+
+impl Cache {
+    fn insert(&mut self, script: &Script) {
+        if self.scripts.insert(script.sha().to_owned(), script.clone()).is_some() {
+            return;
+        }
         self.bytes += script.source().len();
         while (self.bytes > CACHE_BYTES_MAX || self.order.len() >= CACHE_SCRIPTS_MAX)
             && let Some(oldest) = self.order.pop_front()
         {
             self.bytes -= oldest.source().len();
-            self.cache.remove(oldest.sha());
+            self.scripts.remove(oldest.sha());
         }
-        self.cache.insert(script.sha().to_owned(), script.clone());
         self.order.push_back(script.clone());
-        Ok(())
-    }
-
-    fn run(
-        &mut self,
-        call: &mut ScriptCall<'_, '_, '_>,
-        script: Script,
-        inputs: Option<(Vec<Vec<u8>>, usize)>,
-    ) -> Result<BytesMut, String> {
-        // It is put back only between scripts, so a failure leaves none half run.
-        let worker = self.worker.take().map_or_else(Worker::start, Ok)?;
-        let job = Job { script, inputs, protocol: call.out().protocol() };
-        worker.jobs.send(job).map_err(|_| STOPPED)?;
-        let mut failure = None;
-        loop {
-            let answer = match worker.events.recv().map_err(|_| STOPPED)? {
-                Event::Call(request, protocol) => match call.call(&request, protocol) {
-                    Ok(reply) => Answer::Reply(reply),
-                    Err(error) => {
-                        failure = Some(error);
-                        Answer::Abort
-                    }
-                },
-                Event::Allows(request) => Answer::Allows(call.allows(&request)),
-                Event::Done(outcome) => {
-                    self.worker = Some(worker);
-                    return failure.map_or(outcome, Err);
-                }
-            };
-            worker.answers.send(answer).map_err(|_| STOPPED)?;
-        }
     }
 }
 
 impl Worker {
     fn start() -> Result<Self, String> {
-        let ((jobs, inbox), (answers, answered), (emit, events)) =
-            (sync_channel(1), sync_channel(1), sync_channel(1));
+        let ((jobs, inbox), (outbox, outcomes)) = (sync_channel(1), sync_channel(1));
+        let switch = KillSwitch::default();
         let builder = thread::Builder::new().name("geo-scripts".to_owned()).stack_size(STACK_BYTES);
-        let spawned =
-            builder.spawn(move || work(&inbox, ActorHost { events: emit, answers: answered }));
+        let own = switch.clone();
+        let spawned = builder.spawn(move || work(&inbox, &outbox, own));
         spawned.map_err(|error| format!("ERR cannot start the script interpreter: {error}"))?;
-        Ok(Self { jobs, answers, events })
+        Ok(Self { jobs, outcomes, switch, spare: None })
+    }
+
+    /// Returns `None` if the thread has ended.
+    fn run(&self, job: Job, may_kill: bool) -> Option<(Box<Sandbox>, Outcome)> {
+        self.jobs.send(job).ok()?;
+        if !may_kill {
+            return self.outcomes.recv().ok();
+        }
+        let mut timeout = PROMPT_TIME;
+        loop {
+            match self.outcomes.recv_timeout(timeout) {
+                Err(RecvTimeoutError::Timeout) => {
+                    let _was_running = self.switch.kill();
+                }
+                ended => return ended.ok(),
+            }
+            timeout = KILL_INTERVAL;
+        }
     }
 }
 
-fn work(jobs: &Receiver<Job>, host: ActorHost) {
-    let events = host.events.clone();
+fn work(jobs: &Receiver<Job>, outcomes: &SyncSender<(Box<Sandbox>, Outcome)>, switch: KillSwitch) {
+    let host = Rc::new(RefCell::new(SandboxHost::default()));
     let mut interpreter =
-        Interpreter::new(Rc::new(RefCell::new(host)), LIMITS, KillSwitch::default());
-    for (Job { script, inputs, protocol }, seed) in jobs.iter().zip(stdx::random_id() >> 1..) {
+        Interpreter::new(Rc::<RefCell<SandboxHost>>::clone(&host), LIMITS, switch);
+    for (Job { script, inputs, protocol, sandbox }, seed) in
+        jobs.iter().zip(stdx::random_id() >> 1..)
+    {
+        host.borrow_mut().sandbox = Some(sandbox);
         let mut reply = BytesMut::new();
         let outcome = if let Some((words, count)) = inputs {
             let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
             let (keys, arguments) = words.split_at(count);
             let call = Call { script: &script, function: None, keys, arguments, seed };
-            interpreter.run(&call, &mut Encoder::new(&mut reply, protocol)).map_err(|abort| {
-                let limit = if abort == Abort::Time { "2 s" } else { "64 MiB of memory" };
-                format!("ERR the script needs more than {limit}: none of its writes was applied")
-            })
+            match interpreter.run(&call, &mut Encoder::new(&mut reply, protocol)) {
+                Ok(()) => Some(Ok(reply)),
+                Err(Abort::Killed) => None,
+                Err(abort) => {
+                    let limit = if abort == Abort::Time { "2 s" } else { "64 MiB of memory" };
+                    Some(Err(format!(
+                        "ERR the script needs more than {limit}: none of its writes was applied"
+                    )))
+                }
+            }
         } else {
-            interpreter.check(&script)
+            Some(interpreter.check(&script).map(|()| reply))
         };
-        if events.send(Event::Done(outcome.map(|()| reply))).is_err() {
+        let SandboxHost { sandbox, failure } = host.take();
+        let sandbox = sandbox.expect("it was set above");
+        if outcomes.send((sandbox, failure.map(Err).or(outcome))).is_err() {
             return;
         }
     }
 }
 
-impl ActorHost {
-    fn ask(&self, event: Event) -> Option<Answer> {
-        self.events.send(event).ok()?;
-        self.answers.recv().ok()
-    }
-}
-
-impl Host for ActorHost {
+impl Host for SandboxHost {
     fn call(&mut self, request: &[u8], reply: &mut Encoder<'_>) -> Result<(), Abort> {
-        let Some(Answer::Reply(encoded)) =
-            self.ask(Event::Call(request.to_vec(), reply.protocol()))
-        else {
-            return Err(Abort::Host);
-        };
-        reply.raw(&encoded);
-        Ok(())
+        self.sandbox.as_mut().ok_or(Abort::Host)?.call(request, reply).map_err(|error| {
+            self.failure = Some(error);
+            Abort::Host
+        })
     }
 
     fn allows(&mut self, request: &[u8]) -> Option<bool> {
-        match self.ask(Event::Allows(request.to_vec()))? {
-            Answer::Allows(allows) => allows,
-            Answer::Reply(_) | Answer::Abort => None,
-        }
+        self.sandbox.as_ref()?.allows(request)
     }
 }

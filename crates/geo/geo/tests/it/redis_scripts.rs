@@ -102,3 +102,26 @@ async fn a_script_that_also_increments_stores_a_number_once() {
         redis.await_replies("MGET k n", "[21 2]").await;
     }
 }
+
+#[tokio::test]
+async fn other_clients_are_served_while_a_script_runs_into_its_limit() {
+    let region = start("eu", &[], None).await;
+    let (mut slow, mut other) = (Redis::of(&region).await, Redis::of(&region).await);
+    // Both commands are in one batch, so the script has begun once the key is visible.
+    let endless = "redis.call('set', 'k', 'lost') while true do end";
+    slow.0.send_all(vec![vec!["SET", "begun", "1"], vec!["EVAL", endless, "0"]]).await;
+    other.await_replies("GET begun", "1").await;
+    let mut served = 0;
+    let ended = async { [slow.next().await.unwrap(), slow.next().await.unwrap()] };
+    let serve = async {
+        while served < 1_000_000 {
+            assert_eq!(other.ask("GET k").await, "nil");
+            served += 1;
+        }
+    };
+    tokio::select! {
+        replies = ended => assert_eq!(replies.each_ref().map(show), ["OK", "ERR"]),
+        () = serve => {}
+    }
+    assert!(served >= 3, "{served}");
+}
