@@ -2,6 +2,7 @@
 //! load, and one region beside Valkey.
 
 mod scale;
+mod sweep;
 
 use std::fs;
 use std::path::Path;

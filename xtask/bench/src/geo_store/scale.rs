@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, BufRead as _, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use xtask::sh;
 
+use super::sweep::{COUNT, FILL, LOADS, MEAN_RATIO_MAX};
 use crate::measure::{RedisLoad, Tools};
 use crate::process::{Server, cpu_time, resident_bytes, wait_until_idle};
 use crate::report::{Row, Table, median, number};
@@ -20,6 +21,7 @@ use crate::{BenchArgs, build_kontiki, version_of};
 
 const VALKEY: &str = "valkey-server";
 const VALUE_BYTES: u32 = 100;
+const LARGE_VALUE_BYTES: usize = 32 << 10;
 /// Keys in one pipeline while a server is filled or verified.
 const BATCH_KEYS: u64 = 1_000;
 /// A prime, so that its multiples visit every key once, in a scattered order.
@@ -81,6 +83,9 @@ pub(super) fn run(args: &BenchArgs, directory: &Path) -> Result<Table> {
             bench.load(system, false, false)?;
         }
         bench.applications()?;
+        for system in bench.systems.clone() {
+            bench.sweep(system)?;
+        }
     }
     for system in [4, 16, 64].map(System::Kontiki) {
         let server = bench.start_with_keys(system, true, bench.keys)?;
@@ -92,7 +97,7 @@ pub(super) fn run(args: &BenchArgs, directory: &Path) -> Result<Table> {
         name: "geo-store-valkey",
         title: "The geo store beside Valkey",
         method: bench.method(),
-        rows: bench.rows(),
+        rows: bench.rows().into_iter().chain(bench.sweep_rows()).collect(),
         command: format!("cargo xtask bench geo-store --beside-valkey --rounds {rounds}"),
     })
 }
@@ -252,18 +257,67 @@ impl Bench {
                     keys: self.keys / 10,
                     value_bytes: VALUE_BYTES,
                 };
-                let line = line.replace("VALUE", &"v".repeat(VALUE_BYTES as usize));
-                let pids = server.pids();
-                let before = cpu_time(&pids);
-                let sample = self.tools.redis_benchmark_of(&pids, self.port, &load, &line)?;
-                // The hub merges the last writes after their replies.
-                wait_until_idle(&pids);
-                let cpu_us = cpu_time(&pids).saturating_sub(before).as_secs_f64() * 1e6;
-                self.note(system, Figure::Cpu(command, true), cpu_us / load.requests as f64);
-                self.note(system, Figure::Rate(command, true), sample.per_second);
+                self.measure(system, &server, &load, line)?;
             }
         }
         Ok(())
+    }
+
+    /// Runs all loads of the sweep on one server.
+    fn sweep(&mut self, system: System) -> Result<()> {
+        let server = self.start_with_keys(system, true, 1)?;
+        for (line, count) in FILL {
+            fill(self.port, &with_values(line), count)?;
+        }
+        for it in LOADS {
+            let requests = (self.keys / it.divisor).max(16);
+            let load = RedisLoad {
+                command: it.name,
+                // No connection sends more than its share of a few requests.
+                clients: if requests < 1_000 { 1 } else { 50 },
+                pipeline: 16,
+                requests,
+                keys: COUNT,
+                value_bytes: VALUE_BYTES,
+            };
+            self.measure(system, &server, &load, it.line)?;
+        }
+        Ok(())
+    }
+
+    fn measure(
+        &mut self,
+        system: System,
+        server: &Server,
+        load: &RedisLoad,
+        line: &str,
+    ) -> Result<()> {
+        let pids = server.pids();
+        let before = cpu_time(&pids);
+        let sample = self.tools.redis_benchmark_of(&pids, self.port, load, &with_values(line))?;
+        // The hub merges the last writes after their replies.
+        wait_until_idle(&pids);
+        let cpu_us = cpu_time(&pids).saturating_sub(before).as_secs_f64() * 1e6;
+        self.note(system, Figure::Cpu(load.command, true), cpu_us / load.requests as f64);
+        self.note(system, Figure::Rate(load.command, true), sample.per_second);
+        Ok(())
+    }
+
+    /// The loads of the sweep that have a target, and the geometric mean of all.
+    fn sweep_rows(&self) -> Vec<Row> {
+        let pairs = LOADS.map(|it| self.pair(1, Figure::Cpu(it.name, true)));
+        let mean = |times_us: [Option<f64>; LOADS.len()]| {
+            Some(times_us.into_iter().product::<Option<f64>>()?.powf(1.0 / LOADS.len() as f64))
+        };
+        let means = (mean(pairs.map(|it| it.0)), mean(pairs.map(|it| it.1)));
+        let targets =
+            LOADS.iter().zip(pairs).filter_map(|(it, pair)| Some((it.name, pair, it.ratio_max?)));
+        let all = targets.chain([("all commands, geometric mean", means, MEAN_RATIO_MAX)]);
+        let row = |(name, pair, ratio_max)| {
+            Row::at_most(&format!("CPU time of {name}"), pair, "Valkey", "us")
+                .with_ratio_at_most(ratio_max)
+        };
+        all.map(row).collect()
     }
 
     /// The medians of Kontiki with this many actors, and of Valkey.
@@ -342,6 +396,28 @@ impl Bench {
             REST.as_secs(),
         )
     }
+}
+
+fn with_values(line: &str) -> String {
+    let small = "v".repeat(VALUE_BYTES as usize);
+    line.replace("VALUE", &small).replace("LARGE", &"v".repeat(LARGE_VALUE_BYTES))
+}
+
+/// Sends a command with a one-line reply `count` times, with redis-benchmark's numbers for `#`.
+fn fill(port: u16, line: &str, count: u64) -> Result<()> {
+    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+    stream.set_read_timeout(Some(START_TIMEOUT))?;
+    let mut replies = io::BufReader::new(stream.try_clone()?).lines();
+    for first in (0..count).filter(|number| number % BATCH_KEYS == 0) {
+        let numbers = first..count.min(first + BATCH_KEYS);
+        let requests = numbers.clone().map(|it| line.replace('#', &format!("{it:012}")) + "\r\n");
+        stream.write_all(requests.collect::<String>().as_bytes())?;
+        for _ in numbers {
+            let reply = replies.next().transpose()?;
+            ensure!(reply.as_ref().is_some_and(|it| !it.starts_with('-')), "{line}: {reply:?}");
+        }
+    }
+    Ok(())
 }
 
 /// A value as a bulk string.
