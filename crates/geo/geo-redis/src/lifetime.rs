@@ -157,15 +157,13 @@ pub(crate) fn combine(mut claims: Vec<Claim<'_>>) -> Vec<Claimed> {
     for own in claims.chunk_by(|a, b| a.generation == b.generation) {
         end += own.len();
         let (id, link) = (own[0].generation, own.iter().filter_map(|it| it.terms.link).min());
-        let rivals = match link.filter(|_| latest.iter().any(|it| !it.is_superseded(own))) {
-            Some(link) => &claims[claims.partition_point(|it| it.generation < link.min(id))..end],
-            None => own,
-        };
-        let counts = |it: &&Claim<'_>| it.generation == id || !it.terms.is_inherited;
-        let valid = rivals
-            .iter()
-            .filter(counts)
-            .filter(|it| !it.is_superseded(own) && !it.is_superseded(rivals));
+        let linked = link.filter(|_| latest.iter().any(|it| !it.is_superseded(own))).map(|link| {
+            let range = &claims[claims.partition_point(|it| it.generation < link.min(id))..end];
+            let counts = |it: &Claim<'_>| it.generation == id || !it.terms.is_inherited;
+            range.iter().copied().filter(counts).collect::<Vec<_>>()
+        });
+        let rivals = linked.as_deref().unwrap_or(own);
+        let valid = rivals.iter().filter(|it| !it.is_superseded(own) && !it.is_superseded(rivals));
         if let Some(winner) = valid.max_by_key(|it| (!it.terms.is_inherited, it.deadline_ms)) {
             all.push(Claimed {
                 generation: Generation { deadline_ms: winner.deadline_ms, id },

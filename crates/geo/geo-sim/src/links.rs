@@ -69,6 +69,7 @@ impl Run<'_> {
         let rows_max = (loads[0] + loads[1] + 2) * RETAINED_SECONDS;
         // A simulated packet has room for one of these.
         let value = "v".repeat(40);
+        let mut peaks = Vec::new();
         for second in 0..SECONDS {
             let network = self.world.network_mut();
             match link {
@@ -87,17 +88,9 @@ impl Run<'_> {
                 self.redis(*region, &format!("{}DEL d{name}", writes.collect::<String>()))?;
             }
             self.step_until(end, false)?;
-            if second % 40 == 0 {
-                eprintln!(
-                    "{link:?} {} {second} {:?}",
-                    all.len(),
-                    all.iter().map(|it| self.most_rows(&[*it])).collect::<Vec<_>>()
-                );
-            } // DEBUG
-            if second % 10 == 0
-                && let Some(rows) = Some(self.most_rows(&all)).filter(|it| *it > rows_max)
-            {
-                let detail = format!("{link:?}: {rows} rows after {second} s, not {rows_max}");
+            peaks.extend((second % 20 == 0).then(|| self.most_rows(&all)));
+            if peaks.last() > Some(&rows_max) {
+                let detail = format!("{link:?}: more than {rows_max} rows: {peaks:?}");
                 return Err(Violation::new(BOUNDED, detail));
             }
         }

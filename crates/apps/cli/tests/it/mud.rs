@@ -160,7 +160,7 @@ fn another_system_user_can_neither_read_the_world_nor_join_it() {
     let _game = Game::start(dir.path(), &[&format!("--geo-port={port}")]);
     // A user cannot read another's state directory.
     let as_other_user = || {
-        let mut command = crate::cluster::kontiki();
+        let mut command = kontiki();
         command.env("XDG_STATE_HOME", dir.path().join("other"));
         command
     };

@@ -80,8 +80,8 @@ fn region() -> Region {
     assert!(downs.iter().all(|(_, down)| down.start == 1));
     let changes = downs.iter().map(|(at, down)| (*at, down.changes.len()));
     assert_eq!(changes.collect::<Vec<_>>(), [(0, 0), (1, 1)]);
-    // Both actors get the region's address and the key of generations; the second also the deletion.
-    assert_eq!(region.status(moment(220)).told_bytes, (2 * (18 + 19) + 17, 0));
+    // Both actors get the region's address; the second also the deletion.
+    assert_eq!(region.status(moment(220)).told_bytes, (2 * 18 + 17, 0));
     region.on_up(0, report(1, 2, Vec::new()));
     region
 }

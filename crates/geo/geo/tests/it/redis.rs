@@ -285,15 +285,14 @@ async fn a_partition_keeps_only_the_expired_values_that_the_other_side_has() {
     sleep(Duration::from_secs(1)).await;
     assert_eq!(at_us.ask("SET d kept").await, "OK");
     sleep(Duration::from_secs(40)).await;
-    assert_eq!((&*at_eu.ask("DBSIZE").await, eu.status().await.keys), ("0", 2));
+    assert_eq!((&*at_eu.ask("DBSIZE").await, eu.stored_values().await), ("0", 2));
     assert_eq!(eu.status().await.deleted, 0);
     partition(&regions, false);
     at_eu.await_replies("GET d", "kept").await;
     for region in &regions {
         eventually(Duration::from_secs(90), "it is reclaimed", async || {
             sleep(Duration::from_secs(1)).await;
-            let status = region.status().await;
-            (status.keys, status.deleted) == (2, 0)
+            (region.stored_values().await, region.status().await.deleted) == (2, 0)
         })
         .await;
         assert_eq!(Redis::of(region).await.ask("MGET a b c d").await, "[nil kept nil kept]");

@@ -80,6 +80,12 @@ impl Region {
         (0..self.server.actors().len()).map(|actor| self.client(actor)).collect()
     }
 
+    /// The strings in memory, including those that have expired.
+    pub(crate) async fn stored_values(&self) -> usize {
+        let table = self.server.actor(0).ask(geo::actors::QueryMessage::Inspect).await;
+        table.unwrap().live(geo_core::Space::Value)
+    }
+
     pub(crate) async fn status(&self) -> pb::StatusResponse {
         let mut stub = self.client(0).stub().unwrap();
         stub.status(pb::StatusRequest {}).await.unwrap().into_inner()
