@@ -64,7 +64,7 @@ enum GeoCommand {
     Conflicts(commands::ConflictsArgs),
     /// Show each region's replication lag and clock offset. Exits with 1 if there is a warning.
     Status(status::StatusArgs),
-    /// Remove a stopped region that will never return. Its coins pass to one of the remaining regions.
+    /// Remove a stopped region that will never return. Its coins pass to a remaining region.
     Forget(commands::ForgetArgs),
     /// Let a restored region spend, if the store has no other region.
     ConfirmAlone(At),

@@ -59,7 +59,7 @@ impl Shift {
 
     /// Corrects an entry that arrives after the correction, if one of the replaced origins wrote
     /// it. Other origins' timestamps may have become valid since.
-    pub fn apply_late(&self, entry: &mut Entry) -> bool {
+    pub(crate) fn apply_late(&self, entry: &mut Entry) -> bool {
         let next = self.writers.get(&entry.stamp.origin);
         next.is_some_and(|next| next.life() == entry.stamp.origin.life()) && self.apply(entry)
     }

@@ -1,8 +1,8 @@
 //! The value register of a string: its text and, if it has one, its first deadline.
 //!
-//! A string without a deadline is its text alone, and any bytes are a valid text. The deadline therefore
-//! follows the text together with a random marker. A text that ends with the marker gets a deadline
-//! too, which never passes, so that every text comes back as it was written.
+//! A string without a deadline is its text alone, and any bytes are a valid text. The deadline
+//! therefore follows the text together with a random marker. A text that ends with the marker gets
+//! a deadline too, which never passes, so that every text comes back as it was written.
 
 use bytes::Bytes;
 

@@ -107,8 +107,8 @@ impl Keyspace<'_> {
         }
     }
 
-    /// The IDs of the visible generations of a key's string and counter, and of one member or field.
-    /// Also returns whether it has such an element.
+    /// The IDs of the visible generations of a key's string and counter, and of one member or
+    /// field. Also returns whether it has such an element.
     fn first_visible_generations(&mut self, key: &[u8]) -> (Vec<Time>, bool) {
         let element = self.witness(key);
         let view = self.view();
@@ -121,8 +121,8 @@ impl Keyspace<'_> {
     /// Writes this writer's claim on a generation, which supersedes all that it has of that and of
     /// the linked ones.
     ///
-    /// The claim is named by a slot, so that a key that is created again and again reuses its names.
-    /// An unexpired generation that is not `visible` has no contents, so its slot is free.
+    /// The claim is named by a slot, so that a key that is created again and again reuses its
+    /// names. An unexpired generation that is not `visible` has no contents, so its slot is free.
     fn claim_generation(
         &mut self,
         key: &[u8],

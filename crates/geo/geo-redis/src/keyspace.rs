@@ -171,7 +171,8 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// Makes writes that must not be spread over several batches, within the limit of a transaction.
+    /// Makes writes that must not be spread over several batches, within the limit of a
+    /// transaction.
     pub(crate) fn all_or_none<T>(
         &mut self,
         write: impl FnOnce(&mut Self) -> Result<T, BatchFull>,

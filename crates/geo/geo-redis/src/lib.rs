@@ -55,7 +55,6 @@ pub use view::{View, is_expiry_record};
 pub const RESERVED: char = '@';
 
 /// Whether clients are barred from writing a key.
-#[must_use]
-pub fn is_reserved(key: &[u8]) -> bool {
+pub(crate) fn is_reserved(key: &[u8]) -> bool {
     key.first().is_some_and(|it| char::from(*it) == RESERVED)
 }

@@ -72,7 +72,8 @@ impl Keyspace<'_> {
         })
     }
 
-    /// Makes all writes of `SADD` but that of the member's register, and returns the value for that.
+    /// Makes all writes of `SADD` but that of the member's register, and returns the value for
+    /// that.
     pub fn admit_member(&mut self, key: &[u8], name: &[u8]) -> Bytes {
         let generation = self.join_collection(key);
         self.link_to_replaced(key, (Space::Member, &member_name(key, name)), generation);

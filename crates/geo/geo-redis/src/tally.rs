@@ -81,7 +81,8 @@ impl Keyspace<'_> {
         stored
     }
 
-    /// The generation that some member or field of a key stores. The search passes few removed ones.
+    /// The generation that some member or field of a key stores. The search passes few removed
+    /// ones.
     pub(crate) fn any_stored_generation(&mut self, key: &[u8]) -> Option<Generation> {
         Collection::ALL.into_iter().find_map(|collection| {
             let view = self.view_without_values();

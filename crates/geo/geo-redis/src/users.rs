@@ -114,8 +114,7 @@ impl Account {
     }
 
     /// Whether it has every permission.
-    #[must_use]
-    pub const fn is_unrestricted(&self) -> bool {
+    pub(crate) const fn is_unrestricted(&self) -> bool {
         self.is_unrestricted
     }
 

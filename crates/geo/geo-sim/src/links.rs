@@ -1,7 +1,8 @@
 //! Memory stays bounded on links that are neither up nor down.
 //!
-//! Every region creates keys that expire or are deleted within a second, for ten minutes. No replica
-//! may ever hold more than a fixed part of them, and a key that one region extends must survive.
+//! Every region creates keys that expire or are deleted within a second, for ten minutes. No
+//! replica may ever hold more than a fixed part of them, and a key that one region extends must
+//! survive.
 
 use core::time::Duration;
 

@@ -126,7 +126,8 @@ impl Window {
         (self.samples, self.current) = Default::default();
     }
 
-    /// Starts over if the present regions have changed. Returns them, with what the others may have.
+    /// Starts over if the present regions have changed. Returns them, with what the others may
+    /// have.
     fn regroup(&mut self, now: Instant, peers: &Peers, known: &Vector) -> Option<Absence> {
         let before = self.group.take();
         let present = relay::closed_group(peers, now)?;

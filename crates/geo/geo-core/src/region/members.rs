@@ -30,7 +30,8 @@ pub enum Removal {
     Done,
     /// There is no other region of that name.
     Unknown,
-    /// Nothing has changed. The region may be running, and could spend the coins that its heir gets.
+    /// Nothing has changed. The region may be running, and could spend the coins that its heir
+    /// gets.
     Running,
 }
 

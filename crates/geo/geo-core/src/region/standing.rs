@@ -16,8 +16,9 @@ use crate::region::barrier::Barrier;
 use crate::region::peer::Peer;
 use crate::region::{Region, barrier};
 
-/// How long a region with unproven data that knows no other region waits for one to contact it before it
-/// spends: a connection attempt that times out (3 s), the pause after it, and one heartbeat.
+/// How long a region with unproven data that knows no other region waits for one to contact it
+/// before it spends: a connection attempt that times out (3 s), the pause after it, and one
+/// heartbeat.
 pub const CONTACT_WAIT: Duration = Duration::from_secs(5);
 
 /// How long such a region, or a new store, keeps tombstones for a region that may yet contact it.

@@ -4,9 +4,9 @@
 //! that a peer sent before it reported the tombstone has been merged, and the key cannot return.
 //!
 //! So that an outage takes bounded memory, many tombstones are also collected without the absent
-//! regions. Such a region gets a full resync when it returns, in which it deletes the keys that this
-//! region has had and no longer has. Only a write that this region never received can then beat a
-//! deletion.
+//! regions. Such a region gets a full resync when it returns, in which it deletes the keys that
+//! this region has had and no longer has. Only a write that this region never received can then
+//! beat a deletion.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -72,8 +72,8 @@ impl Replica {
         after <= limit.max(self.clock.last()) || self.known.iter().any(|(_, time)| after <= time)
     }
 
-    /// What it may reclaim, if it is the region's first actor: the horizon for all keys, and the one
-    /// for the keys that no absent region has.
+    /// What it may reclaim, if it is the region's first actor: the horizon for all keys, and the
+    /// one for the keys that no absent region has.
     #[must_use]
     pub const fn horizons(&self) -> &[Option<Horizon>; 2] {
         &self.horizons

@@ -1,8 +1,9 @@
 //! Renewal: how generation zero started a new key over an expired one's registers.
 //!
-//! Tombstones for the old registers would get a fresh timestamp, and beat a concurrent `SET`, `EXPIRE` or
-//! `SADD` in another region. The writer instead records the latest timestamps that it observed.
-//! Registers up to those are hidden until they are reclaimed, and later ones are not affected.
+//! Tombstones for the old registers would get a fresh timestamp, and beat a concurrent `SET`,
+//! `EXPIRE` or `SADD` in another region. The writer instead records the latest timestamps that it
+//! observed. Registers up to those are hidden until they are reclaimed, and later ones are not
+//! affected.
 //!
 //! Every writer has its own record for a key, and the maximum counts. A shared *marker* with no
 //! writer in its name lets reads of all other keys get by with one lookup.
