@@ -15,14 +15,13 @@ use crate::change::{Change, Entry, Key, Space};
 use crate::codec::Record;
 use crate::message::{Down, Note, PACKET_BYTES_MAX};
 use crate::moment::{Correction, Moment};
+use crate::old_data::Shift;
 use crate::planted::planted;
 use crate::replica::is_idempotency_record;
 use crate::share::Share;
-use crate::shift::Shift;
 use crate::stamp::{Clock, Incarnation, Origin, Stamp, Time};
 use crate::state::is_forgotten;
 use crate::table::{Row, TOGETHER, Table};
-use crate::text::text_of;
 use crate::tree::{Tree, hash_of};
 use crate::vector::Vector;
 
@@ -31,28 +30,37 @@ mod admission;
 mod barrier;
 mod claims;
 mod clocks;
+mod conflicts;
 mod horizon;
 mod lifecycle;
+mod link;
 mod maintenance;
 mod members;
-mod outage;
+mod outbox;
 mod packets;
 mod peer;
+mod relay;
 mod repair;
 mod sessions;
 mod standing;
 mod status;
+mod tombstones;
 mod transfer;
-mod upgrade;
 
 use clocks::Clocks;
+use conflicts::{Conflicts, judge};
 use horizon::Horizons;
+use link::Lasting;
+pub use members::Removal;
 use members::Takeovers;
+use outbox::{Effects, LogQueue, Outbox};
 use peer::{Peer, Seed};
 use sessions::Inquiry;
 use standing::Membership;
 pub use standing::{Access, CONTACT_WAIT};
 pub use status::{PeerStatus, Status, Warning};
+use tombstones::Tombstones;
+use transfer::Transfers;
 
 /// The minimum interval between messages from one actor or region to another, which keeps them
 /// below ten a second.
@@ -84,6 +92,8 @@ pub struct Config {
     pub life: Incarnation,
     /// The data directory is the original, and so the newest. A copy may be stale.
     pub proven: bool,
+    /// The data directory is a copy, so regions may have joined the store that it does not list.
+    pub is_copy: bool,
     /// The limit on bytes of changes in one packet; a single change may exceed it. It also scales
     /// the backlog at which actors get the whole table. Simulations use a small value.
     pub packet_bytes: usize,
@@ -104,6 +114,7 @@ impl Config {
             writers: Vec::new(),
             life: incarnation,
             proven: false,
+            is_copy: false,
             packet_bytes: PACKET_BYTES_MAX,
             #[cfg(feature = "planted")]
             planted: None,
@@ -119,12 +130,7 @@ pub struct Region {
     tree: Tree,
     /// The durable version vector.
     known: Vector,
-    /// The time up to which each origin's tombstones were collected.
-    collected: Vector,
-    /// Uncollected tombstones, oldest first.
-    tombstones: VecDeque<Change>,
-    /// Those of evictions. They join the others while every region is reachable.
-    evictions: VecDeque<Change>,
+    tombstones: Tombstones,
     /// Writes superseded by another region's, until all peers know them: see `packets`.
     hidden: BTreeMap<Key, Vector>,
     clock: Clock,
@@ -134,17 +140,15 @@ pub struct Region {
     /// The clock correction when the actors were last sent a message for its sake.
     announced_correction: Correction,
     horizons: Horizons,
-    has_old_peer: bool,
-    /// Incomplete transfers, by sending region.
-    transfers: BTreeMap<Box<str>, Transfer>,
-    /// The last ticket of the latest transfer that took several records.
-    torn_through: u64,
-    /// An earlier release's timestamp corrections, until their writes are in the version vector.
+    /// A peer hears a region that this one does not, and no report has been written since.
+    unreported: Lasting,
+    transfers: Transfers,
+    /// The timestamp corrections of old data, until their writes are in the version vector.
     shifts: Vec<Shift>,
     actors: Vec<Local>,
     peers: BTreeMap<Box<str>, Peer>,
     seeds: Vec<Seed>,
-    notes: VecDeque<Note>,
+    conflicts: Conflicts,
     /// Stale copies of own parts, until the owner has restamped them.
     claims: BTreeMap<Key, Change>,
     membership: Membership,
@@ -154,19 +158,12 @@ pub struct Region {
     receipts: VecDeque<(Instant, Change)>,
     /// No other region knows of payments under this name that this one lacks, so it may spend.
     confirmed: bool,
-    /// Bytes sent to its own actors, and to other regions.
-    sent_bytes: (u64, u64),
-    packets_sent: u64,
-    /// Records that are not durable yet.
-    pending_records: VecDeque<PendingRecord>,
-    tickets: u64,
-    upkept: Instant,
-    is_collection_behind: bool,
+    /// The last round of the work that is due once a second.
+    maintained_at: Instant,
     /// Samples of the feed's last position, which give the age of unacknowledged changes.
-    marks: VecDeque<(Instant, u64)>,
-    records: VecDeque<(u64, Record)>,
-    downs: VecDeque<(usize, Down, Share)>,
-    packets: VecDeque<(Box<str>, Bytes)>,
+    feed_samples: VecDeque<(Instant, u64)>,
+    log: LogQueue,
+    outbox: Outbox,
 }
 
 /// The hub's state for one query actor.
@@ -198,25 +195,6 @@ struct Local {
     asked: bool,
 }
 
-/// The effects of a record, applied once it is durable.
-#[derive(Debug)]
-struct PendingRecord {
-    ticket: u64,
-    changes: Vec<Change>,
-    repairs: Vec<Change>,
-    known: Vector,
-    /// The packet that it came with.
-    packet: Option<peer::Arrival>,
-}
-
-/// The changes that a peer has sent since its feed last ended. They outlast replication sessions.
-#[derive(Debug)]
-struct Transfer {
-    sender: Incarnation,
-    since: Instant,
-    changes: BTreeMap<Key, Change>,
-}
-
 impl Region {
     /// Stamps a write by the hub itself.
     fn write(&mut self, moment: Moment, key: Key, value: Option<Bytes>) -> Change {
@@ -232,38 +210,18 @@ impl Region {
     fn log_changes(&mut self, changes: Vec<Change>, known: Option<Vector>) {
         let stamps = changes.iter().map(|change| change.entry.stamp);
         let known = known.unwrap_or_else(|| stamps.map(|s| (s.origin, s.time)).collect());
-        self.log_record(changes, Vec::new(), known, None);
+        self.log_record(Effects { changes, known, ..Effects::default() });
     }
 
-    fn log_record(
-        &mut self,
-        changes: Vec<Change>,
-        repairs: Vec<Change>,
-        known: Vector,
-        packet: Option<peer::Arrival>,
-    ) {
-        self.tickets += 1;
-        let ticket = self.tickets;
-        let record = Record {
-            changes: changes.clone(),
-            repairs: repairs.clone(),
-            known: known.clone(),
-            ..Record::default()
-        };
-        self.pending_records.push_back(PendingRecord { ticket, changes, repairs, known, packet });
-        if record.is_empty() && self.pending_records.len() == 1 {
-            // There is nothing to log, and no earlier record to wait for.
-            self.on_durable(ticket);
-        } else {
-            self.records.push_back((ticket, record));
+    fn log_record(&mut self, effects: Effects) {
+        if !self.log.push(effects) {
+            self.on_durable(self.log.last_ticket());
         }
     }
 
     /// Applies the records up to this one, which are durable.
     pub fn on_durable(&mut self, ticket: u64) {
-        while let Some(pending) =
-            self.pending_records.pop_front_if(|pending| pending.ticket <= ticket)
-        {
+        while let Some(pending) = self.log.pop_durable(ticket) {
             for (at, change) in pending.changes.iter().enumerate() {
                 if at.is_multiple_of(TOGETHER) {
                     self.table.fetch_changes(&pending.changes[at..]);
@@ -298,12 +256,10 @@ impl Region {
                 if row.value.is_some() {
                     self.tree.toggle(hash, stamp);
                     if is_idempotency_record(space, name) {
-                        self.receipts.push_back((self.upkept, row.to_change()));
+                        self.receipts.push_back((self.maintained_at, row.to_change()));
                     }
-                } else if row.is_eviction() {
-                    self.evictions.push_back(row.to_change());
-                } else if space != Space::Region {
-                    self.tombstones.push_back(row.to_change());
+                } else if row.is_eviction() || space != Space::Region {
+                    self.tombstones.push(&row);
                 }
                 if let Some(before) = &before {
                     let hidden = before.stamp;
@@ -312,6 +268,7 @@ impl Region {
                     }
                     if hidden.origin.life() != stamp.origin.life() {
                         self.hide(&row, hidden);
+                        self.expose(space, hidden);
                     }
                 }
                 let note = before.and_then(|before| before.conflict.map(|note| *note));
@@ -332,16 +289,28 @@ impl Region {
             for peer in self.peers.values_mut() {
                 peer.tell(&note);
             }
-            self.remember(note);
+            self.conflicts.record(note);
         }
     }
 
     /// Records that the key of `row` has superseded a write of another region.
     fn hide(&mut self, row: &Row<'_>, superseded: Stamp) {
-        // Without peers, the next round of upkeep would forget it anyway.
+        // Without peers, the next round of maintenance would forget it anyway.
         if !self.peers.is_empty() {
             let all = self.hidden.entry(row.to_key()).or_default();
             all.raise(superseded.origin, superseded.time);
+        }
+    }
+
+    /// Handles the replacement of a member or field that a backlogged peer has written. Nothing may
+    /// be left to show that the peer knows its generation, so the peer counts as present again.
+    fn expose(&mut self, space: Space, replaced: Stamp) {
+        let peers =
+            self.peers.values_mut().filter(|_| matches!(space, Space::Member | Space::Wish));
+        for peer in peers.filter(|it| it.incarnation == Some(replaced.origin.life())) {
+            if peer.out.snapshot.as_ref().is_some_and(|it| !it.known.covers(replaced)) {
+                peer.link.exposed_at = self.maintained_at;
+            }
         }
     }
 
@@ -356,28 +325,14 @@ impl Region {
         judge(winner, &loser.to_change())
     }
 
-    fn remember(&mut self, note: Note) {
-        let same = |known: &Note| known.key == note.key && known.loser.stamp == note.loser.stamp;
-        if self.notes.iter().any(same) {
-            return;
-        }
-        self.notes.push_back(note);
-        let mut bytes: usize = self.notes.iter().map(Note::bytes).sum();
-        while (self.notes.len() > NOTES_MAX || bytes > NOTES_BYTES_MAX)
-            && let Some(oldest) = self.notes.pop_front()
-        {
-            bytes -= oldest.bytes();
-        }
-    }
-
     /// Sets the write clock back to this region's wall clock, for an operator. Returns the step in
-    /// milliseconds. Internal.
+    /// milliseconds.
     ///
     /// # Errors
     ///
     /// If the other regions' clocks would undo the step, with the reason.
     pub fn confirm_clock(&mut self, moment: Moment) -> Result<i64, &'static str> {
-        self.horizons.reading = None;
+        self.horizons.on_clock_confirmed();
         self.clocks.confirm(moment, &mut self.peers)
     }
 
@@ -397,26 +352,17 @@ impl Region {
 
     /// The next record to log, with its ticket for [`on_durable`](Self::on_durable).
     pub fn poll_record(&mut self) -> Option<(u64, Record)> {
-        self.records.pop_front()
+        self.log.poll()
     }
 
     /// The next message for an actor, and the data that it may share with the region.
     pub fn poll_update(&mut self) -> Option<(usize, Down, Share)> {
-        self.downs.pop_front()
-    }
-
-    /// As [`poll_update`](Self::poll_update), for an actor that keeps its own copy of every key.
-    pub fn poll_down(&mut self) -> Option<(usize, Down)> {
-        let (at, mut down, share) = self.poll_update()?;
-        let tables = share.table.iter();
-        let rows = tables.flat_map(|it| it.table.feed(it.since.unwrap_or(0)));
-        down.changes.extend(rows.map(|(_, row)| row.to_change()));
-        Some((at, down))
+        self.outbox.updates.pop_front()
     }
 
     /// The next packet, and its destination address.
     pub fn poll_packet(&mut self) -> Option<(Box<str>, Bytes)> {
-        self.packets.pop_front()
+        self.outbox.packets.pop_front()
     }
 
     /// Its table.
@@ -437,26 +383,20 @@ impl Region {
         &self.known
     }
 
-    /// An earlier release's timestamp corrections, which a checkpoint must include.
+    /// The timestamp corrections of old data, which a checkpoint must include.
     pub fn shifts(&self) -> impl Iterator<Item = &Shift> {
         self.shifts.iter()
-    }
-
-    /// Always false: timestamps are final.
-    #[must_use]
-    pub const fn may_correct_stamps(&self, _: Moment) -> bool {
-        false
     }
 
     /// The time up to which each origin's tombstones were collected.
     #[must_use]
     pub const fn collected(&self) -> &Vector {
-        &self.collected
+        self.tombstones.collected()
     }
 
     /// Resolved conflicts, oldest first.
     pub fn notes(&self) -> impl Iterator<Item = &Note> {
-        self.notes.iter()
+        self.conflicts.iter()
     }
 }
 
@@ -479,17 +419,4 @@ impl Replaced {
             conflict: conflict.flatten().map(Box::new),
         })
     }
-}
-
-/// The conflict between a winning and a losing write, if they were concurrent.
-fn judge(winner: &Change, loser: &Change) -> Option<Note> {
-    // Clients see neither the deadline of a value nor the generation of a member.
-    let shown: fn(Bytes) -> Bytes = match winner.key.space {
-        Space::Value => text_of,
-        Space::Member => |_| Bytes::new(),
-        _ => return None,
-    };
-    let shown = |it: &Change| Entry { value: it.entry.value.clone().map(shown), ..it.entry };
-    let note = Note { key: winner.key.clone(), winner: shown(winner), loser: shown(loser) };
-    note.winner.conflicts(&note.loser).then_some(note)
 }

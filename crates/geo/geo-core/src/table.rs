@@ -17,6 +17,7 @@ mod record;
 mod row;
 mod segment;
 mod staged;
+mod tally;
 #[cfg(test)]
 mod tests;
 
@@ -26,7 +27,7 @@ use bytes::Bytes;
 use foldhash::fast::FixedState;
 
 use crate::change::{Change, Entry, Key, Space, Write};
-use crate::shift::Shift;
+use crate::old_data::Shift;
 use crate::stamp::{Stamp, Time};
 
 pub use block::WriteBuffer;
@@ -38,6 +39,8 @@ use partition::Partition;
 pub(crate) use prefetch::prefetch;
 pub use row::Row;
 pub use staged::Staged;
+use tally::Tallies;
+pub use tally::{Classes, Classify, reclassify};
 
 /// Keys that are prefetched together: somewhat more than the cache misses that a CPU overlaps.
 pub(crate) const TOGETHER: usize = 32;
@@ -77,6 +80,7 @@ struct Keys {
     deleted_bytes: usize,
     /// The number of rows of each [`Kind`].
     kinds: [usize; Kind::COUNT],
+    tallies: Tallies,
 }
 
 /// The effect of a change.
@@ -112,7 +116,7 @@ impl Table {
         partition.row(self.hash(space, name), name)
     }
 
-    /// Visits the rows of a family, in any order, including tombstones. Internal.
+    /// Visits the rows of a family, in any order, including tombstones.
     #[inline]
     pub fn visit_family<'a>(&'a self, space: Space, prefix: &[u8], mut visit: impl FnMut(Row<'a>)) {
         let (keys, hash) = (&self.spaces[space.number()], self.hash(space, prefix));
@@ -134,7 +138,7 @@ impl Table {
     }
 
     /// Prefetches up to 32 keys. A lookup is a chain of dependent cache misses; taking
-    /// each step for all keys before the next lets the CPU overlap them. Internal.
+    /// each step for all keys before the next lets the CPU overlap them.
     pub fn fetch<'a>(&self, keys: impl Iterator<Item = (Space, &'a [u8])>) {
         let (mut places, mut count) = ([None; TOGETHER], 0);
         for (place, (space, name)) in places.iter_mut().zip(keys) {
@@ -176,6 +180,20 @@ impl Table {
     /// result of `inspect` for the replaced row, and otherwise the stamp of the key's entry.
     #[inline]
     pub(crate) fn merge<T>(
+        &mut self,
+        row: &Row<'_>,
+        mark: u64,
+        inspect: impl FnOnce(Option<Row<'_>>) -> T,
+    ) -> Result<T, Stamp> {
+        if self.spaces[row.space.number()].tallies.is_empty() {
+            self.store(row, mark, inspect)
+        } else {
+            self.merge_tallied(row, mark, inspect)
+        }
+    }
+
+    #[inline]
+    fn store<T>(
         &mut self,
         row: &Row<'_>,
         mark: u64,
@@ -245,6 +263,7 @@ impl Table {
         keys.deleted -= 1;
         keys.deleted_bytes -= key.name.len();
         self.removals += 1;
+        self.untally(key.space, &key.name);
         true
     }
 
@@ -321,7 +340,7 @@ impl Table {
         keys.count - keys.deleted
     }
 
-    /// Whether it has a live row of a kind. Internal.
+    /// Whether it has a live row of a kind.
     #[must_use]
     #[inline]
     pub const fn has(&self, kind: Kind) -> bool {
@@ -344,7 +363,7 @@ impl Table {
         self.spaces.iter().map(|keys| keys.deleted).sum()
     }
 
-    /// The approximate memory that a region needs for these tombstones. Internal.
+    /// The approximate memory that a region needs for these tombstones.
     #[must_use]
     pub fn deleted_bytes(&self) -> usize {
         let names: usize = self.spaces.iter().map(|keys| keys.deleted_bytes).sum();
@@ -384,6 +403,7 @@ impl Keys {
             deleted: 0,
             deleted_bytes: 0,
             kinds: [0; Kind::COUNT],
+            tallies: Tallies::new(),
         }
     }
 

@@ -1,5 +1,7 @@
 //! Writes to the Redis keyspace. They are stamped here; the actor logs and commits them.
 
+use core::mem::swap;
+
 use geo_core::{Change, Kind, Replica, Space, Staged, Time, text_suffix, transactions_key};
 
 use crate::generation::Generation;
@@ -19,7 +21,6 @@ const WITNESS_BYTES_MAX: usize = 2_048;
 
 /// A replica for the duration of one batch, and the writes of that batch.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts about the batch")]
 pub struct Keyspace<'a> {
     pub(crate) replica: &'a mut Replica,
     pub(crate) cursors: &'a mut Cursors,
@@ -30,8 +31,47 @@ pub struct Keyspace<'a> {
     is_in_transaction: bool,
     is_catching_up: bool,
     pub(crate) is_out_of_memory: bool,
-    /// See [`Replica::has_generations`].
-    pub(crate) has_generations: bool,
+}
+
+/// A keyspace that owns its data, so that it can move to another thread.
+#[derive(Debug)]
+pub struct OwnedKeyspace {
+    replica: Replica,
+    cursors: Cursors,
+    staged: Staged,
+    wall_ms: u64,
+    bytes: usize,
+    bytes_max: usize,
+    is_in_transaction: bool,
+    is_out_of_memory: bool,
+}
+
+impl OwnedKeyspace {
+    fn new(replica: Replica, keys: &Keyspace<'_>) -> Self {
+        Self {
+            replica,
+            cursors: Cursors::default(),
+            staged: Staged::new(),
+            wall_ms: keys.wall_ms,
+            bytes: 0,
+            bytes_max: BATCH_BYTES_MAX,
+            is_in_transaction: false,
+            is_out_of_memory: keys.is_out_of_memory,
+        }
+    }
+
+    pub(crate) fn with<T>(&mut self, run: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
+        let mut keys = Keyspace {
+            bytes: self.bytes,
+            bytes_max: self.bytes_max,
+            is_in_transaction: self.is_in_transaction,
+            is_out_of_memory: self.is_out_of_memory,
+            ..Keyspace::new(&mut self.replica, &mut self.staged, &mut self.cursors, self.wall_ms)
+        };
+        let result = run(&mut keys);
+        self.bytes = keys.bytes;
+        result
+    }
 }
 
 /// The state at the start of a transaction or script.
@@ -40,7 +80,7 @@ pub(crate) struct Savepoint {
     /// The number of the last staged write.
     last: u64,
     bytes: usize,
-    is_nested: bool,
+    pub(crate) is_nested: bool,
 }
 
 /// The batch is full, and a large set has been deleted only in part.
@@ -59,7 +99,6 @@ impl<'a> Keyspace<'a> {
             staged.index(replica.table());
         }
         Self {
-            has_generations: replica.has_generations(),
             replica,
             cursors,
             staged,
@@ -72,27 +111,49 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// While a region catches up after a restart, a command that would renew a key is refused:
-    /// another region may have extended its deadline. With generations, none does.
+    /// See [`is_catching_up`](Self::is_catching_up).
     pub const fn set_catching_up(&mut self, is_catching_up: bool) {
         self.is_catching_up = is_catching_up;
     }
 
-    /// Refuses the commands that may need more memory. Internal.
+    /// Refuses the commands that may need more memory.
     pub const fn set_out_of_memory(&mut self, is_out_of_memory: bool) {
         self.is_out_of_memory = is_out_of_memory;
     }
 
+    /// A copy of the durable keys, on which a [slow script](crate::Pipeline::rehearse) can run.
+    #[must_use]
+    pub fn fork(&self) -> OwnedKeyspace {
+        OwnedKeyspace::new(self.replica.fork(), self)
+    }
+
+    /// An empty keyspace to [swap](Self::swap) with.
+    pub(crate) fn blank(&self) -> OwnedKeyspace {
+        OwnedKeyspace::new(self.replica.blank(), self)
+    }
+
+    /// Exchanges all data with another keyspace, without copying any key.
+    pub(crate) const fn swap(&mut self, other: &mut OwnedKeyspace) {
+        swap(self.replica, &mut other.replica);
+        swap(self.cursors, &mut other.cursors);
+        swap(self.staged, &mut other.staged);
+        swap(&mut self.wall_ms, &mut other.wall_ms);
+        swap(&mut self.bytes, &mut other.bytes);
+        swap(&mut self.bytes_max, &mut other.bytes_max);
+        swap(&mut self.is_in_transaction, &mut other.is_in_transaction);
+        swap(&mut self.is_out_of_memory, &mut other.is_out_of_memory);
+    }
+
     /// Starts writes that take effect together or not at all. They may be nested.
     pub(crate) fn begin(&mut self, may_write: bool) -> Savepoint {
-        let marker = transactions_key();
-        let is_first = self.view().get(marker.space, &marker.name).is_none() && may_write;
+        let marker = may_write.then(transactions_key);
+        let missing = marker.filter(|it| self.view().get(it.space, &it.name).is_none());
         let is_nested = core::mem::replace(&mut self.is_in_transaction, true);
         let savepoint = Savepoint { last: self.staged.last(), bytes: self.bytes, is_nested };
         if !is_nested {
             self.bytes_max = self.bytes + TRANSACTION_BYTES_MAX;
         }
-        if is_first {
+        if let Some(marker) = missing {
             self.write(marker.space, &marker.name, Some(b""));
         }
         savepoint
@@ -108,6 +169,18 @@ impl<'a> Keyspace<'a> {
         if !savepoint.is_nested {
             (self.is_in_transaction, self.bytes_max) = (false, BATCH_BYTES_MAX);
         }
+    }
+
+    /// Makes writes that must not be spread over several batches, within the limit of a
+    /// transaction.
+    pub(crate) fn all_or_none<T>(
+        &mut self,
+        write: impl FnOnce(&mut Self) -> Result<T, BatchFull>,
+    ) -> Option<T> {
+        let savepoint = self.begin(false);
+        let result = write(self).ok().filter(|_| !self.is_full());
+        self.end(savepoint, result.is_some());
+        result
     }
 
     /// The writes of this batch, in order.
@@ -131,7 +204,6 @@ impl<'a> Keyspace<'a> {
             replica: self.replica,
             staged: self.staged,
             now_ms: self.replica.expiry_ms(self.wall_ms).cast_signed(),
-            has_generations: self.has_generations,
         }
     }
 
@@ -156,13 +228,18 @@ impl<'a> Keyspace<'a> {
             view.visible_elements(key, after).next().map(|(name, it)| (name.to_vec(), it))
         };
         let (found, generation) = last.and_then(|it| find(Some(it))).or_else(|| find(None))?;
+        self.resume_at(key, found);
+        Some(generation)
+    }
+
+    /// Remembers the element at which the next search of a collection begins.
+    pub(crate) fn resume_at(&mut self, key: &[u8], found: Vec<u8>) {
         if self.cursors.witnesses.len() == WITNESSES_MAX {
             self.cursors.witnesses.clear();
         }
         if key.len() + found.len() <= WITNESS_BYTES_MAX {
             self.cursors.witnesses.insert(key.to_vec(), found);
         }
-        Some(generation)
     }
 
     /// The write clock, from which a relative expiry counts.
@@ -183,7 +260,7 @@ impl<'a> Keyspace<'a> {
         self.bytes >= self.bytes_max
     }
 
-    /// Whether the region has restarted and not caught up yet. Internal.
+    /// Whether the region has restarted and not caught up yet.
     #[must_use]
     pub const fn is_catching_up(&self) -> bool {
         self.is_catching_up
@@ -196,9 +273,6 @@ impl<'a> Keyspace<'a> {
         value: &[u8],
         deadline_ms: Option<i64>,
     ) -> Result<(), BatchFull> {
-        if !self.has_generations {
-            return self.set_zero(key, value, deadline_ms);
-        }
         self.clear_collections(key)?;
         let has_record = self.view_without_values().has(Kind::Expiry);
         let stored_ms =
@@ -220,6 +294,12 @@ impl<'a> Keyspace<'a> {
     /// The deadlines stay for concurrent increments and members, which survive, until they are
     /// reclaimed.
     pub(crate) fn delete(&mut self, key: &[u8]) -> Result<(), BatchFull> {
+        self.delete_all_but_string(key)?;
+        self.write(Space::Value, key, None);
+        Ok(())
+    }
+
+    pub(crate) fn delete_all_but_string(&mut self, key: &[u8]) -> Result<(), BatchFull> {
         self.clear_collections(key)?;
         if self.view_without_values().get_expiry(key).is_some() {
             match self.view().zero_deadline(key) {
@@ -227,14 +307,16 @@ impl<'a> Keyspace<'a> {
                 None => self.drop_expiry(key),
             }
         }
-        self.write(Space::Value, key, None);
         Ok(())
     }
 
     /// Adds a member to a generation, or removes it.
     pub(crate) fn set_member(&mut self, key: &[u8], name: &[u8], generation: Option<Generation>) {
-        let value = generation.map(|it| it.after(b""));
-        self.write(Space::Member, &member_name(key, name), value.as_deref());
+        let name = member_name(key, name);
+        if let Some(generation) = generation {
+            self.link_to_replaced(key, (Space::Member, &name), generation);
+        }
+        self.write(Space::Member, &name, generation.map(|it| it.after(b"")).as_deref());
     }
 
     /// Removes the increments, members and fields that this replica has seen, visible or not. On an

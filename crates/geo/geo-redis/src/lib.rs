@@ -10,6 +10,7 @@
 //! `docs/geo/geo-redis.md` states the semantics, and `docs/internals/geo.md` the encodings.
 
 mod census;
+mod claims;
 mod commands;
 mod counter;
 mod evict;
@@ -17,11 +18,11 @@ mod generation;
 mod hash;
 mod introspection;
 mod keyspace;
-mod legacy;
 mod lifetime;
 mod local;
 mod name;
 mod native;
+mod old_data;
 mod pipeline;
 mod prefetch;
 mod queue;
@@ -30,6 +31,7 @@ mod scan;
 mod script;
 mod session;
 mod settings;
+mod tally;
 mod transaction;
 mod users;
 mod view;
@@ -37,14 +39,13 @@ mod view;
 pub use census::KeyCount;
 pub use commands::{Command, catalogue};
 pub use geo_core::Staged;
-pub use introspection::Details;
-pub use introspection::Info;
-pub use keyspace::Keyspace;
+pub use introspection::{Details, Info};
+pub use keyspace::{Keyspace, OwnedKeyspace};
 pub use kv_commands::ScriptAction;
 pub use pipeline::Pipeline;
 pub use reclaim::{Progress, Reclaimer};
 pub use scan::Cursors;
-pub use script::ScriptCall;
+pub use script::{Sandbox, ScriptCall};
 pub use session::{Action, Route, Session};
 pub use settings::{Scripting, Settings};
 pub use users::{Account, DEFAULT_USER, Login, Proof, UserError, Users, is_user_record};
@@ -54,7 +55,6 @@ pub use view::{View, is_expiry_record};
 pub const RESERVED: char = '@';
 
 /// Whether clients are barred from writing a key.
-#[must_use]
-pub fn is_reserved(key: &[u8]) -> bool {
+pub(crate) fn is_reserved(key: &[u8]) -> bool {
     key.first().is_some_and(|it| char::from(*it) == RESERVED)
 }

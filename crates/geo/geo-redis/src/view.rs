@@ -8,7 +8,7 @@ use geo_core::{Key, Kind, RENEWAL_PREFIX, Replica, Row, Space, Staged, Time, spl
 use resp::parse_i64;
 use smallvec::SmallVec;
 
-use crate::generation::Generation;
+use crate::generation::{Generation, Generations};
 use crate::hash::HASH_PREFIX;
 use crate::lifetime::CLAIM_PREFIX;
 use crate::name::{Name, concat, member_name};
@@ -73,20 +73,13 @@ pub struct View<'a> {
     pub(crate) replica: &'a Replica,
     pub(crate) staged: &'a Staged,
     pub(crate) now_ms: i64,
-    /// See [`Replica::has_generations`].
-    pub(crate) has_generations: bool,
 }
 
 impl<'a> View<'a> {
     /// The durable state of a replica.
     #[must_use]
     pub fn new(replica: &'a Replica, wall_ms: u64) -> Self {
-        Self {
-            replica,
-            staged: &NOTHING_STAGED,
-            now_ms: replica.expiry_ms(wall_ms).cast_signed(),
-            has_generations: replica.has_generations(),
-        }
+        Self { replica, staged: &NOTHING_STAGED, now_ms: replica.expiry_ms(wall_ms).cast_signed() }
     }
 
     /// Whether any key may have an expiry.
@@ -95,7 +88,7 @@ impl<'a> View<'a> {
         [Kind::Timed, Kind::Claim, Kind::Expiry, Kind::Renewal].into_iter().any(|it| self.has(it))
     }
 
-    /// The approximate memory of the region's tombstones. Internal.
+    /// The approximate memory of the region's tombstones.
     #[must_use]
     pub fn tombstone_bytes(self) -> usize {
         self.replica.table().deleted_bytes()
@@ -222,6 +215,17 @@ impl<'a> View<'a> {
         self.generations(key).show(cell.member_generation(), cell.time)
     }
 
+    /// As [`member`](Self::member), with the generations of the key.
+    pub(crate) fn member_among(
+        self,
+        generations: &Generations,
+        key: &[u8],
+        name: &[u8],
+    ) -> Option<Generation> {
+        let cell = self.get(Space::Member, &member_name(key, name))?;
+        generations.show(cell.member_generation(), cell.time)
+    }
+
     /// The live registers of a counter or set, named by what follows the key.
     pub(crate) fn elements(
         self,
@@ -253,11 +257,6 @@ impl<'a> View<'a> {
     #[inline]
     pub(crate) fn get(self, space: Space, name: &[u8]) -> Option<Cell<'a>> {
         self.has_any(space).then(|| self.cell(space, name))?.filter(|it| it.value.is_some())
-    }
-
-    /// Whether a key's value register is a tombstone.
-    pub(crate) fn is_deleted(self, key: &[u8]) -> bool {
-        self.cell(Space::Value, key).is_some_and(|it| it.value.is_none())
     }
 
     /// The live registers of a family, in order, named by what follows its prefix. Unlike
@@ -302,7 +301,7 @@ impl<'a> View<'a> {
 
 impl<'a> Cell<'a> {
     #[inline]
-    const fn of(row: Row<'a>) -> Self {
+    pub(crate) const fn of(row: Row<'a>) -> Self {
         Self { name: row.name, time: row.stamp.time, value: row.value }
     }
 }

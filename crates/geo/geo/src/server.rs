@@ -25,9 +25,10 @@ use crate::http::Monitor;
 use crate::journal::{self, Disk, JournalError};
 use crate::limit;
 use crate::local::Local;
+use crate::owner::{self, Owner};
 use crate::proto::query_server::QueryServer;
 use crate::proto::store_time_server::StoreTimeServer;
-use crate::redis::{Frontend, scripting};
+use crate::redis::{Frontend, REHEARSALS_MAX, scripting};
 use crate::security::{self, RegionsOnly, Security};
 use crate::users::Authenticator;
 
@@ -91,6 +92,10 @@ pub struct Options {
     pub resp_local_conditions: bool,
     /// The resident size of the process beyond which clients can only read and delete.
     pub memory_bytes_max: Option<u64>,
+    /// The store has no other region, so a copy of the data directory may spend at once.
+    pub is_only_region: bool,
+    /// The replication port and the actors' ports refuse the machine's other system users.
+    pub is_private: bool,
 }
 
 impl Options {
@@ -118,6 +123,8 @@ impl Options {
             client_allowance: Allowance::default(),
             resp_local_conditions: false,
             memory_bytes_max: None,
+            is_only_region: false,
+            is_private: false,
         }
     }
 }
@@ -149,6 +156,9 @@ pub enum StartError {
     /// The system's random number generator failed.
     #[error("cannot get random numbers from the system")]
     Random(#[source] std::io::Error),
+    /// The secret of a private region cannot be read or written.
+    #[error("cannot store the secret that keeps other system users out: set XDG_STATE_HOME")]
+    Secret(#[source] std::io::Error),
     /// An actor ended during startup.
     #[error("an actor ended while the region started")]
     Ended,
@@ -198,10 +208,14 @@ impl Server {
             config.joins = options.joins.iter().map(|address| address.as_str().into()).collect();
             config.actors = options.actors;
             config.proven = data_dir.as_ref().is_some_and(|data_dir| data_dir.is_proven);
+            config.is_copy =
+                !options.is_only_region && data_dir.as_ref().is_some_and(|it| it.is_copy);
+            let owner = owner(&options)?;
             let node = match options.tls.clone() {
                 Some(tls) => Node::with_connect(incarnation, security::connect(tls)),
                 None => Node::new(incarnation),
             };
+            let node = node.with_metadata(security::sign(owner.clone()));
             let writer = data_dir.as_ref().map_or(writer, |data_dir| data_dir.writer);
             config.writers = (0..options.actors).map(|at| part_of(writer, at)).collect();
             let gauges = Gauges::default();
@@ -226,7 +240,7 @@ impl Server {
                 gauges,
                 started: tokio::time::Instant::now(),
             };
-            let monitor = server.monitor(&options);
+            let monitor = server.monitor(&options, owner);
             server.open(sockets, &monitor, options.services.as_ref())?;
             for actor in &actors {
                 let ready = actor.ask(QueryMessage::IsReady).await;
@@ -245,14 +259,16 @@ impl Server {
     }
 
     /// The state that the listeners share with the monitoring port.
-    fn monitor(&self, options: &Options) -> Monitor {
+    fn monitor(&self, options: &Options, owner: Option<Owner>) -> Monitor {
         let security = Security {
             reach: options.reach,
             tls: options.tls.clone(),
             quotas: ClientQuotas::new(options.client_allowance),
+            owner,
         };
         Monitor {
             hub: self.hub.clone(),
+            local: self.local(),
             disk: Arc::clone(&self.disk),
             authenticator: Authenticator::new(self.local(), security.clone()),
             security,
@@ -329,6 +345,7 @@ impl Server {
                     memory_bytes_max: options.memory_bytes_max.unwrap_or(0),
                     scripting: Some(scripting()),
                 }),
+                rehearsals: Arc::new(Semaphore::new(REHEARSALS_MAX)),
                 is_durable: options.data_dir.is_some(),
                 started: self.started,
             };
@@ -458,7 +475,6 @@ async fn load(
     let (Some(dir), region) = (options.data_dir.clone(), options.region.clone()) else {
         return Ok((None, None, State::new(seed)));
     };
-    let has_joins = !options.joins.is_empty();
     let opened = tokio::task::spawn_blocking(move || {
         files::restoring::check(&dir).map_err(JournalError::io("open", &dir))?;
         let mut data_dir = DataDir::open(&dir, &region, writer)??;
@@ -470,17 +486,16 @@ async fn load(
             );
             data_dir.disprove(writer)?;
         }
-        if !has_joins && !data_dir.is_proven && state.has_only_region(&region) {
-            tracing::warn!(
-                "{} may be a copy, and knows no other region: it will spend account balances \
-                 as if it were the only region. If \
-                 the store has other regions, restart with --join (the game: --geo)",
-                dir.display()
-            );
-        }
         Ok((Some(data_dir), Some(disk), state))
     });
     opened.await.map_err(|_| StartError::Ended)?
+}
+
+fn owner(options: &Options) -> Result<Option<Owner>, StartError> {
+    let secret = options.is_private.then(|| owner::create_secret(options.data_dir.as_deref()));
+    let advertised_port = options.advertise.as_deref().and_then(owner::port_of);
+    let secret = secret.transpose().map_err(StartError::Secret)?;
+    Ok(secret.map(|secret| Owner { secret, advertised_port }))
 }
 
 fn bind(options: &Options) -> Result<Vec<Socket>, StartError> {
@@ -554,7 +569,7 @@ fn spawn(
     let net = Transport::new(node.clone(), options.data_dir.as_deref());
     let (clock, to) = (Arc::clone(&options.clock), actors.clone());
     let thread = HubThread::start();
-    let changes = Arc::clone(&thread.changes);
+    let (changes, gauges) = (Arc::clone(&thread.changes), gauges.clone());
     let mut parts = Some((config, state, Arc::new(net)));
     let make = move || {
         let (config, state, net) = parts.take().expect("without a budget it is made once");
@@ -568,7 +583,7 @@ fn spawn(
             Arc::clone(&clock),
             Instant::EPOCH,
         )
-        .counting(Arc::clone(&changes))
+        .monitored(Arc::clone(&changes), gauges.clone())
     };
     let setup = Setup::named("region").room(1 << 15).budget(Budget::NONE);
     let hub = thread.enter(|| system.spawn(setup, make));

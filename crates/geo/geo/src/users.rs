@@ -166,6 +166,10 @@ impl Authenticator {
         }
     }
 
+    pub(crate) fn security(&self) -> &Security {
+        &self.0.security
+    }
+
     pub(crate) fn subscribe(&self) -> watch::Receiver<Directory> {
         self.0.directory.subscribe()
     }
@@ -177,6 +181,9 @@ impl Authenticator {
     /// The login of a peer that has sent no password.
     pub(crate) fn login_of(&self, peer: &Peer) -> Login {
         let (name, proof) = match peer.identity.as_deref() {
+            Some(Identity::Client(name)) if self.0.security.is_trusted(peer) => {
+                (&**name, Proof::TrustedCertificate)
+            }
             Some(Identity::Client(name)) => (&**name, Proof::Certificate),
             Some(Identity::Node) => (DEFAULT_USER, Proof::Node),
             None if self.0.security.is_trusted(peer) => (DEFAULT_USER, Proof::Trusted),
@@ -346,7 +353,7 @@ mod tests {
             let directory = Directory {
                 users: Arc::default(),
                 doubt: Some(Refusal::Loading),
-                security: Security { reach, tls: None, quotas: None },
+                security: Security { reach, tls: None, quotas: None, owner: None },
             };
             assert_eq!(directory.users_for(&peer).is_ok(), is_served, "{peer:?}");
         }

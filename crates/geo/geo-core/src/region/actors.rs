@@ -58,10 +58,6 @@ impl Region {
 
 /// Queues the updates that are due for the region's actors.
 pub(super) fn inform(hub: &mut Region, moment: Moment) {
-    let has_old_peer = hub.peers.values().any(|it| it.incarnation.is_some() && !it.reads_time);
-    if core::mem::replace(&mut hub.has_old_peer, has_old_peer) != has_old_peer {
-        hub.ask_actors();
-    }
     let known = Arc::new(hub.known.clone());
     let backlog_max = backlog_max(hub);
     // Most actors are at the same position.
@@ -80,7 +76,7 @@ pub(super) fn inform(hub: &mut Region, moment: Moment) {
         if let Some(down) = down_for(hub, at, moment, &known, is_whole) {
             let mut share = share_for(hub, at, &down);
             share.table = is_whole.then(|| share_table(hub, since));
-            hub.downs.push_back((at, down, share));
+            hub.outbox.updates.push_back((at, down, share));
         }
     }
 }
@@ -94,21 +90,19 @@ fn backlog_max(hub: &Region) -> usize {
 
 fn share_table(hub: &mut Region, since: Option<u64>) -> Box<SharedTable> {
     if since.is_none() {
-        hub.sent_bytes.0 += hub.table.all().map(|row| row.bytes() as u64).sum::<u64>();
+        hub.outbox.update_bytes += hub.table.all().map(|row| row.bytes() as u64).sum::<u64>();
     }
     Box::new(SharedTable { table: hub.table.share(), since, latest: hub.clocks.latest() })
 }
 
 fn share_for(hub: &mut Region, at: usize, down: &Down) -> Share {
-    let mut share = Share {
-        clock_base_ms: hub.clocks.correction().base_ms,
-        horizon: hub.horizons.current.clone().filter(|_| at == 0 && down.known.is_some()),
-        has_old_peer: hub.has_old_peer,
-        ..Share::default()
-    };
+    let mut share = Share { clock_base_ms: hub.clocks.correction().base_ms, ..Share::default() };
     // An actor that lags would have to keep its older rows beside the new segments.
     if down.known.is_none() {
         return share;
+    }
+    if at == 0 {
+        share.horizons = hub.horizons.both();
     }
     let generation = hub.table.generation();
     if core::mem::replace(&mut hub.actors[at].generation, generation) != generation {
@@ -157,7 +151,7 @@ fn down_for(
     if is_all {
         local.announced = Arc::clone(known);
     }
-    hub.sent_bytes.0 += changes.iter().map(Change::bytes).sum::<usize>() as u64;
+    hub.outbox.update_bytes += changes.iter().map(Change::bytes).sum::<usize>() as u64;
     Some(Down {
         start: local.start,
         number: local.number,
@@ -165,7 +159,6 @@ fn down_for(
         drops: core::mem::take(&mut local.drops),
         known: is_all.then(|| Arc::clone(known)),
         correction_ms: hub.clocks.correction().ms,
-        shift: None,
         confirmed,
     })
 }

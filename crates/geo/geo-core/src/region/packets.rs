@@ -13,7 +13,8 @@
 //!
 //! In a store with transactions, peers forward all that the receiver has not reported: a selection
 //! could contain a part of a third region's transaction. A transfer of several packets then reads
-//! a snapshot, so that it ends however fast clients write: see `transfer`.
+//! a snapshot, so that it ends however fast clients write: see `transfer`. So does a transfer on a
+//! link that is slower than the writes.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,13 +23,16 @@ use stdx::Instant;
 
 use crate::change::{Change, Key};
 use crate::codec::Malformed;
-use crate::marks::{Marks, StoreTime, addressee};
+use crate::marks::{Marks, addressee};
 use crate::message::{Data, Hello, Packet};
 use crate::meta::has_transactions;
 use crate::moment::Moment;
 use crate::planted::planted;
+use crate::region::admission::Ignored;
+use crate::region::link::SLOW_LAG_MS;
+use crate::region::outbox::Effects;
 use crate::region::peer::{Arrival, End, Flight, Peer, Snapshot};
-use crate::region::{GAP, Region, admission, claims, repair, transfer};
+use crate::region::{Config, GAP, Region, admission, claims, repair, transfer};
 use crate::stamp::{Incarnation, Origin, Time};
 use crate::table::{Row, Table};
 use crate::vector::Vector;
@@ -56,9 +60,15 @@ impl Region {
     /// If the packet is malformed. It counts as lost, so its sender retransmits it.
     pub fn on_packet(&mut self, moment: Moment, bytes: &[u8]) -> Result<(), Malformed> {
         let (mut packet, marks) = Packet::decode_marked(bytes)?;
+        let Some(marks) = marks else {
+            // It would misread a rejection. Without an answer, it waits as in a partition.
+            self.membership.ignore(moment, &packet.from, Ignored::Outdated);
+            return Ok(());
+        };
         if !admission::admit(self, moment, &packet, marks) {
             return Ok(());
         }
+        let hears_us = packet.hears.contains(&self.config.life);
         // The peer gets this region's writes directly.
         packet.hears.retain(|incarnation| *incarnation != self.config.life);
         let peer = self.peers.entry(packet.from.clone()).or_default();
@@ -69,6 +79,7 @@ impl Region {
             }
         }
         peer.observe(moment.now, &packet);
+        peer.link.one_way.observe(moment.now, !hears_us);
         peer.knows_us = packet.to == self.config.life;
         let echo = packet.echo.filter(|(left, _)| self.clocks.is_continuous(moment, *left));
         if let Some(echo) = echo {
@@ -82,8 +93,7 @@ impl Region {
         peer.out.echoed = age_ms.map(|ms| (moment.now, Duration::from_millis(ms)));
         peer.on_receipt(moment.now, packet.ack);
         if let Some(data) = packet.data {
-            let is_atomic =
-                marks.is_some_and(|it| it.has_transactions) || has_transactions(&self.table);
+            let is_atomic = marks.has_transactions || has_transactions(&self.table);
             arrive(self, moment.now, packet.from, packet.life, data, is_atomic);
         }
         Ok(())
@@ -121,8 +131,7 @@ fn arrive(
         return;
     }
     // While the disk is full, the sender repeats its backlog in one session after another.
-    let pending = hub.pending_records.iter().filter_map(|it| it.packet.as_ref());
-    let superseded = pending.filter(|it| it.from == from && it.session != data.session);
+    let superseded = hub.log.arrivals().filter(|it| it.from == from && it.session != data.session);
     if superseded.count() >= SUPERSEDED_PACKETS_MAX {
         return;
     }
@@ -143,12 +152,12 @@ fn arrive(
     if is_atomic {
         transfer::assemble(hub, now, &from, incarnation, &mut data);
     } else {
-        hub.transfers.remove(&from);
+        hub.transfers.discard(&from);
     }
     claims::refuse(hub, &mut data.changes);
     claims::refuse(hub, &mut data.repairs);
     for note in data.notes {
-        hub.remember(note);
+        hub.conflicts.record(note);
     }
     // Until a resync ends, this region has deleted keys that a repair would bring back.
     if !is_resync {
@@ -163,7 +172,8 @@ fn arrive(
         peer.owes = true;
         hub.known.join(&known);
     }
-    hub.log_record(data.changes, data.repairs, known, Some(arrival));
+    let (changes, repairs) = (data.changes, data.repairs);
+    hub.log_record(Effects { changes, repairs, known, packet: Some(arrival) });
 }
 
 /// Logs changes in records of about `bytes_max`, because a record's size is limited and their
@@ -240,24 +250,20 @@ fn deleted_at_sender(
 /// Sends every peer the packet that is due.
 pub(super) fn send(hub: &mut Region, moment: Moment) {
     dial(hub, moment);
-    let reachable = hub.peers.values().filter(|peer| peer.is_reachable(moment.now));
-    let hears: Vec<Incarnation> = reachable.filter_map(|peer| peer.incarnation).collect();
     let names = hub.peers.keys().filter(|name| !hub.membership.is_outdated(name));
     for name in names.cloned().collect::<Vec<_>>() {
-        if let Some((address, packet)) = compose(hub, &name, moment, &hears) {
+        if let Some((address, packet)) = compose(hub, &name, moment) {
             let peer = &hub.peers[&name];
-            // A silent peer may have been replaced by an earlier release.
-            let reads_time = peer.reads_time && peer.is_reachable(moment.now);
             let marks = Marks {
                 is_contested: peer.is_contested(moment.now),
-                time: reads_time.then(StoreTime::default),
+                has_slow_source: hub
+                    .peers
+                    .values()
+                    .any(|it| it.link.slow_inbound.has_settled(moment.now)),
                 addressee: addressee(&name),
-                ..marks(hub, moment)
+                ..marks(hub)
             };
-            let packet = packet.encode_marked(Some(marks));
-            hub.sent_bytes.1 += packet.len() as u64;
-            hub.packets_sent += 1;
-            hub.packets.push_back((address, packet));
+            hub.outbox.send(address, packet.encode_marked(Some(marks)));
         }
     }
 }
@@ -279,19 +285,15 @@ fn dial(hub: &mut Region, moment: Moment) {
             hello: Some(hello(hub, address.clone(), "".into())),
             ..Packet::default()
         };
-        let packet = packet.encode_marked(Some(marks(hub, moment)));
-        hub.packets.push_back((address, packet));
+        let packet = packet.encode_marked(Some(marks(hub)));
+        hub.outbox.packets.push_back((address, packet));
         hub.seeds[at].dialed_at = Some(moment.now);
     }
 }
 
-fn marks(hub: &Region, moment: Moment) -> Marks {
+fn marks(hub: &Region) -> Marks {
     Marks {
         stage: hub.membership.stage,
-        is_clock_suspect: hub.clocks.is_behind(moment.wall_ms),
-        reads_time: true,
-        reads_generations: true,
-        has_generations: hub.may_have_generations(),
         has_transactions: has_transactions(&hub.table),
         ..Marks::default()
     }
@@ -302,14 +304,8 @@ fn hello(hub: &Region, dialed: Box<str>, reached: Box<str>) -> Hello {
 }
 
 /// The next packet for a region, if one is due.
-fn compose(
-    hub: &mut Region,
-    name: &str,
-    moment: Moment,
-    hears: &[Incarnation],
-) -> Option<(Box<str>, Packet)> {
-    let can_read = hub.peers.get(name)?.reads_generations || !hub.may_have_generations();
-    let data = if can_read && !hub.is_torn() { fill(hub, name, moment) } else { None };
+fn compose(hub: &mut Region, name: &str, moment: Moment) -> Option<(Box<str>, Packet)> {
+    let data = if hub.is_torn() { None } else { fill(hub, name, moment) };
     let peer = hub.peers.get(name)?;
     let address = peer.address.clone()?;
     let is_quiet = |at| moment.now.since(at) >= HEARTBEAT;
@@ -321,6 +317,7 @@ fn compose(
     let asks = peer.incarnation.is_none() || peer.is_stale;
     let greets = peer.greet || asks || !peer.knows_us || !peer.is_reachable(moment.now);
     let held = |at: Instant| u64::try_from(moment.now.since(at).as_millis()).unwrap_or(0);
+    let heard = hub.peers.values().filter(|it| it.is_declared_to(peer, moment.now));
     let packet = Packet {
         from: hub.config.region.clone(),
         life: hub.config.life,
@@ -331,7 +328,7 @@ fn compose(
         // A prompt answer tells a loss from congestion.
         asks: asks || peer.is_congested(moment.now),
         hello: greets.then(|| hello(hub, "".into(), peer.reached.clone())),
-        hears: hears.to_vec(),
+        hears: heard.filter_map(|it| it.incarnation).collect(),
         behind: hub.behind(name, moment.now),
         root: hub.tree.root(),
         data,
@@ -344,34 +341,20 @@ fn compose(
 
 /// The next payload for a peer, if one is due.
 fn fill(hub: &mut Region, name: &str, moment: Moment) -> Option<Data> {
+    let is_slow = hub.unacknowledged_ms(hub.peers.get(name)?, moment.now) >= SLOW_LAG_MS
+        && !planted!(hub.config, StableLinksOnly);
     let peer = hub.peers.get_mut(name)?;
     let incarnation = peer.incarnation?;
-    if peer.last_packet_at.is_some_and(|at| moment.now.since(at) >= SNAPSHOT_SILENCE) {
-        peer.out.snapshot = None;
-    }
-    if !peer.is_reachable(moment.now) || is_early(peer, moment.now) || peer.is_congested(moment.now)
-    {
+    if !prepare(peer, moment.now, hub.tombstones.collected(), &hub.config) {
         return None;
-    }
-    if peer.has_lost(moment.now) {
-        if planted!(hub.config, LostSkipped) {
-            peer.out.confirmed = peer.out.cursor;
-        }
-        peer.out.recover();
-    }
-    if peer.out.flights.len() >= FLIGHTS_MAX {
-        return None;
-    }
-    if !peer.out.is_open {
-        let full = !peer.known.dominates(&hub.collected);
-        peer.out.open(moment.now, full);
     }
     let (changes, at_head) =
         read_feed(peer, incarnation, (&hub.table, &hub.hidden), hub.config.packet_bytes);
     let out = &mut peer.out;
-    if !at_head && out.snapshot.is_none() && has_transactions(&hub.table) {
+    if !at_head && out.snapshot.is_none() && (is_slow || has_transactions(&hub.table)) {
         let (table, known) = (hub.table.share(), hub.known.clone());
-        out.snapshot = Some(Box::new(Snapshot { table, known }));
+        let collected = hub.tombstones.collected().clone();
+        out.snapshot = Some(Box::new(Snapshot { table, known, collected }));
     }
     let (known, repairs) = match &out.snapshot {
         // A repair could be a part of a later transaction.
@@ -415,6 +398,39 @@ fn fill(hub: &mut Region, name: &str, moment: Moment) -> Option<Data> {
         notes: data.notes.clone(),
     });
     Some(data)
+}
+
+/// Readies a peer's session for its next payload. Returns false if none may be sent now.
+fn prepare(peer: &mut Peer, now: Instant, collected: &Vector, config: &Config) -> bool {
+    if peer.last_packet_at.is_some_and(|at| now.since(at) >= SNAPSHOT_SILENCE) {
+        peer.out.snapshot = None;
+    }
+    if !peer.is_connected(now) || is_early(peer, now) || peer.is_congested(now) {
+        return false;
+    }
+    if peer.has_lost(now) {
+        if planted!(config, LostSkipped) {
+            peer.out.confirmed = peer.out.cursor;
+        }
+        peer.out.recover();
+    }
+    let out = &mut peer.out;
+    let must_restart = out.needs_session && out.snapshot.is_none();
+    if out.flights.len() >= if must_restart { 1 } else { FLIGHTS_MAX } {
+        return false;
+    }
+    if must_restart {
+        out.needs_session = false;
+        out.restart_from(out.confirmed);
+    }
+    if !out.is_open {
+        let collected = out.snapshot.as_ref().map_or(collected, |it| &it.collected);
+        out.open(now, !peer.known.dominates(collected));
+    }
+    if out.snapshot.is_none() {
+        peer.link.exposed_at = now;
+    }
+    true
 }
 
 /// Reads the feed for a peer. Returns the changes that fit a packet, and whether the feed has

@@ -7,6 +7,7 @@ use crate::moment::Moment;
 use crate::region::Region;
 use crate::region::admission::Ignored;
 use crate::region::clocks::is_far;
+use crate::region::link::Link;
 use crate::region::standing::Standing;
 
 /// The status of a region and its peers.
@@ -22,8 +23,6 @@ pub struct Status {
     pub deleted: u64,
     /// The lead of the write clock over the wall clock, in milliseconds.
     pub correction_ms: i64,
-    /// Always 0: timestamps are no longer corrected.
-    pub exchanged: u64,
     /// The number of recorded conflicts.
     pub conflicts: u64,
     /// Another region has the same name.
@@ -57,13 +56,10 @@ pub struct PeerStatus {
     pub has: (u64, u64),
     /// Its clock's offset from ours, in milliseconds. Positive if it is ahead.
     pub ahead_ms: Option<i64>,
-    /// Always false: changes are no longer refused for their timestamps.
-    pub is_refused: bool,
 }
 
 /// A condition that an operator should know about.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
-#[non_exhaustive]
 pub enum Warning {
     /// This region has not loaded the store yet.
     Loading,
@@ -79,10 +75,16 @@ pub enum Warning {
     Unintroduced(Box<str>),
     /// The named member is unreachable.
     Away(Box<str>),
-    /// No longer raised: see [`ClockOff`](Self::ClockOff).
-    ClockAhead(Box<str>),
+    /// The named member's packets arrive, but it does not hear this region.
+    OneWay(Box<str>),
+    /// Replication with the named member lags by more than 15 s, in either direction.
+    Lagging(Box<str>),
     /// No region has answered at this `--join` address.
     Silent(Box<str>),
+    /// This region runs on a copy of its data, and knows no other region.
+    LoneCopy,
+    /// The process has reached its memory limit.
+    OutOfMemory,
     /// This region's disk does not answer.
     DiskStalled,
     /// The named region's wall clock is more than 10 s from the others, or from the write clock.
@@ -120,12 +122,31 @@ impl fmt::Display for Warning {
                 "region {name} runs an earlier release, which cannot read this store's data, so \
                  nothing is replicated with it: upgrade it"
             ),
+            Self::LoneCopy => f.write_str(
+                "this region runs on a restored or copied directory and knows no other region, so \
+                 it cannot spend: restart it with the other regions in --join or, if there are \
+                 none, run `kontiki geo confirm-alone`",
+            ),
+            Self::OutOfMemory => f.write_str(
+                "the region has reached its memory limit and refuses writes: delete keys, or raise \
+                 --max-memory",
+            ),
             Self::DiskStalled => f.write_str(
                 "the disk has not answered for 3 s: writes wait, and other regions see this one \
                  as unreachable",
             ),
             Self::Away(name) => write!(f, "region {name} is unreachable"),
-            Self::ClockAhead(name) | Self::ClockOff(name) => write!(
+            Self::OneWay(name) => write!(
+                f,
+                "region {name} does not receive this region's packets, so nothing is replicated \
+                 with it directly: check its --advertise, and the firewall"
+            ),
+            Self::Lagging(name) => write!(
+                f,
+                "replication with region {name} is more than 15 s behind: the link or a disk is \
+                 slower than the writes"
+            ),
+            Self::ClockOff(name) => write!(
                 f,
                 "the clock of region {name} is more than 10 s from other clocks, so keys expire at \
                  different times: check the clocks. If that one is right and this warning stays, \
@@ -147,6 +168,7 @@ impl Region {
         let mut warnings = Vec::from_iter(match membership.standing {
             _ if membership.rejected_at.is_some() => Some(Warning::NameTaken),
             Standing::Joining => Some(Warning::Loading),
+            Standing::Recovering if membership.is_lone_copy => Some(Warning::LoneCopy),
             Standing::Recovering => Some(Warning::Unconfirmed),
             Standing::Member => None,
         });
@@ -160,7 +182,16 @@ impl Region {
         for (name, peer) in &self.peers {
             if !peer.is_reachable(moment.now) {
                 warnings.push(Warning::Away(name.clone()));
-            } else if peer.offsets.ahead_ms().is_some_and(is_far) {
+                continue;
+            }
+            let Link { one_way, slow_outbound, slow_inbound, .. } = peer.link;
+            if one_way.has_settled(moment.now) {
+                warnings.push(Warning::OneWay(name.clone()));
+            } else if slow_outbound.has_settled(moment.now) || slow_inbound.has_settled(moment.now)
+            {
+                warnings.push(Warning::Lagging(name.clone()));
+            }
+            if peer.offsets.ahead_ms().is_some_and(is_far) {
                 distant.push(name.clone());
             }
         }
@@ -190,7 +221,6 @@ impl Region {
                 lacks: self.behind(name, moment.now),
                 has: peer.lacks,
                 ahead_ms: peer.offsets.ahead_ms(),
-                is_refused: false,
             }
         });
         Status {
@@ -199,15 +229,14 @@ impl Region {
             keys: self.table.live(Space::Value) as u64,
             deleted: self.table.deleted() as u64,
             correction_ms: self.clocks.correction().ms,
-            exchanged: 0,
-            conflicts: self.notes.len() as u64,
+            conflicts: self.conflicts.iter().len() as u64,
             namesake: self.membership.rejected_at.is_some()
                 || self
                     .membership
                     .ignored
                     .contains_key(&(self.config.region.clone(), Ignored::Namesake)),
-            told_bytes: self.sent_bytes,
-            packets: self.packets_sent,
+            told_bytes: (self.outbox.update_bytes, self.outbox.packet_bytes),
+            packets: self.outbox.packet_count,
             is_confirmed: self.confirmed,
             peers: peers.collect(),
             silent: {

@@ -36,7 +36,13 @@ fn make_durable(region: &mut Region) {
 fn tick(region: &mut Region, ms: u64) -> Vec<(usize, Down)> {
     region.on_tick(moment(ms));
     make_durable(region);
-    core::iter::from_fn(|| region.poll_down()).collect()
+    core::iter::from_fn(|| region.poll_update()).map(inline_table).collect()
+}
+
+/// Adds the rows of a shared table to the message's changes.
+fn inline_table((at, mut down, share): (usize, Down, geo_core::Share)) -> (usize, Down) {
+    down.changes.extend(share.changes());
+    (at, down)
 }
 
 /// The first actor deletes a key.
@@ -74,8 +80,8 @@ fn region() -> Region {
     assert!(downs.iter().all(|(_, down)| down.start == 1));
     let changes = downs.iter().map(|(at, down)| (*at, down.changes.len()));
     assert_eq!(changes.collect::<Vec<_>>(), [(0, 0), (1, 1)]);
-    // Both actors get the region's address and the key of generations; the second also the deletion.
-    assert_eq!(region.status(moment(220)).told_bytes, (2 * (18 + 19) + 17, 0));
+    // Both actors get the region's address; the second also the deletion.
+    assert_eq!(region.status(moment(220)).told_bytes, (2 * 18 + 17, 0));
     region.on_up(0, report(1, 2, Vec::new()));
     region
 }

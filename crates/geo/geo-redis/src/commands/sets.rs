@@ -1,18 +1,23 @@
 //! Commands on sets.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use geo_core::KEY_BYTES_MAX;
+use resp::parse_i64;
+use stdx::Prng;
 
 use super::keys::{Scan, scan_reply};
-use super::{Call, Outcome, Stop, WRONG_TYPE};
+use super::{Call, Outcome, SYNTAX, Stop, WRONG_TYPE};
+use crate::lifetime::FOREVER;
 use crate::queue::Arguments;
 use crate::scan::Position;
+use crate::tally::Collection;
 use crate::view::{Content, View};
 
 /// The bytes of registers that one command writes. Each repeats the collection's name.
 const WRITE_BYTES_MAX: usize = 128 << 20;
+
+/// `SPOP` draws from this many consecutive members, or from as many as it takes.
+const POP_CANDIDATES: usize = 128;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Combination {
@@ -47,8 +52,8 @@ pub(super) fn smismember(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> O
 }
 
 pub(super) fn scard(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
-    let count = members(call.keys.view(), &arguments[0], None)?.count();
-    call.out.count(count);
+    check_type(call.keys.view(), &arguments[0])?;
+    call.out.count(call.keys.size(Collection::Set, &arguments[0]));
     Ok(())
 }
 
@@ -58,16 +63,7 @@ pub(super) fn combine(
     arguments: Arguments<'_>,
     how: Combination,
 ) -> Outcome {
-    let view = call.keys.view();
-    let mut result: BTreeSet<&[u8]> = members(view, &arguments[0], None)?.collect();
-    for key in arguments.rest(1) {
-        if how == Combination::Union {
-            result.extend(members(view, key, None)?);
-        } else {
-            check_type(view, key)?;
-            result.retain(|it| view.is_member(key, it) == (how == Combination::Intersection));
-        }
-    }
+    let result = combination(call.keys.view(), &arguments.rest(0).collect::<Vec<_>>(), how)?;
     call.out.set(result.len());
     result.iter().for_each(|member| call.out.bulk(member));
     Ok(())
@@ -87,13 +83,105 @@ pub(super) fn sscan(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcom
     Ok(())
 }
 
+pub(super) fn sunionstore(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let (target, sources) = (&arguments[0], Vec::from_iter(arguments.rest(1)));
+    let union = combination(call.keys.view(), &sources, Combination::Union)?;
+    check_size(target, union.iter().copied(), "member")?;
+    let union: Vec<_> = union.into_iter().map(<[u8]>::to_vec).collect();
+    // The target may be a source, so the command cannot start again after a part of the deletion.
+    let stored = call.keys.all_or_none(|keys| {
+        keys.delete(target)?;
+        let generation = keys.start(target, FOREVER);
+        union.iter().for_each(|name| keys.set_member(target, name, Some(generation)));
+        Ok(union.len())
+    });
+    call.out.count(stored.ok_or("ERR SUNIONSTORE would write more than 64 MiB")?);
+    Ok(())
+}
+
+pub(super) fn spop(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    if arguments.len() > 2 {
+        return Err(SYNTAX.into());
+    }
+    let count = arguments.get(1).map_or(Some(1), |it| usize::try_from(parse_i64(it)?).ok());
+    let (key, count) = (&arguments[0], count.ok_or("ERR value is out of range, must be positive")?);
+    let mut prng = Prng::from_seed(call.keys.next_time().raw() ^ call.keys.replica.writer());
+    // The search resumes where the last one ended, so that emptying a set is linear in its size.
+    let resume = call.keys.cursors.witnesses.get(key).cloned();
+    let (view, resume) = (call.keys.view(), resume.as_deref());
+    check_type(view, key)?;
+    let wrapped = resume
+        .into_iter()
+        .flat_map(|end| view.members(key, None).take_while(move |it| it.0 <= end));
+    let candidates = view.members(key, resume).chain(wrapped).take(count.max(POP_CANDIDATES));
+    let mut names: Vec<_> = candidates.map(|(name, _)| name.to_vec()).collect();
+    let last = names.last().cloned();
+    prng.shuffle(&mut names);
+    names.truncate(count);
+    let removed = call.keys.all_or_none(|keys| {
+        names.iter().for_each(|name| keys.set_member(key, name, None));
+        Ok(())
+    });
+    removed.ok_or("ERR SPOP would write more than 64 MiB: use a smaller count")?;
+    if let Some(last) = last {
+        call.keys.resume_at(key, last);
+    }
+    if arguments.len() == 1 {
+        call.out.optional_bulk(names.first().map(Vec::as_slice));
+    } else {
+        call.out.set(names.len());
+        names.iter().for_each(|name| call.out.bulk(name));
+    }
+    Ok(())
+}
+
+/// The members of a combination of sets, in order.
+fn combination<'a>(
+    view: View<'a>,
+    keys: &[&[u8]],
+    how: Combination,
+) -> Result<Vec<&'a [u8]>, Stop> {
+    let sets = keys.iter().map(|key| members(view, key, None));
+    let mut sets = sets.collect::<Result<Vec<_>, _>>()?;
+    let (first, mut result) = match how {
+        Combination::Union => {
+            let mut all: Vec<_> = sets.into_iter().flatten().collect();
+            // This sort merges the sets, which are in order already.
+            all.sort();
+            all.dedup();
+            return Ok(all);
+        }
+        Combination::Difference => (0, sets.swap_remove(0).collect()),
+        Combination::Intersection => smallest(sets),
+    };
+    for (_, key) in keys.iter().enumerate().filter(|(at, _)| *at != first) {
+        let generations = view.generations(key);
+        let has = |name| view.member_among(&generations, key, name).is_some();
+        result.retain(|name| has(*name) == (how == Combination::Intersection));
+    }
+    Ok(result)
+}
+
+/// The index and the members of the smallest set. The others are read only as far as it is long.
+fn smallest<'a>(mut sets: Vec<impl Iterator<Item = &'a [u8]>>) -> (usize, Vec<&'a [u8]>) {
+    let mut read = vec![Vec::new(); sets.len()];
+    loop {
+        for (at, set) in sets.iter_mut().enumerate() {
+            match set.next() {
+                Some(name) => read[at].push(name),
+                None => return (at, read.swap_remove(at)),
+            }
+        }
+    }
+}
+
 /// Writes every member, also one that does not change here: the write must beat earlier ones from
 /// other regions that have not arrived yet.
 fn change(call: &mut Call<'_, '_>, arguments: Arguments<'_>, is_in: bool) -> Outcome {
     let key = &arguments[0];
     check_size(key, arguments.rest(1), "member")?;
     check_type(call.keys.view(), key)?;
-    let generation = is_in.then(|| call.keys.join_collection(key)).transpose()?;
+    let generation = is_in.then(|| call.keys.join_collection(key));
     let mut changed = 0;
     for name in arguments.rest(1) {
         changed += usize::from(call.keys.view().is_member(key, name) != is_in);

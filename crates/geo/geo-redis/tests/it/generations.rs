@@ -45,12 +45,72 @@ fn a_missed_extension_erases_nothing() {
 }
 
 #[test]
+fn an_expiry_leaves_a_part_that_its_region_has_not_seen_whole() {
+    check(&[
+        "PING | eu 1 HSET k name a | us 2 HSET k x b; PEXPIRE k 4 | eu 3 HSET k town c | 30 HKEYS k; HLEN k | [name town]; 2",
+        "PING | eu 1 SADD k a | us 2 SADD k x; PEXPIRE k 4 | eu 3 SADD k b | 30 SMEMBERS k; SCARD k | [a b]; 2",
+        "PING | eu 1 HINCRBY k n 1 | us 2 HSET k x b; PEXPIRE k 4 | 30 HGETALL k; TTL k | [n 1]; -1",
+    ]);
+}
+
+#[test]
+fn an_element_that_is_written_again_stays_in_a_key_that_another_region_has_extended() {
+    check(&[
+        "SADD k a b; PEXPIRE k 10 | eu 5 EXPIRE k 60 | us 20 SADD k a; PEXPIRE k 4 | 30 SMEMBERS k | [a b]",
+        "SADD k a; PEXPIRE k 10 | eu 5 PERSIST k | us 20 SADD k a; PEXPIRE k 4 | us 26 SADD k a; PEXPIRE k 1 | 30 SCARD k; TTL k | 1; -1",
+        "HSET k a 1 b 1; PEXPIRE k 10 | eu 5 EXPIRE k 60 | us 20 HSET k a 2; PEXPIRE k 4 | 30 HGETALL k | [a 2 b 1]",
+        "SADD k a b; PEXPIRE k 10 | us 20 SADD k a; PEXPIRE k 4 | 30 EXISTS k | 0",
+        "SADD k a b; PEXPIRE k 10 | us 20 SADD k a | 30 SMEMBERS k; TTL k | [a]; -1",
+    ]);
+}
+
+#[test]
+fn an_element_that_is_written_again_in_an_outage_is_kept_for_the_absent_region() {
+    let (mut eu, mut us) = (Region::new(0), Region::new(1));
+    eu.run(0, "SADD k a; PEXPIRE k 10");
+    heal(&mut [&mut eu, &mut us]);
+    let absent = us.known();
+    eu.run(5, "PERSIST k");
+    for window in 1..20 {
+        us.run(window * 100, &format!("SADD k a {window}; PEXPIRE k 4"));
+        us.reclaim_without(window * 100 + 50, window * 100 + 40, Some(absent.clone()));
+        assert!(us.live_registers() <= 4, "window {window}");
+    }
+    heal(&mut [&mut eu, &mut us]);
+    assert_eq!([eu.run(9_000, "SMEMBERS k"), us.run(9_000, "SMEMBERS k")], ["[a]"; 2]);
+}
+
+#[test]
+fn keepttl_keeps_a_concurrent_change_of_the_expiry() {
+    check(&[
+        "SET k a | eu 1 EXPIRE k 60 | us 5 SET k b KEEPTTL | 30 GET k; TTL k | b; 60",
+        "SET k a | us 1 SET k b KEEPTTL; SET k c KEEPTTL | eu 5 PEXPIRE k 10 | 30 EXISTS k | 0",
+        "SET k a; EXPIRE k 90 | eu 1 EXPIRE k 9 | us 5 SET k b KEEPTTL | 30 GET k; TTL k | b; 9",
+        "SET k a PX 20 | eu 1 PERSIST k | us 5 SET k b KEEPTTL | 30 GET k; TTL k | b; -1",
+        "SET k a | eu 1 EXPIRE k 60; SET k b KEEPTTL | us 5 SET k c KEEPTTL | 30 GET k; TTL k | c; 60",
+        "SET k a | eu 1 EXPIRE k 9 | us 5 SET k b KEEPTTL; EXPIRE k 60 | 30 TTL k | 60",
+        "SET k a | eu 1 EXPIRE k 9 | us 5 SET k b; SET k c KEEPTTL | 30 TTL k | -1",
+    ]);
+}
+
+#[test]
+fn an_expiry_covers_more_generations_than_it_names() {
+    let mut regions: Vec<_> = (0..20).map(Region::new).collect();
+    for (region, ms) in regions.iter_mut().zip(0..) {
+        region.run(ms, &format!("SADD k {ms}"));
+    }
+    heal(&mut Vec::from_iter(&mut regions));
+    assert_eq!(regions[0].run(30, "PEXPIRE k 10; SCARD k; PEXPIRE k 20"), "1; 20; 1");
+    assert_eq!([regions[0].run(50, "SCARD k"), regions[0].run(51, "SCARD k")], ["20", "0"]);
+}
+
+#[test]
 fn a_native_write_to_an_expired_key_erases_nothing() {
     check(&[
         "INCRBY k 7; PEXPIRE k 10 | eu 5 EXPIRE k 60 | us 20 geo incr k 1 | 30 GET k | 8",
         "SET k 7 PX 10 | eu 5 EXPIRE k 60 | us 20 geo incr k 1 | 30 GET k | 8",
         "SET k 7; PEXPIRE k 10 | eu 5 PERSIST k | us 20 geo incr k 1 | 30 GET k | 8",
-        "INCRBY k 7; PEXPIRE k 10 | eu 5 EXPIRE k 60 | us 20 geo put k 10 | 30 GET k | 17",
+        "INCRBY k 7; PEXPIRE k 10 | eu 5 EXPIRE k 60 | us 20 geo put k 10 | 30 GET k | 10",
         "geo incr k 7 | eu 1 PEXPIRE k 10 | us 5 geo incr k 1 | 30 DBSIZE | 0",
         "INCRBY k 7; PEXPIRE k 10 | eu 5 geo incr k 1 | us 20 geo incr k 1 | 30 GET k; TTL k | 1; -1",
         "INCRBY k 7; PEXPIRE k 10 | us 20 geo put k 10 | 30 GET k; TTL k | 10; -1",
@@ -58,14 +118,12 @@ fn a_native_write_to_an_expired_key_erases_nothing() {
 }
 
 #[test]
-fn a_native_write_to_an_expired_key_of_an_earlier_release_erases_and_revives_nothing() {
-    for (write, alone, merged) in [("geo incr k 1", "1", "8"), ("geo put k 10", "10", "17")] {
+fn a_native_write_to_an_expired_key_of_generation_zero_erases_and_revives_nothing() {
+    for (write, alone, merged) in [("geo incr k 1", "1", "8"), ("geo put k 10", "10", "10")] {
         for is_extended in [false, true] {
-            let (mut eu, mut us) = (Region::without_generations(0), Region::without_generations(1));
-            eu.run(0, "INCRBY k 7; PEXPIRE k 10");
+            let (mut eu, mut us) = (Region::new(0), Region::new(1));
+            eu.write_old(0, "INCRBY k 7; PEXPIRE k 10");
             heal(&mut [&mut eu, &mut us]);
-            eu.enable_generations();
-            us.enable_generations();
             eu.run(5, if is_extended { "EXPIRE k 60" } else { "PING" });
             us.run(20, write);
             assert_eq!(us.run(20, "GET k"), alone);
@@ -155,6 +213,7 @@ fn a_key_that_is_created_again_and_again_takes_no_more_registers() {
         "HINCRBY k n 1; EXPIRE k 60; HDEL k n",
         "SET k 1 EX 60; INCR k",
         "SET k v; EXPIRE k 60",
+        "SET k v KEEPTTL; EXPIRE k 60; SET k w KEEPTTL",
     ] {
         let mut eu = Region::new(0);
         let rows = |ms| {
@@ -167,19 +226,17 @@ fn a_key_that_is_created_again_and_again_takes_no_more_registers() {
 }
 
 #[test]
-fn keys_of_earlier_releases_keep_their_meaning_and_lose_no_extension() {
+fn keys_of_generation_zero_keep_their_meaning_and_lose_no_extension() {
     for (create, add, query, expected) in [
         ("SADD k a", "SADD k b", "SMEMBERS k", "[a b]"),
         ("HSET k a 1", "HSET k b 2", "HGETALL k", "[a 1 b 2]"),
         ("INCRBY k 7", "INCR k", "GET k", "8"),
         ("SET k 7", "INCR k", "GET k", "8"),
     ] {
-        let (mut eu, mut us) = (Region::without_generations(0), Region::without_generations(1));
-        eu.run(0, &format!("{create}; PEXPIRE k 5"));
-        eu.run(10, &format!("{create}; PEXPIRE k 10"));
+        let (mut eu, mut us) = (Region::new(0), Region::new(1));
+        eu.write_old(0, &format!("{create}; PEXPIRE k 5"));
+        eu.write_old(10, &format!("RENEW k; {create}; PEXPIRE k 10"));
         heal(&mut [&mut eu, &mut us]);
-        eu.enable_generations();
-        us.enable_generations();
         eu.run(15, "PEXPIRE k 85");
         us.run(30, &format!("{add}; PEXPIRE k 70"));
         heal(&mut [&mut eu, &mut us]);
@@ -210,8 +267,13 @@ fn an_outage_retains_only_the_keys_from_before_it() {
 
 #[test]
 fn hashes_and_sets_are_renamed_with_their_expiry() {
-    for mut eu in [Region::new(0), Region::without_generations(0)] {
-        eu.run(0, "HSET h a 1; HINCRBY h n 2; EXPIRE h 60; SADD s x y; SET old v EX 9");
+    for is_old in [false, true] {
+        let mut eu = Region::new(0);
+        let commands = "HSET h a 1; HSET h n 2; PEXPIRE h 60000; SADD s x y; SET old v";
+        match is_old {
+            true => eu.write_old(0, commands),
+            false => drop(eu.run(0, &commands.replace("HSET h n", "HINCRBY h n"))),
+        }
         assert_eq!(
             eu.run(0, "RENAME h old; HGETALL old; TTL old; EXISTS h"),
             "OK; [a 1 n 2]; 60; 0"

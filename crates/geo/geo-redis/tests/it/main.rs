@@ -5,7 +5,8 @@
 mod generated;
 mod generations;
 mod hashes;
+mod old_data;
 mod region;
-mod renewals;
+mod scripts;
 mod stories;
 mod transactions;

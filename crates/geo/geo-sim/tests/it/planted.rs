@@ -46,8 +46,8 @@ fn sim_finds_stamps_from_the_wall_clock_alone() {
         PlantedBug::WallClockOnly,
         plant!(WallClockOnly),
         // Tombstones are never collected either: a writer that doesn't advance its clock may still
-        // write something older.
-        &[AGREE, LAST, SESSION],
+        // write something older. And a counter's running total can lose against its earlier one.
+        &[AGREE, LAST, SESSION, "counters add up"],
         50,
     );
 }
@@ -82,7 +82,7 @@ fn sim_finds_a_partial_feed_that_counts_as_complete() {
     finds(PlantedBug::HalfIsAll, plant!(HalfIsAll), &[AGREE, LAST, SESSION], 3_000);
 }
 
-/// These bugs are the behaviour of release `76200ece`. Each breaks one of the guarantees for expiry,
+/// Each of these bugs breaks one of the guarantees for expiry,
 /// and in some histories the others too.
 #[test]
 fn sim_finds_a_breach_of_each_guarantee_for_expiry() {

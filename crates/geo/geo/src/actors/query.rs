@@ -1,6 +1,7 @@
 //! The actors that answer clients, each from its own replica.
 
 mod idempotency;
+mod native;
 mod pending;
 mod read;
 mod reclaim;
@@ -15,9 +16,8 @@ use actors::{Actor, ActorRef, Context, Failure, Reply, TellError, Work};
 use bytes::Bytes;
 use geo_core::{
     Access, AccountError, Applied, Change, Down, GAP, Identity, Key, LostWrites, Moment, Record,
-    Replica, Session, Share, Space, Time, Up, member, text_of,
+    Replica, Session, Share, Space, Time, Up, text_of,
 };
-use geo_redis::View;
 use parking_lot::Mutex;
 use stdx::Instant;
 use tokio::sync::mpsc;
@@ -60,8 +60,6 @@ pub enum QueryMessage {
     Update(Down, Share, Access),
     /// Writes that sessions need not wait for.
     Lost(LostWrites),
-    /// An update from the hub.
-    Down(Down),
     /// The outcome of a log write.
     Written(u64, Result<(), Arc<str>>),
     /// Subscribes to the changes of a prefix.
@@ -183,7 +181,6 @@ impl Query {
         batch: Batch,
         once: Option<(Bytes, Vec<u8>)>,
     ) {
-        self.renew_expired(context, &batch.operations);
         let before = self.transactions.staged.last();
         let mut steps = match self.steps(batch.operations, batch.session.latest()) {
             Ok(steps) => steps,
@@ -268,20 +265,10 @@ impl Query {
     fn step(&mut self, operation: Operation, wall: u64, after: Time) -> Result<Step, Refusal> {
         let replica = &mut self.replica;
         Ok(match operation {
-            Operation::Put(name, text) => {
-                let value = text.map(|it| View::new(replica, wall).value_register(&name, it));
-                let change = replica.write(wall, Key { space: Space::Value, name }, value, after);
-                Step::Write(change, Answer::Done)
-            }
-            Operation::Member(set, name, is_in) => {
-                let value = is_in.then(|| View::new(replica, wall).member_value(&set, wall));
-                let change = replica.write(wall, member(&set, &name), value, after);
-                Step::Write(change, Answer::Done)
-            }
+            Operation::Put(name, text) => self.put(name, text, after)?,
+            Operation::Member(set, name, is_in) => self.change_member(&set, &name, is_in, after),
             Operation::Add(counter, by) => {
-                let added = self.add(&counter, by);
-                let (changes, total) =
-                    added.map_err(|it| Refusal::Overflow(it.to_string().into()))?;
+                let (changes, total) = self.add(&counter, by)?;
                 Step::Writes(changes, Answer::Number(total))
             }
             Operation::Deposit(account, amount) => {
@@ -583,7 +570,6 @@ impl Actor for Query {
         match message {
             QueryMessage::Run(batch) => self.run(context, call(batch, false, None)),
             QueryMessage::Serve(batch, key) => self.run(context, call(batch, true, key)),
-            QueryMessage::Down(down) => self.update(down, Share::default(), Access::Full),
             QueryMessage::Update(down, share, access) => self.update(down, share, access),
             QueryMessage::Lost(lost) => self.replica.write_off(&lost),
             QueryMessage::Written(ticket, outcome) => self.on_written(ticket, &outcome),

@@ -198,6 +198,10 @@ impl Connection {
             if self.pipeline.waiting() == 0 {
                 return Ok(());
             }
+            if self.pipeline.needs_rehearsal() {
+                self.rehearse().await?;
+                continue;
+            }
             let mode = if self.pipeline.has_writes() { Mode::Write } else { Mode::Read };
             let pipeline = core::mem::take(&mut self.pipeline);
             let ran = self.frontend.local.transact_with(mode, pipeline, Pipeline::run);
@@ -211,6 +215,25 @@ impl Connection {
         }
     }
 
+    /// Runs a slow script on a copy of the keyspace, while the actor serves other clients.
+    async fn rehearse(&mut self) -> io::Result<()> {
+        let permit = Arc::clone(&self.frontend.rehearsals).acquire_owned().await;
+        let permit = permit.map_err(io::Error::other)?;
+        match self.frontend.local.transact(Mode::Read, |keys| keys.fork()).await {
+            Ok(copy) => {
+                let mut pipeline = core::mem::take(&mut self.pipeline);
+                let rehearsal = tokio::task::spawn_blocking(move || {
+                    pipeline.rehearse(copy);
+                    drop(permit);
+                    pipeline
+                });
+                self.pipeline = rehearsal.await?;
+            }
+            Err(refusal) => self.pipeline.fail(&error_of(&refusal)),
+        }
+        Ok(())
+    }
+
     async fn act(&mut self, action: Action<'_>, request: &Request<'_>) -> io::Result<()> {
         let authenticator = self.frontend.authenticator.clone();
         match action {
@@ -218,7 +241,7 @@ impl Connection {
             Action::Random(digits) => self.out().bulk(passwords::random_hex(digits).as_bytes()),
             Action::Info => {
                 let (info, details) = self.info(request).await?;
-                info.write_with(request, &details, &mut self.out());
+                info.write(request, &details, &mut self.out());
             }
             Action::SignIn(name, password) => {
                 let login = authenticator.sign_in(&self.peer, name, password).await;

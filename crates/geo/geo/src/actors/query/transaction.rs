@@ -1,16 +1,15 @@
-//! Functions that run on an actor's Redis keyspace, and expiry for the native operations.
+//! Functions that run on an actor's Redis keyspace.
 
 use core::fmt;
 use std::sync::atomic::Ordering;
 
 use actors::{Context, Reply};
-use bytes::Bytes;
-use geo_core::{Access, Change, Overflow, Session};
-use geo_redis::{Cursors, Keyspace, Staged, View};
+use geo_core::{Access, Change, Session};
+use geo_redis::{Cursors, Keyspace, Staged};
 use tokio::sync::mpsc;
 
 use super::{Pending, QUEUED_BYTES_MAX, Step, UNSENT_MAX};
-use crate::actors::{Answer, Answers, Collection, Operation, Query, QueryMessage, Refusal};
+use crate::actors::{Answers, Query, QueryMessage, Refusal};
 
 /// A function that runs without interruption. Its writes are logged in one record.
 pub struct Transaction {
@@ -24,8 +23,7 @@ pub struct Transaction {
 type Body = Box<dyn FnOnce(Option<&mut Keyspace<'_>>) + Send + Sync>;
 
 impl Transaction {
-    /// A function that may write, for the simulator. It is not called if it is refused. Internal.
-    #[doc(hidden)]
+    /// A function that may write, for the simulator. It is not called if it is refused.
     pub fn writing(
         run: impl FnOnce(&mut Keyspace<'_>) + Send + Sync + 'static,
         reply: Reply<Answers>,
@@ -48,7 +46,7 @@ pub(crate) enum Mode {
 /// The state that transactions share.
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
-    /// The writes of transactions and the native increments that are not durable yet.
+    /// The writes of transactions and native operations that are not durable yet.
     pub(super) staged: Staged,
     pub(super) cursors: Cursors,
     /// Notified when users or the region's access may have changed.
@@ -138,122 +136,12 @@ impl Query {
         self.enqueue(context, pending);
     }
 
-    /// Stamps a native increment. Returns its changes, and the counter's new total.
-    pub(super) fn add(&mut self, counter: &[u8], by: i64) -> Result<(Vec<Change>, i64), Overflow> {
-        let Transactions { staged, cursors, .. } = &mut self.transactions;
-        if self.replica.has_generations() {
-            let mut keys = Keyspace::new(&mut self.replica, staged, cursors, self.wall_ms);
-            let total = keys.add(counter, by);
-            return Ok((keys.into_changes(), total.ok_or(Overflow)?));
-        }
-        let (change, total) = self.replica.add(self.wall_ms, counter, by)?;
-        staged.push(change.clone());
-        Ok((vec![change], total.saturating_sub(self.expired_count(counter))))
-    }
-
-    /// Until the store has generations, drops the stale deadlines of the keys that native operations
-    /// are about to write. A counter or set would inherit one, and a value would cancel it and so
-    /// bring back what has expired.
-    pub(super) fn renew_expired(
-        &mut self,
-        context: &Context<'_, QueryMessage>,
-        operations: &[Operation],
-    ) {
-        if self.replica.has_generations() || !self.has_expiries() {
-            return;
-        }
-        for key in operations.iter().filter_map(Operation::creates) {
-            if View::new(&self.replica, self.wall_ms).has_stale_deadline(key)
-                && self.refusal(Mode::Write).is_none()
-            {
-                let Transactions { staged, cursors, .. } = &mut self.transactions;
-                let mut keys = Keyspace::new(&mut self.replica, staged, cursors, self.wall_ms);
-                if keys.view().has_stale_deadline(key) {
-                    keys.vacate(key);
-                }
-                let changes = keys.into_changes();
-                if !changes.is_empty() {
-                    self.log(context, changes, None);
-                }
-            }
-        }
-    }
-
     /// Advances the count of keys that `INFO` has started, if there is one.
     pub(super) fn continue_count(&mut self) {
         let cursors = &mut self.transactions.cursors;
         if cursors.is_counting() {
             Keyspace::new(&mut self.replica, &mut Staged::new(), cursors, self.wall_ms)
                 .continue_count();
-        }
-    }
-
-    /// The part of a counter's durable total that has expired.
-    fn expired_count(&self, counter: &[u8]) -> i64 {
-        let visible = View::new(&self.replica, self.wall_ms).count(counter);
-        self.replica.count(counter).saturating_sub(visible)
-    }
-
-    /// Runs a native read, without the keys that have expired.
-    pub(super) fn read_unexpired(&self, operation: Operation, session: &mut Session) -> Answer {
-        let view = View::new(&self.replica, self.wall_ms);
-        match operation {
-            // The registers of a counter or set have their own deadlines, and a deleted counter
-            // keeps its parts.
-            Operation::Get(_) | Operation::List(..) if !view.has_expiries() => {
-                self.read(operation, session)
-            }
-            Operation::Get(key) if view.hides_value(&key) => {
-                // The session must still see a deletion.
-                self.read(Operation::Get(key), session);
-                Answer::Value(None)
-            }
-            Operation::Count(key) => Answer::Number(view.count(&key)),
-            Operation::Members(key, after) => {
-                let read = |after| self.read(Operation::Members(key.clone(), after), session);
-                filtered_page(after, read, |name| view.is_member(&key, name))
-            }
-            Operation::List(prefix, after, limit) => {
-                let read =
-                    |after| self.read(Operation::List(prefix.clone(), after, limit), session);
-                filtered_page(after, read, |key| !view.hides_value(key))
-            }
-            Operation::Names(collection, after) => {
-                let read = |after| self.read(Operation::Names(collection, after), session);
-                filtered_page(after, read, |name| match collection {
-                    Collection::Counters => view.has_counter(name),
-                    Collection::Sets => view.has_set(name),
-                    Collection::Accounts => true,
-                })
-            }
-            _ => self.read(operation, session),
-        }
-    }
-
-    fn has_expiries(&self) -> bool {
-        View::new(&self.replica, 0).has_expiries()
-    }
-
-    /// Whether a write to a key would first renew it.
-    pub(super) fn renews(&self, key: &[u8]) -> bool {
-        !self.replica.has_generations() && View::new(&self.replica, self.wall_ms).is_expired(key)
-    }
-}
-
-/// The first page that has entries to show, since a client continues after a page's last entry.
-fn filtered_page(
-    mut after: Option<Bytes>,
-    mut read: impl FnMut(Option<Bytes>) -> Answer,
-    is_shown: impl Fn(&[u8]) -> bool,
-) -> Answer {
-    loop {
-        let Answer::Entries(mut page, more) = read(after) else {
-            unreachable!("a listing has entries");
-        };
-        after = page.last().map(|(name, _)| name.clone());
-        page.retain(|(name, _)| is_shown(name));
-        if !page.is_empty() || !more || after.is_none() {
-            return Answer::Entries(page, more);
         }
     }
 }

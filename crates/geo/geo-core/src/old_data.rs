@@ -1,7 +1,7 @@
-//! A correction of timestamps from a clock that was far ahead.
+//! What only old logs contain: corrections of the timestamps of a clock that was far ahead.
 //!
-//! Releases up to `cbb5205` logged such corrections, and log replay still applies them. A region no
-//! longer makes any.
+//! Releases up to `cbb5205` logged such corrections, and log replay applies them. Each region made
+//! its own, so a stale copy of a key can be later than the key: `replica::own` repairs that.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ impl Shift {
 
     /// Corrects an entry that arrives after the correction, if one of the replaced origins wrote
     /// it. Other origins' timestamps may have become valid since.
-    pub fn apply_late(&self, entry: &mut Entry) -> bool {
+    pub(crate) fn apply_late(&self, entry: &mut Entry) -> bool {
         let next = self.writers.get(&entry.stamp.origin);
         next.is_some_and(|next| next.life() == entry.stamp.origin.life()) && self.apply(entry)
     }

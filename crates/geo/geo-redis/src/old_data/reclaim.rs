@@ -15,10 +15,10 @@ use geo_core::{
 use crate::evict::{Evicted, Limit, durable, elements, stage, tombstone};
 use crate::generation::Generation;
 use crate::keyspace::Keyspace;
-use crate::legacy::expiry_name;
-use crate::legacy::renewal::{marked_key, zero_fields, zero_members};
 use crate::lifetime::claim_name;
 use crate::name::{Name, member_name};
+use crate::old_data::expiry_name;
+use crate::old_data::renewal::{marked_key, zero_fields, zero_members};
 use crate::reclaim::{Pages, Progress, STEP_KEYS, Victim, page};
 use crate::view::{Cell, Counter, View};
 
@@ -136,17 +136,17 @@ impl Backdater {
 /// Evicts what no unreachable region has of a key's generation zero, if that has expired.
 pub(crate) fn evict_zero(keys: &mut Keyspace<'_>, key: &[u8], limit: Limit<'_>) -> Evicted {
     let view = View { now_ms: limit.time_ms, ..keys.view() };
-    let Some(absent) = limit.absent.filter(|_| view.is_expired(key)) else {
+    let Some(absent) =
+        limit.absent.filter(|_| view.is_expired(key) && !limit.is_key_in_use(view, key))
+    else {
         return Evicted::default();
     };
-    let unshared = |row: &Row<'_>| !absent.covers(row.stamp);
+    let unshared =
+        |row: &Row<'_>| !absent.shared.covers(row.stamp) && !absent.has_written(row.stamp);
     let generations = view.generations(key);
     let contents = elements(view, key, &generations).filter(|it| it.generation.is_zero());
-    let contents = contents.map(|element| {
-        // Its actors would keep their own writes.
-        let is_new = !view.replica.has_old_peer() && limit.is_unshared(element.since);
-        element.rows(view).filter(|_| is_new)
-    });
+    let contents =
+        contents.map(|element| element.rows(view).filter(|_| limit.is_unshared(element.since)));
     let contents: Option<Vec<_>> = contents.collect();
     let is_zero = generations.string().is_none_or(Generation::is_zero);
     let value = durable(view, Space::Value, key).filter(|_| is_zero);
@@ -156,7 +156,7 @@ pub(crate) fn evict_zero(keys: &mut Keyspace<'_>, key: &[u8], limit: Limit<'_>) 
         let is_with = |it: Row<'_>| record.stamp.time.millis() <= it.stamp.time.millis() + 1;
         unshared(record) && value.is_none_or(|it| unshared(&it) && is_with(it))
     };
-    let is_whole = contents.is_some() && view.has_generations;
+    let is_whole = contents.is_some();
     let record = durable(view, Space::Wish, &expiry_name(key)).filter(|it| is_whole && is_own(it));
     let claims = record.map(|_| view.claims(key)).unwrap_or_default();
     let claims =
