@@ -33,7 +33,7 @@ pub(crate) fn lint(run: impl Fn(sh::Cargo<'_>) -> Result<()>) -> Result<()> {
 /// One job.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Job {
-    /// The checks that compile nothing: format, tidy, the released API, the book and the chart.
+    /// The checks that compile nothing: format, tidy, the book and the chart.
     Sources,
     /// `sources`, then clippy and the API documentation, with warnings denied.
     Smoke,
