@@ -45,6 +45,7 @@ mod standing;
 mod stores;
 pub(crate) mod stream;
 pub(crate) mod submission;
+mod tasks;
 mod witnesses;
 
 pub(crate) use accept::{GrpcQueues, serve};

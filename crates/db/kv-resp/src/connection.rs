@@ -59,7 +59,7 @@ use resp::{Decoder, Encoder, Protocol, Request};
 
 use self::auth::{Auth, Denial, admit};
 use self::batch::Budget;
-use self::doubt::Doubt;
+use self::doubt::{BEHIND_UNKNOWN, Doubt};
 use self::large_put::LargePut;
 use self::output::Output;
 use super::clients::Client;
@@ -441,6 +441,28 @@ impl Connection {
         } else {
             self.refuse(error);
         }
+    }
+
+    /// Refuses the request that the input begins with.
+    #[cold]
+    fn refuse_behind_unknown(&mut self) -> Option<Next> {
+        let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
+            return Some(Next::Read);
+        };
+        self.done += request.consumed();
+        if transaction::is_exec(&self.frontend.commands, &request) {
+            self.discard_transaction();
+        }
+        self.refuse(BEHIND_UNKNOWN);
+        None
+    }
+
+    /// Ends the doubt if the whole pipeline is answered. One that exceeds the socket's buffers has
+    /// more input, or is cut within a request.
+    #[inline]
+    fn end_input(&mut self) -> Next {
+        self.doubt.end_unless(|| self.done < self.input.len() || self.socket.has_input());
+        Next::Read
     }
 
     /// Replies with an error, after the pending replies.

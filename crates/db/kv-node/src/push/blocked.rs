@@ -13,8 +13,8 @@ use tokio::sync::{Notify, oneshot, watch};
 
 use crate::clock;
 use crate::push::hub::Hub;
+use crate::push::invitation::Invitation;
 use crate::push::link::{Link, encode};
-use crate::push::round::Invitation;
 
 type Responses = Vec<oneshot::Receiver<Response>>;
 

@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::api::{Database, Freshness, Pipeline};
 use crate::error::ExecuteError;
 use crate::push::hub::Hub;
+use crate::push::invitation::{Accepted, Invitation, NOT_RUN, UNKNOWN};
 
 /// The most successors that one round invites.
 pub(super) const INVITED_MAX: usize = 1_024;
@@ -32,51 +33,8 @@ const ROUND_BYTES_AIM: u64 = 16 << 20;
 /// A round of up to this many successors does not measure its elements.
 const UNMEASURED_MAX: usize = 8;
 
-/// The longest pop that joins a round, so that the round fits one log entry.
-const POP_BYTES_MAX: usize = 4 << 10;
-
 /// The replies for one node are sent in pieces of about this size.
 const PIECE_BYTES_AIM: usize = 1 << 20;
-
-/// The reply to a pop that has certainly taken nothing.
-const NOT_RUN: Reply = Reply::Error(ReplyError::Held);
-
-/// The reply to a pop whose outcome is unknown.
-const UNKNOWN: Reply = Reply::Error(ReplyError::Undecided);
-
-/// A round's request for one client's pop. Dropping it declines.
-#[derive(Debug)]
-pub struct Invitation {
-    key: Bytes,
-    answer: oneshot::Sender<Accepted>,
-    /// The longest wait for the reply.
-    reply_timeout: Duration,
-}
-
-/// A client's pop, and the way back to that client.
-#[derive(Debug)]
-struct Accepted {
-    pop: Batch,
-    reply: oneshot::Sender<Reply>,
-}
-
-impl Invitation {
-    /// The key that has an element for the client.
-    #[must_use]
-    pub fn key(&self) -> &[u8] {
-        &self.key
-    }
-
-    /// Lets the round run an idempotent pop. The reply is [`ReplyError::Held`] if that has taken
-    /// nothing, and [`ReplyError::Undecided`] if it is in doubt.
-    pub async fn accept(self, pop: Batch) -> Reply {
-        let (reply, replied) = oneshot::channel();
-        if pop.bytes().len() > POP_BYTES_MAX || self.answer.send(Accepted { pop, reply }).is_err() {
-            return NOT_RUN;
-        }
-        timeout(self.reply_timeout, replied).await.ok().and_then(Result::ok).unwrap_or(UNKNOWN)
-    }
-}
 
 /// How long the steps of a round may take.
 #[derive(Clone, Copy, Debug)]

@@ -13,7 +13,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::api::Database;
 use crate::features::level::Feature;
 use crate::push::hub::Hub;
-use crate::push::round::{INVITED_MAX, Invitation, Round};
+use crate::push::invitation::Invitation;
+use crate::push::round::{INVITED_MAX, Round};
 
 /// A client that has yielded to waiters of other nodes checks again after this time. The mirror
 /// that named them wakes it when they have left, but that mirror may fail.

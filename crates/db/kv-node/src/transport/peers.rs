@@ -23,7 +23,6 @@ use tokio::sync::watch;
 use crate::clock;
 use crate::error::{AdminError, ExecuteError};
 use crate::features::Features;
-use crate::supervision::supervised;
 use crate::transport::authorize::authorize_book;
 use crate::transport::enrolment::Enrolment;
 use crate::transport::frame::{
@@ -238,16 +237,6 @@ impl Transport {
     /// Runs a task on the links thread, which ends when the transport is closed.
     pub(super) fn spawn_link(&self, task: impl Future<Output = ()> + Send + 'static) {
         drop(self.inner.links_runtime.spawn(self.supervise("a link", task)));
-    }
-
-    /// Wraps a task that the node needs for as long as it runs. A panic in it is fatal to the node.
-    pub(crate) fn supervise<F: Future>(
-        &self,
-        name: &'static str,
-        task: F,
-    ) -> impl Future<Output = Option<F::Output>> + use<F> {
-        let owner = Arc::clone(&self.inner.owner);
-        supervised(name, Box::pin(task), move |reason| owner.fail(reason))
     }
 
     /// Returns once the transport is closed.

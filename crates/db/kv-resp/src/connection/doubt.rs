@@ -6,11 +6,10 @@
 
 use kv_commands::{Command, Control, Handler, Role};
 
-use super::{Connection, Next, transaction};
 use crate::error::CommandError;
 
 /// The reply to a command that has not run for this reason.
-const BEHIND_UNKNOWN: CommandError = CommandError::fixed(
+pub(super) const BEHIND_UNKNOWN: CommandError = CommandError::fixed(
     "TRYAGAIN not executed: the outcome of an earlier write in the pipeline is unknown",
 );
 
@@ -32,6 +31,12 @@ impl Doubt {
         }
     }
 
+    /// Ends the doubt, unless the pipeline goes on.
+    #[inline]
+    pub(super) fn end_unless(&mut self, has_more: impl FnOnce() -> bool) {
+        self.0 = self.0 && has_more();
+    }
+
     /// Whether a command must not run now. Those that only set up the connection may.
     #[inline]
     pub(super) const fn refuses(self, command: Command) -> bool {
@@ -50,29 +55,5 @@ impl Doubt {
                 Handler::Read(_) | Handler::Listing(_) | Handler::Write(_) => true,
                 Handler::Container(_) => false,
             }
-    }
-}
-
-impl Connection {
-    /// Refuses the request that the input begins with.
-    #[cold]
-    pub(super) fn refuse_behind_unknown(&mut self) -> Option<Next> {
-        let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
-            return Some(Next::Read);
-        };
-        self.done += request.consumed();
-        if transaction::is_exec(&self.frontend.commands, &request) {
-            self.discard_transaction();
-        }
-        self.refuse(BEHIND_UNKNOWN);
-        None
-    }
-
-    /// Ends the doubt if the whole pipeline is answered. One that exceeds the socket's buffers has
-    /// more input, or is cut within a request.
-    #[inline]
-    pub(super) fn end_input(&mut self) -> Next {
-        self.doubt.0 = self.doubt.0 && (self.done < self.input.len() || self.socket.has_input());
-        Next::Read
     }
 }
