@@ -4,22 +4,20 @@
 //! the region's actors, and packets for other regions. Changes from another region are logged first
 //! and take effect in [`Region::on_durable`], so a region reports only durable state.
 
-use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use stdx::Instant;
 
 use crate::change::{Change, Entry, Key, Space};
 use crate::codec::Record;
-use crate::message::{Down, Note, PACKET_BYTES_MAX};
+use crate::message::{Down, Note};
 use crate::moment::{Correction, Moment};
 use crate::old_data::Shift;
 use crate::planted::planted;
 use crate::replica::is_idempotency_record;
 use crate::share::Share;
-use crate::stamp::{Clock, Incarnation, Origin, Stamp, Time};
+use crate::stamp::{Clock, Origin, Stamp, Time};
 use crate::state::is_forgotten;
 use crate::table::{Row, TOGETHER, Table};
 use crate::tree::{Tree, hash_of};
@@ -30,10 +28,12 @@ mod admission;
 mod barrier;
 mod claims;
 mod clocks;
+mod config;
 mod conflicts;
 mod horizon;
 mod lifecycle;
 mod link;
+mod local;
 mod maintenance;
 mod members;
 mod outbox;
@@ -48,9 +48,12 @@ mod tombstones;
 mod transfer;
 
 use clocks::Clocks;
+pub use config::Config;
 use conflicts::{Conflicts, judge};
 use horizon::Horizons;
+pub use link::GAP;
 use link::Lasting;
+use local::Local;
 pub use members::Removal;
 use members::Takeovers;
 use outbox::{Effects, LogQueue, Outbox};
@@ -62,10 +65,6 @@ pub use status::{PeerStatus, Status, Warning};
 use tombstones::Tombstones;
 use transfer::Transfers;
 
-/// The minimum interval between messages from one actor or region to another, which keeps them
-/// below ten a second.
-pub const GAP: Duration = Duration::from_millis(110);
-
 /// The most peers of one region.
 pub(crate) const REGIONS_MAX: usize = 64;
 
@@ -74,53 +73,6 @@ const NOTES_MAX: usize = 1_000;
 
 /// The limit on the keys and values of remembered conflicts. One response lists them all.
 const NOTES_BYTES_MAX: usize = 8 << 20;
-
-/// A region's configuration.
-#[derive(Clone, Debug)]
-pub struct Config {
-    /// Its unique name.
-    pub region: Box<str>,
-    /// Its advertised address.
-    pub address: Box<str>,
-    /// The `--join` addresses.
-    pub joins: Vec<Box<str>>,
-    /// The number of query actors.
-    pub actors: usize,
-    /// The IDs of its actors' parts of counters: see [`Identity`](crate::Identity).
-    pub writers: Vec<u64>,
-    /// This incarnation: a random number.
-    pub life: Incarnation,
-    /// The data directory is the original, and so the newest. A copy may be stale.
-    pub proven: bool,
-    /// The data directory is a copy, so regions may have joined the store that it does not list.
-    pub is_copy: bool,
-    /// The limit on bytes of changes in one packet; a single change may exceed it. It also scales
-    /// the backlog at which actors get the whole table. Simulations use a small value.
-    pub packet_bytes: usize,
-    /// A planted bug.
-    #[cfg(feature = "planted")]
-    pub planted: Option<crate::PlantedBug>,
-}
-
-impl Config {
-    /// A region with one actor and no `--join` addresses.
-    #[must_use]
-    pub fn new(region: &str, address: &str, incarnation: Incarnation) -> Self {
-        Self {
-            region: region.into(),
-            address: address.into(),
-            joins: Vec::new(),
-            actors: 1,
-            writers: Vec::new(),
-            life: incarnation,
-            proven: false,
-            is_copy: false,
-            packet_bytes: PACKET_BYTES_MAX,
-            #[cfg(feature = "planted")]
-            planted: None,
-        }
-    }
-}
 
 /// The state of a region.
 #[derive(Debug)]
@@ -164,35 +116,6 @@ pub struct Region {
     feed_samples: VecDeque<(Instant, u64)>,
     log: LogQueue,
     outbox: Outbox,
-}
-
-/// The hub's state for one query actor.
-#[derive(Debug, Default)]
-struct Local {
-    start: u64,
-    has_joined: bool,
-    origin: Origin,
-    /// Its low-water mark: it will write nothing older.
-    clear: Time,
-    /// The last message to it, and the last that it has merged.
-    number: u64,
-    taken: u64,
-    /// Positions in the feed: through the last message, and through the last merged one.
-    sent_through: u64,
-    taken_through: u64,
-    sent_at: Option<Instant>,
-    /// While its messages end before the feed does: the position before the first of them.
-    behind_since: Option<u64>,
-    /// The generation of the segments that it was last sent.
-    generation: u64,
-    announced: Arc<Vector>,
-    was_confirmed: bool,
-    /// The message that made it current while no peer knew more about this region. From then on it
-    /// can tell stale copies from newer data.
-    judges_from: Option<u64>,
-    drops: Vec<(Key, Stamp)>,
-    /// A message is due even if there is nothing new.
-    asked: bool,
 }
 
 impl Region {

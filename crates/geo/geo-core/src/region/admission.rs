@@ -11,14 +11,11 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use stdx::Instant;
-
 use crate::change::Space;
 use crate::marks::{Marks, Rejection, Stage, addressee};
 use crate::message::{Hello, Packet};
 use crate::meta;
 use crate::moment::Moment;
-use crate::region::peer::{Peer, SILENCE};
 use crate::region::standing::{Membership, Standing};
 use crate::region::{REGIONS_MAX, Region, standing};
 use crate::stamp::Incarnation;
@@ -26,16 +23,6 @@ use crate::vector::Vector;
 
 /// A packet that arrives this long after its sender was replaced shows that it is still running.
 const LATE_MAX: Duration = Duration::from_secs(2);
-
-/// A second process that uses a peer's name.
-#[derive(Debug)]
-pub(super) struct Rival {
-    incarnation: Incarnation,
-    address: Box<str>,
-    last_packet_at: Instant,
-    /// When the current process took its place. `None` if the rival is the rejected newcomer.
-    replaced_at: Option<Instant>,
-}
 
 /// The reason for ignoring a sender.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -46,33 +33,6 @@ pub(super) enum Ignored {
     Unintroduced,
     /// It runs a release that cannot read the store's data.
     Outdated,
-}
-
-impl Peer {
-    /// Whether the process that had this peer's name before may still be running.
-    pub(super) fn is_contested(&self, now: Instant) -> bool {
-        let rival = self.rival.as_ref();
-        rival.is_some_and(|rival| {
-            rival.replaced_at.is_some() && now.since(rival.last_packet_at) < SILENCE
-        })
-    }
-
-    /// Remembers the current process when another one takes its name at a different address.
-    pub(super) fn replace(&mut self, now: Instant, address: &str) {
-        if let (Some(incarnation), Some(former), Some(last_packet_at)) =
-            (self.incarnation, &self.address, self.last_packet_at)
-            && **former != *address
-            && self.is_reachable(now)
-            && !self.is_contested(now)
-        {
-            self.rival = Some(Rival {
-                incarnation,
-                address: former.clone(),
-                last_packet_at,
-                replaced_at: Some(now),
-            });
-        }
-    }
 }
 
 impl Membership {

@@ -6,30 +6,37 @@ use bytes::Bytes;
 
 use crate::change::{Change, Entry, Space};
 use crate::message::Note;
-use crate::region::{NOTES_BYTES_MAX, NOTES_MAX};
 use crate::text::text_of;
 
 /// The latest conflicts, oldest first.
-#[derive(Debug, Default)]
-pub(super) struct Conflicts(VecDeque<Note>);
+#[derive(Debug)]
+pub(super) struct Conflicts {
+    notes: VecDeque<Note>,
+    count_max: usize,
+    bytes_max: usize,
+}
 
 impl Conflicts {
+    pub(super) const fn new(count_max: usize, bytes_max: usize) -> Self {
+        Self { notes: VecDeque::new(), count_max, bytes_max }
+    }
+
     pub(super) fn record(&mut self, note: Note) {
         let same = |known: &Note| known.key == note.key && known.loser.stamp == note.loser.stamp;
-        if self.0.iter().any(same) {
+        if self.notes.iter().any(same) {
             return;
         }
-        self.0.push_back(note);
-        let mut bytes: usize = self.0.iter().map(Note::bytes).sum();
-        while (self.0.len() > NOTES_MAX || bytes > NOTES_BYTES_MAX)
-            && let Some(oldest) = self.0.pop_front()
+        self.notes.push_back(note);
+        let mut bytes: usize = self.notes.iter().map(Note::bytes).sum();
+        while (self.notes.len() > self.count_max || bytes > self.bytes_max)
+            && let Some(oldest) = self.notes.pop_front()
         {
             bytes -= oldest.bytes();
         }
     }
 
     pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &Note> {
-        self.0.iter()
+        self.notes.iter()
     }
 }
 

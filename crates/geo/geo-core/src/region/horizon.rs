@@ -18,9 +18,9 @@ use crate::change::Space;
 use crate::moment::Moment;
 use crate::planted::planted;
 use crate::region::barrier::Barrier;
-use crate::region::link::Lasting;
+use crate::region::link::{Lasting, closed_group};
 use crate::region::peer::Peer;
-use crate::region::{Access, Region, Warning, barrier, relay};
+use crate::region::{Access, Region, Warning, barrier};
 use crate::share::{Absence, Horizon};
 use crate::stamp::Incarnation;
 use crate::table::Kind;
@@ -130,7 +130,7 @@ impl Window {
     /// have.
     fn regroup(&mut self, now: Instant, peers: &Peers, known: &Vector) -> Option<Absence> {
         let before = self.group.take();
-        let present = relay::closed_group(peers, now)?;
+        let present = closed_group(peers, now)?;
         let shared = before.filter(|(before, _)| *before == present).map(|(_, shared)| shared);
         let shared = shared.unwrap_or_else(|| {
             self.reset();

@@ -15,7 +15,10 @@ use crate::region::sessions::Inquiry;
 use crate::region::standing::Membership;
 use crate::region::tombstones::Tombstones;
 use crate::region::transfer::Transfers;
-use crate::region::{Config, Local, Region, actors, maintenance, members, packets, standing};
+use crate::region::{
+    Config, Local, NOTES_BYTES_MAX, NOTES_MAX, Region, actors, maintenance, members, packets,
+    standing,
+};
 use crate::replica::is_idempotency_record;
 use crate::stamp::{Clock, Origin, Time};
 use crate::state::State;
@@ -57,7 +60,7 @@ impl Region {
             unreported: Lasting::default(),
             transfers: Transfers::default(),
             peers: BTreeMap::new(),
-            conflicts: Conflicts::default(),
+            conflicts: Conflicts::new(NOTES_MAX, NOTES_BYTES_MAX),
             claims: BTreeMap::new(),
             membership: Membership::default(),
             takeovers: Takeovers::default(),

@@ -6,10 +6,20 @@
 //! freed without it.
 
 use core::time::Duration;
+use std::collections::BTreeMap;
 
 use stdx::Instant;
 
 use crate::region::peer::Peer;
+use crate::stamp::{Incarnation, Stamp};
+use crate::vector::Vector;
+
+/// The minimum interval between messages from one actor or region to another, which keeps them
+/// below ten a second.
+pub const GAP: Duration = Duration::from_millis(110);
+
+/// Without a new report for this long, a region counts as absent again.
+const REPORT_LASTS: Duration = Duration::from_secs(30);
 
 /// A condition counts once it has lasted this long. That exceeds the time in which a silent region
 /// is noticed, so every peer learns of a presence, however short.
@@ -35,6 +45,23 @@ pub(super) struct Link {
     pub(super) exposed_at: Instant,
 }
 
+/// What a region had, and what its clock showed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Progress<'a> {
+    pub(super) incarnation: Incarnation,
+    pub(super) known: &'a Vector,
+    pub(super) wall_ms: u64,
+}
+
+/// A peer's [`Progress`], read from the store: see `relay`.
+#[derive(Debug)]
+pub(super) struct Report {
+    pub(super) stamp: Stamp,
+    pub(super) received_at: Instant,
+    pub(super) known: Vector,
+    pub(super) wall_ms: u64,
+}
+
 impl Lasting {
     pub(super) fn observe(&mut self, now: Instant, holds: bool) {
         self.0 = holds.then(|| self.0.unwrap_or(now));
@@ -50,6 +77,25 @@ impl Lasting {
 }
 
 impl Peer {
+    /// Its latest progress, by whichever way that has arrived.
+    pub(super) fn progress(&self) -> Option<Progress<'_>> {
+        Some(match &self.report {
+            Some(Report { stamp, known, wall_ms, .. }) => {
+                Progress { incarnation: stamp.origin.life(), known, wall_ms: *wall_ms }
+            }
+            None => Progress {
+                incarnation: self.incarnation?,
+                known: &self.known,
+                wall_ms: self.echo?.0,
+            },
+        })
+    }
+
+    /// Whether it takes part in replication through other regions.
+    pub(super) fn is_relayed(&self, now: Instant) -> bool {
+        self.report.as_ref().is_some_and(|it| now.since(it.received_at) < REPORT_LASTS)
+    }
+
     /// Whether packets pass in both directions.
     pub(super) fn is_connected(&self, now: Instant) -> bool {
         self.is_reachable(now) && !self.link.one_way.has_settled(now)
@@ -72,4 +118,15 @@ impl Peer {
             && self.incarnation.is_some_and(|it| receiver.hears.contains(&it));
         self.is_present(now) && !has_better_link
     }
+}
+
+/// The incarnations of the present peers, unless one of them hears a further region. That region
+/// would get writes without this one knowing.
+pub(super) fn closed_group(
+    peers: &BTreeMap<Box<str>, Peer>,
+    now: Instant,
+) -> Option<Vec<Incarnation>> {
+    let present = || peers.values().filter(|peer| peer.is_present(now));
+    let group: Vec<_> = present().filter_map(|peer| peer.incarnation).collect();
+    present().flat_map(|peer| &peer.hears).all(|it| group.contains(it)).then_some(group)
 }

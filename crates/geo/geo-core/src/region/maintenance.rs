@@ -168,3 +168,28 @@ fn is_tracked(hub: &Region, seed: &Seed) -> bool {
 fn first_unacknowledged(hub: &Region, peer: &Peer) -> usize {
     hub.feed_samples.partition_point(|(_, position)| *position <= peer.out.confirmed)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::change::{Key, Space};
+    use crate::region::Config;
+    use crate::{Incarnation, State};
+
+    #[test]
+    fn deleting_one_key_again_and_again_takes_bounded_memory_while_a_region_is_silent() {
+        let mut config = Config::new("eu", "eu", Incarnation::new(1));
+        config.joins = vec!["us".into()];
+        let moment = Moment { now: Instant::EPOCH, wall_ms: 1_800_000_000_000 };
+        let mut region = Region::new(config, State::new(0), moment);
+        for name in core::iter::once("once").chain(["hot"; 10_000]) {
+            let (space, name) = (Space::Value, name.into());
+            let change = region.write(moment, Key { space, name }, None);
+            region.apply_change(&change);
+        }
+        assert_eq!(region.tombstones.deletions().len(), 10_001);
+        run(&mut region, moment);
+        let names: Vec<_> = region.tombstones.deletions().iter().map(|it| &it.key.name).collect();
+        assert_eq!(names, ["once", "hot"]);
+    }
+}

@@ -32,7 +32,8 @@ use crate::region::admission::Ignored;
 use crate::region::link::SLOW_LAG_MS;
 use crate::region::outbox::Effects;
 use crate::region::peer::{Arrival, End, Flight, Peer, Snapshot};
-use crate::region::{Config, GAP, Region, admission, claims, repair, transfer};
+use crate::region::standing::Standing;
+use crate::region::{Config, GAP, Region, admission, claims, repair};
 use crate::stamp::{Incarnation, Origin, Time};
 use crate::table::{Row, Table};
 use crate::vector::Vector;
@@ -51,6 +52,9 @@ const SCAN_MAX: usize = 1 << 18;
 
 /// With this many unlogged packets from a peer's earlier sessions, its new ones are treated as lost.
 const SUPERSEDED_PACKETS_MAX: usize = 48;
+
+/// A larger transfer takes several log records.
+const RECORD_BYTES_MAX: usize = 256 << 20;
 
 impl Region {
     /// Processes a packet from another region.
@@ -97,6 +101,11 @@ impl Region {
             arrive(self, moment.now, packet.from, packet.life, data, is_atomic);
         }
         Ok(())
+    }
+
+    /// Whether only some records of a transfer may be durable, so that nothing must be passed on.
+    pub(super) fn is_torn(&self) -> bool {
+        self.log.awaits(self.transfers.torn_through())
     }
 
     pub(super) fn on_packet_durable(&mut self, arrival: &Arrival) {
@@ -150,7 +159,7 @@ fn arrive(
         data.changes.extend(log_all_but_last_part(hub, gone, bytes_max));
     }
     if is_atomic {
-        transfer::assemble(hub, now, &from, incarnation, &mut data);
+        assemble(hub, now, (&from, incarnation), &mut data);
     } else {
         hub.transfers.discard(&from);
     }
@@ -176,9 +185,37 @@ fn arrive(
     hub.log_record(Effects { changes, repairs, known, packet: Some(arrival) });
 }
 
+/// Takes the changes out of a packet, or if it ends the feed, adds those taken before.
+fn assemble(hub: &mut Region, now: Instant, sender: (&str, Incarnation), data: &mut Data) {
+    if data.gives.is_some() {
+        let mut changes = hub.transfers.finish(now, sender, data);
+        changes.append(&mut data.changes);
+        let before = hub.log.last_ticket();
+        data.changes = log_all_but_last_part(hub, changes, RECORD_BYTES_MAX);
+        if hub.log.last_ticket() > before {
+            hub.transfers.on_split(hub.log.last_ticket() + 1);
+        }
+        return;
+    }
+    // A joining region serves no Redis client until it has these, so they need no second copy.
+    let is_loaded_first = |change: &Change| {
+        let mut met = hub.peers.values().filter(|it| it.incarnation.is_some());
+        hub.membership.standing == Standing::Joining
+            && met.all(|it| it.knew.covers(change.entry.stamp))
+    };
+    let is_new = |change: &Change| {
+        let row = change.row();
+        !hub.table.row(row.space, row.name).is_some_and(|it| it.has_entry_of(&row))
+    };
+    let changes = data.changes.extract_if(.., |it| !is_loaded_first(it)).filter(is_new).collect();
+    hub.transfers.hold(now, sender, data, changes);
+    // The next comparison finds those that the transfer does not bring.
+    data.repairs.clear();
+}
+
 /// Logs changes in records of about `bytes_max`, because a record's size is limited and their
 /// number is not. Returns those that are left for the packet's own record.
-pub(super) fn log_all_but_last_part(
+fn log_all_but_last_part(
     hub: &mut Region,
     mut changes: Vec<Change>,
     bytes_max: usize,

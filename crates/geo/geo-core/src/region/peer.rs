@@ -8,11 +8,8 @@ use stdx::Instant;
 use crate::change::Key;
 use crate::marks::{Marks, Stage};
 use crate::message::{Data, Hello, Listing, Note, Packet};
-use crate::region::GAP;
-use crate::region::admission::Rival;
 use crate::region::clocks::OffsetSamples;
-use crate::region::link::Link;
-use crate::region::relay::Report;
+use crate::region::link::{GAP, Link, Report};
 use crate::stamp::Incarnation;
 use crate::table::Table;
 use crate::vector::Vector;
@@ -95,6 +92,16 @@ pub(super) struct Peer {
     pub(super) report: Option<Report>,
     pub(super) out: Outgoing,
     pub(super) coming: Incoming,
+}
+
+/// A second process that uses a peer's name.
+#[derive(Debug)]
+pub(super) struct Rival {
+    pub(super) incarnation: Incarnation,
+    pub(super) address: Box<str>,
+    pub(super) last_packet_at: Instant,
+    /// When the current process took its place. `None` if the rival is the rejected newcomer.
+    pub(super) replaced_at: Option<Instant>,
 }
 
 /// The outgoing replication stream.
@@ -238,6 +245,31 @@ pub(super) struct Arrival {
 impl Peer {
     pub(super) fn is_reachable(&self, now: Instant) -> bool {
         self.last_packet_at.is_some_and(|at| now.since(at) < SILENCE)
+    }
+
+    /// Whether the process that had this peer's name before may still be running.
+    pub(super) fn is_contested(&self, now: Instant) -> bool {
+        let rival = self.rival.as_ref();
+        rival.is_some_and(|rival| {
+            rival.replaced_at.is_some() && now.since(rival.last_packet_at) < SILENCE
+        })
+    }
+
+    /// Remembers the current process when another one takes its name at a different address.
+    fn replace(&mut self, now: Instant, address: &str) {
+        if let (Some(incarnation), Some(former), Some(last_packet_at)) =
+            (self.incarnation, &self.address, self.last_packet_at)
+            && **former != *address
+            && self.is_reachable(now)
+            && !self.is_contested(now)
+        {
+            self.rival = Some(Rival {
+                incarnation,
+                address: former.clone(),
+                last_packet_at,
+                replaced_at: Some(now),
+            });
+        }
     }
 
     /// Requests a new greeting.

@@ -14,8 +14,9 @@ use stdx::Instant;
 
 use crate::change::{Change, Key};
 use crate::planted::planted;
+use crate::region::config::Config;
+use crate::region::local::Local;
 use crate::region::peer::Peer;
-use crate::region::{Config, Local};
 use crate::share::BACKLOG_DIVISOR;
 use crate::stamp::{Incarnation, Stamp};
 use crate::table::{Row, Table};
@@ -71,6 +72,12 @@ impl Tombstones {
 
     pub(super) const fn collected(&self) -> &Vector {
         &self.collected
+    }
+
+    /// The queued tombstones of deletions, oldest first.
+    #[cfg(test)]
+    pub(super) const fn deletions(&self) -> &VecDeque<Change> {
+        &self.deletions
     }
 
     /// Whether more are queued than one round collects.
@@ -224,28 +231,4 @@ impl<'a> Replicas<'a> {
 fn current_row<'a>(table: &'a Table, tombstone: &Change) -> Option<Row<'a>> {
     let row = table.row(tombstone.key.space, &tombstone.key.name);
     row.filter(|row| row.stamp == tombstone.entry.stamp)
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::change::{Key, Space};
-    use crate::region::{Config, Region};
-    use crate::{Incarnation, Moment, State};
-
-    #[test]
-    fn deleting_one_key_again_and_again_takes_bounded_memory_while_a_region_is_silent() {
-        let mut config = Config::new("eu", "eu", Incarnation::new(1));
-        config.joins = vec!["us".into()];
-        let moment = Moment { now: stdx::Instant::EPOCH, wall_ms: 1_800_000_000_000 };
-        let mut region = Region::new(config, State::new(0), moment);
-        for name in core::iter::once("once").chain(["hot"; 10_000]) {
-            let (space, name) = (Space::Value, name.into());
-            let change = region.write(moment, Key { space, name }, None);
-            region.apply_change(&change);
-        }
-        assert_eq!(region.tombstones.deletions.len(), 10_001);
-        region.on_tick(moment);
-        let names: Vec<_> = region.tombstones.deletions.iter().map(|it| &it.key.name).collect();
-        assert_eq!(names, ["once", "hot"]);
-    }
 }

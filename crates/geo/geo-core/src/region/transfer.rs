@@ -13,12 +13,7 @@ use stdx::Instant;
 
 use crate::change::{Change, Key};
 use crate::message::Data;
-use crate::region::standing::Standing;
-use crate::region::{Region, packets};
 use crate::stamp::{Incarnation, Stamp};
-
-/// A larger transfer takes several log records.
-const RECORD_BYTES_MAX: usize = 256 << 20;
 
 /// The incomplete transfers from other regions.
 #[derive(Debug, Default)]
@@ -55,54 +50,45 @@ impl Transfers {
         }
     }
 
+    /// Holds changes of a packet that does not end the feed.
+    pub(super) fn hold(
+        &mut self,
+        now: Instant,
+        (from, sender): (&str, Incarnation),
+        data: &Data,
+        changes: Vec<Change>,
+    ) {
+        let mut held = self.take(now, from, sender, data);
+        held.changes.extend(changes.into_iter().map(|it| (it.key.clone(), it)));
+        self.by_sender.insert(from.into(), held);
+    }
+
+    /// Removes the changes that were held for a packet that ends the feed, in the order of writing.
+    pub(super) fn finish(
+        &mut self,
+        now: Instant,
+        (from, sender): (&str, Incarnation),
+        data: &Data,
+    ) -> Vec<Change> {
+        let mut changes: Vec<_> =
+            self.take(now, from, sender, data).changes.into_values().collect();
+        changes.sort_unstable_by_key(|it| it.row().stamp);
+        changes
+    }
+
+    /// Notes that a transfer takes several log records, of which this is the last.
+    pub(super) const fn on_split(&mut self, last_ticket: u64) {
+        self.torn_through = last_ticket;
+    }
+
+    pub(super) const fn torn_through(&self) -> u64 {
+        self.torn_through
+    }
+
     /// Removes the transfer that a packet continues, or begins one.
     fn take(&mut self, now: Instant, from: &str, sender: Incarnation, data: &Data) -> Transfer {
         let starts_over = data.full && data.number == 1;
         let held = self.by_sender.remove(from).filter(|it| it.sender == sender && !starts_over);
         held.unwrap_or_else(|| Transfer { sender, since: now, changes: BTreeMap::new() })
     }
-}
-
-impl Region {
-    /// Whether only some records of a transfer may be durable, so that nothing must be passed on.
-    pub(super) fn is_torn(&self) -> bool {
-        self.log.awaits(self.transfers.torn_through)
-    }
-}
-
-/// Takes the changes out of a packet, or if it ends the feed, adds those taken before.
-pub(super) fn assemble(
-    hub: &mut Region,
-    now: Instant,
-    from: &str,
-    sender: Incarnation,
-    data: &mut Data,
-) {
-    let mut held = hub.transfers.take(now, from, sender, data);
-    if data.gives.is_some() {
-        let mut changes: Vec<_> = held.changes.into_values().collect();
-        changes.sort_unstable_by_key(|it| it.row().stamp);
-        changes.append(&mut data.changes);
-        let before = hub.log.last_ticket();
-        data.changes = packets::log_all_but_last_part(hub, changes, RECORD_BYTES_MAX);
-        if hub.log.last_ticket() > before {
-            hub.transfers.torn_through = hub.log.last_ticket() + 1;
-        }
-        return;
-    }
-    // A joining region serves no Redis client until it has these, so they need no second copy.
-    let is_loaded_first = |change: &Change| {
-        let mut met = hub.peers.values().filter(|it| it.incarnation.is_some());
-        hub.membership.standing == Standing::Joining
-            && met.all(|it| it.knew.covers(change.entry.stamp))
-    };
-    for change in data.changes.extract_if(.., |it| !is_loaded_first(it)) {
-        let row = change.row();
-        if !hub.table.row(row.space, row.name).is_some_and(|it| it.has_entry_of(&row)) {
-            held.changes.insert(change.key.clone(), change);
-        }
-    }
-    // The next comparison finds those that the transfer does not bring.
-    data.repairs.clear();
-    hub.transfers.by_sender.insert(from.into(), held);
 }

@@ -9,7 +9,7 @@ use crate::family::{collection_of, family_of};
 use crate::stamp::Stamp;
 use crate::table::{Row, Table};
 
-/// A collection with fewer rows, including tombstones, is counted anew each time.
+/// A collection with fewer rows, including tombstones, is counted again each time.
 const ROWS_MIN: usize = 32;
 
 /// The class of the element whose rows have a prefix; empty if the element does not count.
