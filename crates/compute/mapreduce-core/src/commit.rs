@@ -48,7 +48,7 @@ impl Job {
         name: TaskId,
         worker: WorkerId,
         report: Report,
-        took: Option<core::time::Duration>,
+        took: Option<Duration>,
     ) {
         let print = report.print();
         if !self.agrees(name, id, &print) {

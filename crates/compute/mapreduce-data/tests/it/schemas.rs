@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use mapreduce_data::{FunctionSpec, find_inputs, settings};
 use stdx::Prng;
 
-use crate::tables::{check, counter, output, refused};
+use crate::tables::{check, output, refused};
 use crate::world::{World, builtin};
 
 pub(crate) fn typed(name: &str, args: &[(&str, &str)], schema: &str) -> FunctionSpec {
