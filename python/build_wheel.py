@@ -53,7 +53,9 @@ def metadata(version: str, licences: list[Path]) -> str:
     ]
     for extra, dependencies in project["optional-dependencies"].items():
         fields.append(f"Provides-Extra: {extra}")
-        fields += [f'Requires-Dist: {one}; extra == "{extra}"' for one in dependencies]
+        for one in dependencies:
+            joint = " and" if ";" in one else ";"
+            fields.append(f'Requires-Dist: {one}{joint} extra == "{extra}"')
     return "\n".join(fields) + "\n\n" + (SOURCE / "README.md").read_text()
 
 
