@@ -36,6 +36,7 @@ pub(crate) fn under_prefix(dir: &Path, target: &str) -> Option<(Process, String)
            proxy_http_version 1.1;\n\
            proxy_set_header Upgrade $http_upgrade;\n\
            proxy_set_header Connection upgrade;\n\
+           proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;\n\
          }} }}"
     );
     let process = nginx(dir, &front, &servers)?;

@@ -96,6 +96,9 @@ fn check_released(commit: &str) {
             assert!(there.contains(room), "{there}");
             ask("east");
         }
+        if stored["next"].is_null() {
+            continue;
+        }
         ask(&Vec::from_iter(texts(&stored["next"]["type"])).join(";"));
         let after = coins(&stored["next"]["earns"]);
         testkit::eventually(&after, || ask("stats").replace('\n', " ").contains(&after));

@@ -14,7 +14,8 @@ const tabs = new BroadcastChannel('visit');
 tabs.onmessage = leaveIfStale;
 tabs.postMessage('');
 window.addEventListener('pageshow', leaveIfStale);
-document.addEventListener('visibilitychange', leaveIfStale);
+// A page also becomes hidden when the answer to its own sign-in replaces it.
+document.addEventListener('visibilitychange', () => document.hidden || leaveIfStale());
 
 // A stock that is not counted cannot be typed.
 for (const box of document.querySelectorAll('[name$=-uncounted]')) {
