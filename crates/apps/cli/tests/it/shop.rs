@@ -122,7 +122,7 @@ fn a_variant_is_bought_with_shipping_then_tracked_refunded_and_exported() {
     browser.see(&admin, "$62.50 paid");
     browser.fill(&admin, &[("amount", "2.50")]);
     browser.press(&admin, "Issue the refund", 2);
-    browser.see(&admin, "Total $60");
+    browser.see(&admin, "Total $62.50 $60");
 
     let export = kontiki(dir.path(), &["orders", "--market", &market]).output();
     let csv = String::from_utf8(export.unwrap().stdout).unwrap();
