@@ -68,8 +68,6 @@ impl Run<'_> {
         };
         // Each region also deletes one key a second.
         let rows_max = (loads[0] + loads[1] + 2) * RETAINED_SECONDS;
-        // A simulated packet has room for one of these.
-        let value = "v".repeat(40);
         let mut peaks = Vec::new();
         for second in 0..SECONDS {
             let network = self.world.network_mut();
@@ -85,6 +83,8 @@ impl Run<'_> {
             let end = self.world.now().after(SECOND);
             for (region, load) in all.iter().zip(loads) {
                 let name = format!("{}.{second}", region.get());
+                // A simulated packet has room for one long value.
+                let value = "v".repeat(if load == HEAVY_LOAD { 40 } else { 1 });
                 let writes = (0..load).map(|it| format!("SET k{name}.{it} {value} PX 900;"));
                 self.redis(*region, &format!("{}DEL d{name}", writes.collect::<String>()))?;
             }
