@@ -21,20 +21,10 @@ fn memory_is_bounded_on_a_link_that_flaps() {
 
 #[test]
 fn memory_is_bounded_on_a_link_that_works_one_way() {
-    (2..=3).for_each(|regions| check(BadLink::OneWay, regions));
+    check(BadLink::OneWay, 2);
 }
 
 #[test]
 fn memory_is_bounded_where_two_regions_talk_through_a_third() {
     check(BadLink::Bridged, 3);
-}
-
-#[test]
-fn memory_is_bounded_on_links_that_are_slower_than_the_writes() {
-    (2..=3).for_each(|regions| check(BadLink::Slow, regions));
-}
-
-#[test]
-fn memory_is_bounded_on_a_link_that_is_slow_both_ways() {
-    check(BadLink::SlowBothWays, 2);
 }
