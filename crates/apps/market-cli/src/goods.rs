@@ -88,12 +88,8 @@ async fn read_table(args: &ImportArgs, office: &Office) -> Result<Plan> {
     } else {
         bytes = std::fs::read(&args.file).with_context(|| name.clone())?;
     }
-    if let Encoding::Named(page) = args.encoding {
-        let source = std::io::Cursor::new(core::mem::take(&mut bytes));
-        page.reader(Box::new(source)).read_to_end(&mut bytes)?;
-    }
     check_file_type(&bytes).with_context(|| name.clone())?;
-    let text = io_formats::encoding::decode(&bytes, io_formats::encoding::Encoding::Auto);
+    let text = io_formats::encoding::decode(&bytes, args.encoding);
     let text = text.with_context(|| name.clone())?;
     let categories = office.clone().categories(CategoriesRequest {}).await;
     let categories = categories.map_err(|status| explained(status, &args.office))?;
