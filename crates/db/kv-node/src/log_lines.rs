@@ -410,7 +410,7 @@ mod tests {
         let mut batch = Batch::new();
         batch.put(b"name1", b"Jaggu");
         let (text, note) = shown(KIND_DATA, &payload(&batch));
-        assert_eq!((&*text, &*note), ("SET name1 Jaggu", "1766000000123r2"));
+        assert_eq!((&*text, &*note), ("SET name1 Jaggu", "1766000000123r8"));
         batch.put(b"a key", b"a ; SET b 2 ");
         batch.put(b"", b"");
         batch.put(b"\n", b"\xff");
@@ -419,7 +419,7 @@ mod tests {
             text,
             "SET name1 Jaggu ; SET a\\x20key a \\x3b SET b 2  ; SET   ; SET \\n \\xff"
         );
-        assert_eq!(note, "1766000000123r2");
+        assert_eq!(note, "1766000000123r8");
     }
 
     #[test]
@@ -437,7 +437,7 @@ mod tests {
         batch.push(&Command::Put(Put { expiry: Expiry::Keep, ..Put::new(b"k", b"v") }));
         let (text, note) = shown(KIND_DATA, &payload(&batch));
         assert_eq!(text, "DEL a b\\x20c ; INCRBY n -3 ; SET k v KEEPTTL");
-        assert!(note.starts_with("x02"), "{note}");
+        assert!(note.starts_with("x08"), "{note}");
         assert_eq!(shown(KIND_DATA, &payload(&Batch::new())).0, "TICK");
         let mut calendar = BytesMut::new();
         begin_payload_with_calendar(&mut calendar, 7, -3_600_000);

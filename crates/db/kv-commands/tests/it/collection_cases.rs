@@ -192,7 +192,6 @@ fn huge_counts_are_refused_and_change_nothing() {
         ("ZRANDMEMBER z -9223372036854775808", "out of range"),
         ("LMPOP 9223372036854775807 l LEFT", "syntax error"),
         ("ZUNIONSTORE target 9223372036854775807 z", "syntax error"),
-        ("LPOP l 3", "32 MiB"),
         (&union, "4,194,304 elements"),
         (&sort, "256 MiB"),
         (&scan, "shorter pattern"),

@@ -207,9 +207,9 @@ fn append_extends_a_value_and_a_failure_changes_nothing() {
 }
 
 #[test]
-fn a_dump_above_the_limit_on_replies_is_refused() {
+fn a_dump_may_exceed_the_limit_on_the_replies_of_a_view() {
     let (mut peer, item) = (ours(), vec![7; 12 << 20]);
     (0..3).for_each(|_| drop(peer.run("RPUSH k $", &item)));
     let reply = peer.run("DUMP k", b"");
-    assert!(matches!(reply, Value::Error(it) if it.starts_with(b"ERR the answers exceed")));
+    assert!(matches!(reply, Value::Bulk(it) if it.len() > 36 << 20));
 }

@@ -145,20 +145,22 @@ fn one_entry_of_a_large_stream_costs_a_logarithm() {
 }
 
 #[test]
-fn a_bitmap_ends_with_the_largest_value() {
-    const TOO_LARGE: &str = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)";
+fn a_bitmap_grows_beyond_a_record() {
+    const TOO_LARGE: &str = "-ERR bit offset is not an integer or out of range";
     let (end, last) = (VALUE_BYTES_MAX * 8, VALUE_BYTES_MAX * 8 - 1);
     let sources = ["b"; 33].join(" ");
     Server::default().expect(&format!(
-        "SETBIT b {end} 1 => {TOO_LARGE}
-         BITFIELD b SET u1 0 1 SET u2 {last} 1 => {TOO_LARGE}
+        "SETBIT b 4294967296 1 => {TOO_LARGE}
+         BITFIELD b SET u1 0 1 SET u2 4294967296 1 => {TOO_LARGE}
          EXISTS b => :0
          GETBIT b 4294967295 => :0
          SETBIT b {last} 1 => :0
          BITPOS b 1 => :133685759
          BITOP OR c {sources} => -ERR the padded sources of BITOP exceed 512 MiB; combine fewer at \
             a time
-         EXISTS c => :0"
+                  EXISTS c => :0
+         SETBIT b {end} 1 => :0
+         BITCOUNT b => :2"
     ));
 }
 

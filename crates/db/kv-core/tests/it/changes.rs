@@ -3,10 +3,10 @@
 use kv_core::shards::ShiftStep;
 use kv_core::{
     Change, Command, Deadline, Expiry, Kind, ListQuery, Meta, Once, Put, Recorded, Recording,
-    Reply, ReplyError, RequestName, Shift, SlotSet, StateMachine, Table as _, Touched, hash_slot,
+    Reply, RequestName, Shift, SlotSet, StateMachine, Table as _, Touched, hash_slot,
 };
 
-use crate::table::{MapTable, apply, full_of_answers, record};
+use crate::table::{MapTable, apply, record};
 
 /// A table with two nested change recorders.
 #[derive(Default)]
@@ -194,13 +194,6 @@ fn watches_do_not_change_a_tables_replies() {
     world.apply(&Command::Clear);
     world.put("a", "new");
     assert_eq!(world.take_changes(), ["everything cleared", "a = new (6)"]);
-
-    world.table = full_of_answers(10_000);
-    let name = RequestName { bytes: b"token", sequence: 0, previous: None, keep_ms: 1 };
-    let command = Command::Increment { key: b"n", by: 1 };
-    let once = Command::Once(Box::new(Once { name, command }));
-    let refused = Reply::Error(ReplyError::TooManyAnswers);
-    assert_eq!(world.apply(&once), refused);
 }
 
 #[test]

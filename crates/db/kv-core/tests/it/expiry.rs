@@ -157,16 +157,16 @@ fn postponed_keys_and_fields_keep_their_versions_until_the_time_is_over() {
 }
 
 #[test]
-fn a_listing_and_a_migration_expire_the_backlog_and_a_count_does_not() {
+fn neither_a_count_nor_a_listing_nor_a_migration_frees_the_backlog() {
     let step = ShiftStep::Freeze { slots: SlotSet::all() };
-    for (command, is_left) in [
-        (Command::Count, true),
-        (Command::List(ListQuery::new(b"", None, 9)), false),
-        (Command::Shift(Box::new(Shift { id: 1, step })), false),
+    for command in [
+        Command::Count,
+        Command::List(ListQuery::new(b"", None, 9)),
+        Command::Shift(Box::new(Shift { id: 1, step })),
     ] {
         let mut sweeper = expiring_set();
         sweeper.apply(1, &command);
-        assert_eq!(sweeper.stores(b"s"), is_left, "{command:?}");
+        assert!(sweeper.stores(b"s"), "{command:?}");
     }
 }
 

@@ -35,22 +35,20 @@ impl Pair {
         assert_eq!(eager, lazy, "{line}");
     }
 
-    /// Runs a command as a script does. Returns the size of the lazy replica's commit.
+    /// Runs a command at the lazy replica as a script does. Returns the size of its commit.
     fn script(&mut self, line: &str) -> usize {
-        let [eager, lazy] = [&mut self.eager, &mut self.lazy].map(|replica| {
-            let mut overlay = Overlay::new(replica.0.now_ms(), 1);
-            let mut source = Applied(core::mem::take(replica));
-            overlay.begin_unit();
-            let reply = overlay.execute(&mut source, &call(line)).unwrap();
-            *replica = source.0;
-            let batch = overlay.commits(&mut BTreeSet::new()).remove(0).batch;
-            for (command, _) in batch.each() {
-                replica.apply_by(Rules::BoundedCleanup, 0, &command, false);
-            }
-            (reply, batch.bytes().len())
-        });
-        assert_eq!(eager.0, lazy.0, "{line}");
-        lazy.1
+        let mut overlay = Overlay::new(self.lazy.0.now_ms(), 1);
+        let mut source = Applied(core::mem::take(&mut self.lazy));
+        overlay.begin_unit();
+        let reply = overlay.execute(&mut source, &call(line)).unwrap();
+        self.lazy = source.0;
+        let batch = overlay.commits(&mut BTreeSet::new()).remove(0).batch;
+        for (command, _) in batch.each() {
+            self.lazy.apply_by(Rules::NEWEST, 0, &command, false);
+        }
+        let eager = self.eager.apply_by(Rules::BoundedCleanup, 0, &call(line), true);
+        assert_eq!(eager, Some(reply), "{line}");
+        batch.bytes().len()
     }
 
     /// Runs all alarms, and frees discarded pages.
@@ -163,13 +161,13 @@ fn a_scan_returns_every_remaining_member_once_while_the_index_is_swept() {
 }
 
 #[test]
-fn a_script_creates_no_window_and_its_sweep_copies_no_large_member() {
+fn a_script_creates_a_window_and_its_sweep_copies_no_large_member() {
     let mut pair = Pair::filled(600);
     for nth in 0..20 {
         pair.run(&format!("zadd z 1000 {nth}{}", "x".repeat(100_000)));
     }
     pair.script("zpopmin z");
-    assert!(!is_lazy(&pair.lazy));
+    assert!(is_lazy(&pair.lazy));
     pair.run("zpopmin z");
     for _ in 0..500 {
         assert!(pair.script("zpopmin z") < 20_000);

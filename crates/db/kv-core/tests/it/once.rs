@@ -127,12 +127,14 @@ fn a_request_drops_only_answers_to_earlier_ones() {
 }
 
 #[test]
-fn a_request_is_refused_while_too_much_is_kept() {
+fn earlier_rules_refuse_a_request_while_too_much_is_kept() {
     let mut world = World { table: full_of_answers(10_000), ..World::default() };
     let refused = Reply::Error(ReplyError::TooManyAnswers);
-    assert_eq!(world.once("token", 0, INCREMENT), refused);
+    let name = RequestName { bytes: b"token", sequence: 0, previous: None, keep_ms: 1 };
+    let once = Command::Once(Box::new(Once { name, command: INCREMENT }));
+    assert_eq!(world.apply_by(Rules::Versions, &once), refused);
     world.now_ms = 10_000;
-    assert_eq!(world.once("token", 0, INCREMENT), Reply::Integer(1));
+    assert_eq!(world.apply_by(Rules::Versions, &once), Reply::Integer(1));
 }
 
 #[test]

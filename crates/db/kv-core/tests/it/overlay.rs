@@ -463,7 +463,7 @@ fn a_commit_that_exceeds_an_entry_compares_every_absent_key() {
         group.run(&increment(key));
     }
     let verdicts: Vec<_> = group.commit(DATE_MS, &overlay).into_iter().map(|it| it.1).collect();
-    assert_eq!(verdicts, [true, true, false, true]);
+    assert_eq!(verdicts, [true, false, true]);
     assert_eq!(group.run(&increment(b"created")), Reply::Integer(2));
 }
 

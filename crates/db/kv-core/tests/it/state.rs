@@ -32,7 +32,8 @@ fn a_state_is_written_in_the_oldest_form_that_can_hold_it() {
         (shift(ShiftStep::Freeze { slots }), 5),
     ] {
         apply(&mut machine, &mut table, 1_000, &command);
-        assert_eq!(encode(&machine)[0], form, "{command:?}");
+        // The highest bit marks the recent removals.
+        assert_eq!(encode(&machine)[0], form | 0x80, "{command:?}");
     }
 }
 

@@ -6,17 +6,21 @@ use kv_core::limits::{ANSWER_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_core::{
     Batch, Command, Compare, DatabaseCommand, DecodeError, ListQuery, Once, Operand, Put, Relation,
     Reply, ReplyError, RequestName, Stamp, StateMachine, Transaction, TransactionReply,
-    begin_payload,
 };
 
 use crate::table::MapTable;
 
 /// Applies commands as one entry at second 1.
 fn apply(table: &mut MapTable, commands: &[Command<'_>]) -> Vec<Reply> {
+    apply_by(Rules::NEWEST, table, commands)
+}
+
+fn apply_by(rules: Rules, table: &mut MapTable, commands: &[Command<'_>]) -> Vec<Reply> {
     let mut batch = Batch::new();
     commands.iter().for_each(|command| batch.push(command));
     let mut payload = BytesMut::new();
-    begin_payload(&mut payload, 1_000);
+    let stamp = Stamp { now_ms: 1_000, calendar_ahead_ms: None };
+    PayloadHeader { rules, stamp }.encode(&mut payload);
     payload.extend_from_slice(batch.bytes());
     let mut replies = Vec::new();
     let mut machine = StateMachine::default();
@@ -106,14 +110,19 @@ fn a_failed_command_leaves_its_neighbours_alone() {
 }
 
 #[test]
-fn answers_stay_within_their_limit() {
+fn answers_stay_within_the_limit_of_earlier_rules() {
     let mut table = MapTable::default();
     let long = vec![b'v'; VALUE_BYTES_MAX];
     apply(&mut table, &[put(b"long", &long), put(b"short", b"1")]);
     let fitting = ANSWER_BYTES_MAX / VALUE_BYTES_MAX;
     let mut then = vec![Command::Get { key: b"long" }; fitting + 1];
     then.extend([Command::Get { key: b"short" }, put(b"after", b"1")]);
-    let done = transact(&mut table, Transaction { then, ..Transaction::default() });
+    let transaction =
+        Command::Transaction(Box::new(Transaction { then, ..Transaction::default() }));
+    let Reply::Transaction(done) = apply_by(Rules::Versions, &mut table, &[transaction]).remove(0)
+    else {
+        panic!("it is no transaction's reply");
+    };
     let too_large = Reply::Error(ReplyError::AnswerTooLarge);
     let (values, rest) = done.replies.split_at(fitting);
     assert!(values.iter().all(|reply| reply.payload_bytes() == long.len()));

@@ -231,7 +231,7 @@ fn a_request_retried_after_its_node_died_is_answered_and_ran_once() {
 }
 
 #[test]
-fn keys_that_others_hold_are_worth_another_attempt_and_a_look_at_all_keys_is_not() {
+fn keys_that_others_hold_are_worth_another_attempt() {
     let (_, two) = both();
     let command = Command::Delete { keys: vec![b"a", b"b"] };
     two.state().lost = 1..usize::MAX;
@@ -240,10 +240,7 @@ fn keys_that_others_hold_are_worth_another_attempt_and_a_look_at_all_keys_is_not
     assert_eq!(now(run_across(&two, &command, 0)), not_run);
     two.state().lost = 0..0;
     assert!(now(run_across(&two, &command, 0)).is_ok_and(|reply| is_moving(&reply)));
-    assert_eq!(
-        now(run_across(&two, &Command::Count, 0)),
-        Ok(Reply::Error(ReplyError::AcrossGroups))
-    );
+    assert_eq!(now(run_across(&two, &Command::Count, 0)), Ok(Reply::Error(ReplyError::Held)));
 }
 
 #[test]

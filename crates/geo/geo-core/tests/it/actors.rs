@@ -200,7 +200,7 @@ fn an_actor_that_is_far_behind_gets_the_table_and_keeps_its_own_writes() {
     let changes = (0..140_000).map(|number| delete(number.to_string()));
     region.on_up(0, report(1, 2, changes.collect()));
     assert_eq!(update(&mut region, &mut replica, 440), 139_999);
-    let is_live = |name: &str| replica.row(name.as_bytes()).unwrap().value.is_some();
+    let is_live = |name: &str| replica.row(name.as_bytes()).is_some_and(|it| it.value.is_some());
     assert_eq!(["own", "1", "2", "k"].map(is_live), [true, true, false, false]);
     assert_eq!(replica.table().len(), region.table().len() + 1);
 }
