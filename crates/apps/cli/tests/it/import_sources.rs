@@ -420,6 +420,7 @@ fn answer(words: &[&str], dumps: &Dumps) -> Vec<u8> {
             bulk(&format!("redis_version:7.2.4\nmaster_repl_offset:{}\ndb0:keys=2", stream.len()))
         }
         ["SCAN", ..] => array([bulk("0"), array(["h", "copy"].map(bulk))]),
+        ["SELECT", _] => "-ERR DB index is out of range\r\n".to_owned(),
         ["TYPE", _] => "+hash\r\n".to_owned(),
         ["EXISTS", _] => ":1\r\n".to_owned(),
         ["PEXPIRETIME", "copy"] => ":4102444800000\r\n".to_owned(),

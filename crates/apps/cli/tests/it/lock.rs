@@ -153,7 +153,9 @@ fn a_holder_that_was_frozen_cannot_write_over_its_successor() {
     // The command has a process group of its own.
     let children = format!("/proc/{0}/task/{0}/children", frozen.id());
     let command = fs::read_to_string(children).unwrap();
-    let command = Pid::from_raw(command.trim().parse().unwrap()).unwrap();
+    // The first child is the watchdog.
+    let command = command.split_whitespace().next_back().unwrap();
+    let command = Pid::from_raw(command.parse().unwrap()).unwrap();
     kill_process(pid(&frozen), Signal::STOP).unwrap();
     kill_process_group(command, Signal::STOP).unwrap();
 
