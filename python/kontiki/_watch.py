@@ -17,7 +17,7 @@ from typing import Any
 # In an attempt's directory: a JSON line with the path, size and time of each file that was read.
 OPENED = "opened.jsonl"
 
-_SYSTEM = ("/proc/", "/sys/", "/dev/")
+_SYSTEM = ("/proc/", "/sys/", "/dev/fd/", "/dev/std")
 _WRITES = os.O_WRONLY | os.O_RDWR
 
 
