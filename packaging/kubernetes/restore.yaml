@@ -25,7 +25,7 @@ spec:
           containers:
             - name: restore
               image: kontiki:0.1.0
-              args: [restore,  "/data", "--to=latest"]
+              args: [restore, "/data", "--to=latest"]
               env:
                 - name: NAMESPACE
                   valueFrom: { fieldRef: { fieldPath: metadata.namespace } }

@@ -3,7 +3,7 @@
 {{- if or $archive $backup.enabled -}}
 {{- $name := include "kontiki.name" . -}}
 {{- $from := $backup.restoreFrom | default $archive | default $backup.location | default "/data" -}}
-{{- $args := list "restore"  (quote $from) -}}
+{{- $args := list "restore" (quote $from) -}}
 {{- if or $backup.restoreTo (not $backup.restoreFrom) -}}
 {{- $args = append $args (printf "--to=%s" ($backup.restoreTo | default "latest") | quote) -}}
 {{- end -}}
