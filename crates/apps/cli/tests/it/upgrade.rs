@@ -160,7 +160,8 @@ fn a_node_that_is_upgraded_alone_below_the_lowest_level_says_what_to_do_and_noth
         nodes[0].signal(Signal::TERM);
         assert_eq!(nodes[0].wait(), Some(0));
         nodes[0] = layout.start(kontiki(), 1);
-        wait_until("the advice", || log_of(directory.path(), 0).contains("stop all nodes"));
+        let says = |at, text| log_of(directory.path(), at).contains(text);
+        wait_until("the advice", || says(0, "upgrade n2") && says(1, "stop all nodes"));
     });
     drop(nodes);
     let mut nodes = [1, 2, 3].map(|node| layout.start(kontiki(), node));

@@ -12,12 +12,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use backup::archive::Timestamp;
 use serde_json::{Value as Json, json};
 use tempfile::TempDir;
 use testkit::{DEADLINE, Process, free_ports, peers};
 
 use self::expected::{Reader, list};
-use crate::cluster::connect;
+use crate::cluster::{Environment, connect};
 
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(name)
@@ -44,9 +45,20 @@ fn kontiki() -> Command {
     command
 }
 
-fn seconds_since(unix_seconds: &Json) -> i64 {
+/// The variables that set a process's clock back to a time, unless libfaketime is missing.
+fn clock_at(unix_seconds: u64) -> Option<Environment> {
+    let library =
+        format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
+    if !Path::new(&library).exists() {
+        peers::missing("libfaketime is not installed");
+        return None;
+    }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
-    i64::try_from(now).unwrap() - unix_seconds.as_i64().unwrap()
+    Some(vec![
+        ("LD_PRELOAD", library),
+        ("FAKETIME", format!("{:+}", i128::from(unix_seconds) - i128::from(now))),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
+    ])
 }
 
 /// A running `kontiki up`.
@@ -55,14 +67,23 @@ struct Up {
     /// The nodes listen for RESP from this port on, and then for gRPC, HTTP and lines.
     port: u16,
     size: u16,
+    /// That of the nodes and their clients.
+    environment: Environment,
 }
 
 impl Up {
     fn start(dir: &Path, size: u16, flags: &str) -> Self {
-        Self::start_as(kontiki(), dir, (free_ports(4 * size), size), flags)
+        Self::start_as(Vec::new(), dir, (free_ports(4 * size), size), flags)
     }
 
-    fn start_as(mut command: Command, dir: &Path, (port, size): (u16, u16), flags: &str) -> Self {
+    fn start_as(
+        environment: Environment,
+        dir: &Path,
+        (port, size): (u16, u16),
+        flags: &str,
+    ) -> Self {
+        let mut command = kontiki();
+        command.envs(environment.clone());
         command.arg("up").arg("--data-dir").arg(dir).arg(format!("--nodes={size}"));
         for (nth, listener) in (0..).zip(["resp", "grpc", "http", "line"]) {
             command.arg(format!("--{listener}-port={}", port + nth * size));
@@ -72,12 +93,17 @@ impl Up {
         let mut lines = BufReader::new(process.0.stdout.as_mut().unwrap()).lines();
         let ready = lines.find(|line| line.as_ref().unwrap().contains("ready"));
         assert!(ready.is_some(), "the cluster did not start");
-        Self { process, port, size }
+        Self { process, port, size, environment }
     }
 
     /// A new cluster with another number of groups, into which a backup or an archive is restored.
     fn restored(dir: &Path, source: &Path, flags: &str) -> Self {
-        let up = Self::start(&dir.join("restored"), 1, "--groups 2");
+        Self::restored_as(Vec::new(), dir, source, flags)
+    }
+
+    fn restored_as(environment: Environment, dir: &Path, source: &Path, flags: &str) -> Self {
+        let up =
+            Self::start_as(environment, &dir.join("restored"), (free_ports(4), 1), "--groups 2");
         up.run(&format!("restore {} {flags}", source.display()));
         up
     }
@@ -92,7 +118,8 @@ impl Up {
         let endpoint = format!("127.0.0.1:{}", self.port + self.size);
         let mut command = kontiki();
         let command = command.args(line.split_whitespace()).env("KONTIKI_ENDPOINT", endpoint);
-        let ended = command.env("KONTIKI_TIMEOUT", "60").output().unwrap();
+        let ended =
+            command.envs(self.environment.clone()).env("KONTIKI_TIMEOUT", "60").output().unwrap();
         assert!(ended.status.success(), "{line}: {ended:?}");
         String::from_utf8(ended.stdout).unwrap()
     }
@@ -236,17 +263,9 @@ fn the_killed_cluster_of_a777df59_opens_whole() {
 /// Replies are kept for ten minutes, so the nodes' clocks are set back to the time of the kill.
 #[test]
 fn the_killed_cluster_of_a777df59_answers_retries_with_their_saved_replies() {
-    let library =
-        format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
-    if !Path::new(&library).exists() {
-        return peers::missing("libfaketime is not installed");
-    }
     let (dir, expected) = (unpacked("a777df59/killed.tar.zst"), expected("a777df59/expected.json"));
-    let mut command = kontiki();
-    let offset = format!("{:+}", 5 - seconds_since(&expected["killed_at"]));
-    command.env("LD_PRELOAD", library).env("FAKETIME", offset);
-    command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
-    let up = Up::start_as(command, &dir.path().join("killed"), (free_ports(12), 3), "");
+    let Some(clock) = clock_at(expected["killed_at"].as_u64().unwrap() + 5) else { return };
+    let up = Up::start_as(clock, &dir.path().join("killed"), (free_ports(12), 3), "");
     up.reader(0).check_all(&expected["saved"]);
     up.reader(0).check_all(&expected["checks"]);
 }
@@ -277,7 +296,7 @@ fn the_17_nodes_of_a777df59_open_whole() {
         let text = fs::read_to_string(&file).unwrap();
         fs::write(file, text.lines().map(moved).collect::<String>()).unwrap();
     }
-    let up = Up::start_as(kontiki(), &dir.path().join("large"), (port, 17), "");
+    let up = Up::start_as(Vec::new(), &dir.path().join("large"), (port, 17), "");
     for node in [0, 16] {
         up.reader(node).check_all(&expected["checks"]);
         up.check_users(node, &expected["users"]);
@@ -296,7 +315,9 @@ fn check_archive(release: &str) {
     }
     for time in list(&expected["times"]) {
         let (target, to) = (tempfile::tempdir().unwrap(), time["to"].as_str().unwrap());
-        let up = Up::restored(target.path(), &archive, &format!("--to {to}"));
+        // Keys keep their deadlines, and the expected times to live are those of that moment.
+        let Some(clock) = clock_at(Timestamp::parse(to).unwrap().0 / 1_000 + 1) else { return };
+        let up = Up::restored_as(clock, target.path(), &archive, &format!("--to {to}"));
         up.reader(0).check_all(&time["checks"]);
         up.check_users(0, &time["users"]);
     }

@@ -64,11 +64,11 @@ async fn metrics_health_and_the_page() {
     assert_eq!(fetch(frontends.http, "/readyz").0, "HTTP/1.1 200 OK");
     assert_eq!(fetch(frontends.http, "/nosuch").0, "HTTP/1.1 404 Not Found");
     let (_, page) = fetch(frontends.http, "/");
-    // The page shows the host name that the client used, here "x".
+    // The page shows the host name that the client used.
     for frontend in [
-        format!("gRPC      x:{},", frontends.grpc.port()),
-        format!("redis-cli -h x -p {}\n", frontends.resp.local_addr().port()),
-        format!("nc x {}\n", frontends.line.local_addr().port()),
+        format!("gRPC      localhost:{},", frontends.grpc.port()),
+        format!("redis-cli -h localhost -p {}\n", frontends.resp.local_addr().port()),
+        format!("nc localhost {}\n", frontends.line.local_addr().port()),
     ] {
         assert!(page.contains(&frontend), "{page}");
     }

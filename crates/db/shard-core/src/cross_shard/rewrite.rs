@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use bytes::BytesMut;
 use kv_core::batch::begin_payload_with_calendar;
 use kv_core::{
-    Command, Compare, DatabaseCommand, Deadline, Expiry, MapTable, Meta, Operand, Put, Reply,
+    Command, Compare, DatabaseCommand, Deadline, Expiry, Kind, MapTable, Meta, Operand, Put, Reply,
     ReplyError, Seen, StateMachine, Transaction, TransactionReply,
 };
 
@@ -169,7 +169,7 @@ struct Model {
     date_ms: u64,
     /// The deadlines that are dates, by their durations.
     dates: BTreeMap<u64, Expiry>,
-    /// A string has outgrown its record, which makes it a collection in a real group.
+    /// A string has outgrown its record, so one `Put` cannot move it.
     has_overflowed: bool,
 }
 
@@ -228,6 +228,10 @@ impl Model {
         }
         let Ok(reply) = self.machine.execute(&mut self.table, command, true);
         self.has_overflowed |= reply == Reply::Error(ReplyError::TooLarge);
+        command.for_each_key(&mut |key| {
+            let record = self.table.0.get(key);
+            self.has_overflowed |= record.is_some_and(|(meta, _)| meta.kind == Kind::LargeString);
+        });
         if let Command::Put(Put { expiry: Expiry::Set(deadline), .. })
         | Command::GetExpire { expiry: Expiry::Set(deadline), .. }
         | Command::Expire { deadline, .. } = command
