@@ -157,16 +157,16 @@ fn postponed_keys_and_fields_keep_their_versions_until_the_time_is_over() {
 }
 
 #[test]
-fn neither_a_count_nor_a_listing_nor_a_migration_frees_the_backlog() {
+fn a_migration_expires_the_backlog_and_a_count_or_a_listing_does_not() {
     let step = ShiftStep::Freeze { slots: SlotSet::all() };
-    for command in [
-        Command::Count,
-        Command::List(ListQuery::new(b"", None, 9)),
-        Command::Shift(Box::new(Shift { id: 1, step })),
+    for (command, is_left) in [
+        (Command::Count, true),
+        (Command::List(ListQuery::new(b"", None, 9)), true),
+        (Command::Shift(Box::new(Shift { id: 1, step })), false),
     ] {
         let mut sweeper = expiring_set();
         sweeper.apply(1, &command);
-        assert!(sweeper.stores(b"s"), "{command:?}");
+        assert_eq!(sweeper.stores(b"s"), is_left, "{command:?}");
     }
 }
 
