@@ -11,7 +11,7 @@ use stdx::Instant;
 
 use crate::cluster::{Cluster, Observer};
 use crate::commit::{Committer, Correction, Tokens};
-use crate::job::{Attempt, Job, Stop};
+use crate::job::{Attempt, Job, JobState, Stop};
 use crate::retry::CONFLICTS_AT_FRONT_MAX;
 
 /// A script that uses more CPU time is *slow*. A round takes no further job or script after this time.
@@ -93,12 +93,13 @@ impl Round {
         *self = Self { isolated_until: self.isolated_until, ..Self::default() };
         let job = jobs.front()?;
         let first = job.state();
-        if first.long_conflicts > 0
-            && first.needs.is_slow
-            && let Some(locks) = cluster.lock(job).await
-        {
-            self.has_keyspace_lock = first.lists;
-            return Some(locks);
+        if first.long_conflicts > 0 && first.needs.is_slow {
+            // First, because the locks would make this write wait.
+            postpone_expiry(cluster, first).await;
+            if let Some(locks) = cluster.lock(job).await {
+                self.has_keyspace_lock = first.lists;
+                return Some(locks);
+            }
         }
         let contended = jobs.iter().flat_map(|it| it.state().contended.iter().cloned());
         self.reserved = distinct_keys(contended, RESERVED_MAX);
@@ -107,14 +108,7 @@ impl Round {
         }
         let took: Duration = jobs.iter().map(|it| it.state().took).sum();
         cluster.reserve(&slices(&self.reserved), RESERVATION_MARGIN + 2 * took).await;
-        // A reservation stops only clients. Keys that expire one after another, or a collection
-        // that is cleaned up in the background, could still abort every attempt of the first job.
-        if let Some(doublings) = first.expiry_conflicts.checked_sub(EXPIRY_CONFLICTS_MAX) {
-            let margin = POSTPONEMENT_MARGIN.saturating_mul(2_u32.saturating_pow(doublings));
-            let duration = (margin + 2 * first.took).min(POSTPONEMENT_MAX);
-            let keys = distinct_keys(first.contended.iter().cloned(), RESERVED_MAX);
-            cluster.postpone_expiry(&slices(&keys), duration).await;
-        }
+        postpone_expiry(cluster, first).await;
         None
     }
 
@@ -233,4 +227,15 @@ pub fn distinct_keys(
 
 fn slices(keys: &BTreeSet<Bytes>) -> Vec<&[u8]> {
     keys.iter().map(|key| &key[..]).collect()
+}
+
+/// Locks and reservations stop only clients. Keys that expire one after another, or a collection
+/// that is cleaned up in the background, could still abort every attempt of a job.
+async fn postpone_expiry<C: Cluster>(cluster: &C, job: &JobState) {
+    if let Some(doublings) = job.expiry_conflicts.checked_sub(EXPIRY_CONFLICTS_MAX) {
+        let margin = POSTPONEMENT_MARGIN.saturating_mul(2_u32.saturating_pow(doublings));
+        let duration = (margin + 2 * job.took).min(POSTPONEMENT_MAX);
+        let keys = distinct_keys(job.contended.iter().cloned(), RESERVED_MAX);
+        cluster.postpone_expiry(&slices(&keys), duration).await;
+    }
 }

@@ -108,7 +108,12 @@ fn due_keys_are_hidden_while_an_entry_is_removing_them() {
     let (real, _) = restarted(dir.path());
     let (last, due_ms) = (key(KEYS - 1), 50_000);
     thread::scope(|scope| {
-        let applier = scope.spawn(|| apply(&real, due_ms, &Command::Tick));
+        let applier = scope.spawn(|| {
+            // Each tick removes a bounded number.
+            while real.view().len() > 1 {
+                apply(&real, due_ms, &Command::Tick);
+            }
+        });
         let mut is_applied = false;
         while !is_applied {
             is_applied = applier.is_finished();
@@ -253,13 +258,8 @@ fn corruption_that_the_warm_up_finds_fails_the_next_open() {
 fn the_bytes_of_a_migrating_slot_are_known_after_every_kind_of_open() {
     let bytes = |key: &[u8], length: usize| (key.len() + length) as u64;
     let (large, small) = (bytes(b"large", 90_000), bytes(b"small", 7));
-    // An earlier feature level leaves only an estimate for a lazy open.
-    for (rules, is_lazy, expected) in [
-        (Rules::NEWEST, true, small),
-        (Rules::NEWEST, false, small),
-        (Rules::RecentRemovals, false, small),
-        (Rules::RecentRemovals, true, (large + small).div_ceil(2)),
-    ] {
+    let all = [Rules::NEWEST, Rules::RecentRemovals].map(|rules| [(rules, true), (rules, false)]);
+    for (rules, is_lazy) in all.into_iter().flatten() {
         let (dir, mut batch) = (temporary(), Batch::new());
         let engine = open_lazily(dir.path());
         for (key, length) in [("gone", 500), ("large", 10), ("large", 90_000), ("small", 7)] {
@@ -276,6 +276,6 @@ fn the_bytes_of_a_migrating_slot_are_known_after_every_kind_of_open() {
         assert_eq!(engine.view().user_bytes(), large + small);
         let slots = [kv_core::hash_slot(b"large")].into_iter().collect();
         apply_under(rules, &engine, 2, &batch_of(&[shift(ShiftStep::Freeze { slots })]));
-        assert_eq!(engine.view().user_bytes(), expected, "{rules:?} {is_lazy}");
+        assert_eq!(engine.view().user_bytes(), small, "{rules:?} {is_lazy}");
     }
 }
