@@ -137,9 +137,9 @@ pub trait Engine: Send + Sync {
         Vec::new()
     }
 
-    /// Passes the [`Effects`] of every later entry and snapshot to `subscriber`, once they are
-    /// visible to views and in the history. It runs on the applying thread: it must be quick, and
-    /// may call only [`Self::view`] and read [`Self::history`].
+    /// Passes the [effects](kv_core::Effects) of every later entry and snapshot to `subscriber`,
+    /// once they are visible to views and in the history. It runs on the applying thread: it must be
+    /// quick, and may call only [`Self::view`] and read [`Self::history`].
     fn subscribe(&self, subscriber: Subscriber) {
         self.history().subscribe(subscriber);
     }
