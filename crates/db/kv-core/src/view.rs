@@ -60,8 +60,8 @@ pub trait View {
         Ok(record.map(|(meta, value)| (meta, Cow::Owned(value.into()))))
     }
 
-    /// A stored record that may be hidden, such as one of [`Kind::Page`]. The default serves a view
-    /// that does not hide them.
+    /// A stored record that may be hidden, such as one of [`crate::Kind::Page`]. The default serves
+    /// a view that does not hide them.
     fn borrow_page(&self, key: &[u8]) -> Result<Option<Found<'_>>, Self::Error> {
         self.borrow(key)
     }
