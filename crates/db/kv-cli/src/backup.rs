@@ -12,6 +12,7 @@ mod list;
 mod place;
 pub(crate) mod restore;
 mod rewind;
+mod segments;
 mod users;
 mod writer;
 

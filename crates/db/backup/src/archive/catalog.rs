@@ -78,6 +78,25 @@ impl Catalog {
         Self { points: self.points.clone(), fulls, lag_ms: self.lag_ms, ..Self::default() }.linked()
     }
 
+    /// The catalog without files that cannot be used. The period of a point that is left out is a gap.
+    #[must_use]
+    pub fn without(&self, names: &[String]) -> Self {
+        let kept = Vec::from_iter(self.files().into_iter().filter(|it| !names.contains(it)));
+        Self { lag_ms: self.span().map_or(0, |it| *it.end()), ..Self::new(&kept) }
+    }
+
+    /// The names of the full backups.
+    pub fn full_backups(&self) -> impl Iterator<Item = String> {
+        self.fulls.iter().map(|id| id.full_name())
+    }
+
+    /// The points in unbranched lines, each in order.
+    #[must_use]
+    pub fn chains(&self) -> Vec<Vec<Point>> {
+        let points = |line: Vec<PointId>| Vec::from_iter(line.iter().map(|it| self.points[it]));
+        self.lines().into_iter().map(points).collect()
+    }
+
     /// The rival histories, if there are any.
     #[must_use]
     pub fn rivals(&self) -> Option<Rivals> {
@@ -136,8 +155,7 @@ impl Catalog {
     /// The names of all files with content.
     #[must_use]
     pub fn files(&self) -> Vec<String> {
-        let fulls = self.fulls.iter().map(|id| id.full_name());
-        fulls.chain(self.points.values().map(Point::to_string)).collect()
+        self.full_backups().chain(self.points.values().map(Point::to_string)).collect()
     }
 
     /// Whether a point can be restored, from its own full backup or from an earlier one.

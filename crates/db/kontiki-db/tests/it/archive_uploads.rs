@@ -262,6 +262,9 @@ fn a_missing_segment_is_named_and_leads_to_a_full_backup() {
         let name = lost.file_name().unwrap().to_str().unwrap();
         cluster.refuses("restore archive --to latest --output copy", name);
         cluster.refuses("backup list archive --verify", ".segment");
+        let listed = cluster.run("backup list archive").unwrap();
+        let last = listed.lines().rfind(|it| !it.starts_with("warning:"));
+        assert!(last.is_some_and(|it| it.starts_with("gap")), "{listed}");
         let fulls = files(&root, "full").len();
         (0..3).for_each(|node| cluster.restart(node));
         eventually("a full backup", || files(&root, "full").len() > fulls);

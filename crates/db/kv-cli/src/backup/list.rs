@@ -13,6 +13,7 @@ use super::folder::Folder;
 use super::place::Place;
 use super::restore::check;
 use super::rewind::{history_name, read_files};
+use super::segments::incomplete_files;
 
 /// One line of the output.
 #[derive(Debug, Serialize)]
@@ -46,7 +47,14 @@ impl Line {
 pub(super) fn run(from: &str, json: bool, verify: bool) -> Result<()> {
     let root = Folder::new(from)?;
     let listing = root.list()?;
-    let archives = listing.archives.iter().flat_map(|(folder, catalog)| lines(folder, catalog));
+    let mut archives = Vec::new();
+    for (folder, catalog) in &listing.archives {
+        let incomplete = incomplete_files(folder, catalog)?;
+        for segment in incomplete.values() {
+            cli_base::note!("warning: {} is missing", folder.path(&segment.to_string()));
+        }
+        archives.extend(lines(folder, &catalog.without(&Vec::from_iter(incomplete.into_keys()))));
+    }
     let dated =
         listing.dated.iter().map(|it| Line::new("backup", it.0, it.0, &root.dated_path(*it)));
     let mut flushed = Vec::new();
