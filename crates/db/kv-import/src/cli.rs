@@ -4,7 +4,7 @@ mod server;
 
 use std::env;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,6 +21,7 @@ use crate::error::{Error, Result};
 use crate::release::release;
 use crate::report::{Report, counted};
 use crate::target::Target;
+use crate::watchdog::{self, Watchdog};
 
 const PARTIAL: &str = "the target has a part of the data: run the import again with --flush";
 
@@ -38,9 +39,13 @@ pub struct ImportArgs {
     /// `rediss://` for TLS. The password may be in `KONTIKI_SOURCE_PASSWORD` instead
     #[arg(required_unless_present = "enable_expiry")]
     source: Option<PathBuf>,
-    /// Import nothing, but give the keys of an import that was killed their true expiry times
+    /// Import nothing, but give the keys their true expiry times, after the machine of an import has
+    /// failed
     #[arg(long, conflicts_with_all = ["source", "flush", "merge", "dry_run"])]
     enable_expiry: bool,
+    /// Be the watchdog of the import with this marker
+    #[arg(long, hide = true, requires = "enable_expiry", value_name = "MARKER")]
+    watchdog: Option<String>,
     /// RESP addresses of one or more nodes of the cluster
     #[arg(
         long,
@@ -125,6 +130,9 @@ pub async fn run(
             "write for example --target db1:6379; --user and --tls-dir give the user and TLS",
         ));
     }
+    if args.watchdog.is_some() {
+        watchdog::wait_for_importer()?;
+    }
     let security = args.tls_dir.as_deref().map(Security::of_directory);
     let import = Import {
         target: Endpoint {
@@ -132,12 +140,14 @@ pub async fn run(
             addresses: args.target.clone(),
             security: security.transpose()?.unwrap_or(Security::Plain),
             user: args.user.clone().map(Into::into),
-            password: password.map(Into::into),
+            password: password.clone().map(Into::into),
             timeout: args.timeout,
             shared: Arc::default(),
         },
         spool_dir: args.spool_dir.clone().unwrap_or_else(env::temp_dir),
         report: Report::new(),
+        marker: args.watchdog.clone().map_or_else(Target::new_marker, Ok)?,
+        password,
         args,
     };
     let (report, mut signals) = (&import.report, Signals::new()?);
@@ -177,20 +187,42 @@ struct Import {
     target: Endpoint,
     spool_dir: PathBuf,
     report: Report,
+    marker: String,
+    password: Option<String>,
 }
 
 impl Import {
     async fn enable_expiry(&self) -> Result {
-        let mut target = Target::connect(&self.target, &self.report).await?;
-        release(
-            &self.target,
-            Holds { has_keys: true, has_fields: true, ..Holds::default() },
-            &self.report,
-        )
-        .await?;
-        target.note_hold(false).await?;
+        let mut target = Target::connect(&self.target, &self.marker, &self.report).await?;
+        let owner = self.args.watchdog.as_deref();
+        if owner.is_some() {
+            if !target.has_left_holds().await? {
+                return Ok(());
+            }
+            // The importer's last transaction watches its marker, so it can no longer commit.
+            target.finish().await?;
+        }
+        let holds = Holds { has_keys: true, has_fields: true, ..Holds::default() };
+        release(&self.target, holds, owner, &self.report).await?;
+        if owner.is_none() || target.has_left_holds().await? {
+            target.note_hold(false).await?;
+        }
         self.report.say("all keys have their true expiry times");
         Ok(())
+    }
+
+    fn start_watchdog(&self) -> Result<Watchdog> {
+        let program = env::current_exe()
+            .map_err(|it| Error::new(format!("cannot start a watchdog: {it}")))?;
+        let (mut command, args) = (Command::new(program), &self.args);
+        command.args(["import", "--enable-expiry", "--watchdog", &self.marker]);
+        command.args(["--target", &args.target.join(",")]);
+        command.args(["--timeout", &format!("{}ms", args.timeout.as_millis().max(1))]);
+        command.envs(args.user.iter().map(|it| ("KONTIKI_USER", it)));
+        command.envs(args.tls_dir.iter().map(|it| ("KONTIKI_TLS_DIR", it)));
+        command.envs(self.password.iter().map(|it| ("KONTIKI_PASSWORD", it)));
+        command.env_remove("KONTIKI_PASSWORD_FILE");
+        Watchdog::start(command)
     }
 
     async fn file(&self, path: &Path, signals: &mut Signals) -> Result {
@@ -219,7 +251,7 @@ impl Import {
         if self.args.dry_run {
             return Ok(None);
         }
-        let mut target = Target::connect(&self.target, &self.report).await?;
+        let mut target = Target::connect(&self.target, &self.marker, &self.report).await?;
         if !self.args.flush && !self.args.merge {
             target.require_empty().await?;
         }

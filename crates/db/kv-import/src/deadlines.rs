@@ -8,8 +8,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// This key exists while an import holds deadlines, so that `kontiki status` can warn of one that
-/// was killed.
+/// This key names the marker of the import that holds deadlines. Its watchdog releases them only then,
+/// and `kontiki status` warns if both have died.
 pub const HOLD_KEY: &str = "kontiki:import:expiry-held";
 
 /// Twice this is below the latest deadline of a hash field, which is 2^46.

@@ -36,11 +36,13 @@ mod replica;
 mod report;
 mod request;
 mod scan;
+mod settings;
 mod spool;
 mod subscription;
 mod target;
 mod translate;
 mod verify;
+mod watchdog;
 
 pub use deadlines::HOLD_KEY;
 pub use error::Error;

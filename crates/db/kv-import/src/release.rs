@@ -3,16 +3,24 @@
 use bytes::Bytes;
 use kv_core::database::DATABASES;
 
-use crate::deadlines::{Holds, released};
+use crate::deadlines::{HOLD_KEY, Holds, released};
 use crate::endpoint::Endpoint;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::keys::{Keys, visit_each};
 use crate::report::{Report, Stage};
 use crate::request::{Request, items, page, string, unsigned};
 
 const PAGE_FIELDS: usize = 256;
 
-pub(crate) async fn release(target: &Endpoint, holds: Holds, report: &Report) -> Result {
+/// With an `owner`, it stops once the cluster no longer has that import's [`HOLD_KEY`]: another one has
+/// flushed the keys, and holds deadlines of its own.
+pub(crate) async fn release(
+    target: &Endpoint,
+    holds: Holds,
+    owner: Option<&str>,
+    report: &Report,
+) -> Result {
+    let first = Keys::open(target, 0);
     if !holds.has_keys && !holds.has_fields {
         return Ok(());
     }
@@ -20,6 +28,11 @@ pub(crate) async fn release(target: &Endpoint, holds: Holds, report: &Report) ->
     for database in 0..DATABASES {
         let keys = Keys::open(target, database);
         let visit = async |page: Vec<Bytes>| {
+            if let Some(owner) = owner
+                && string(&first.call(Request::of("GET").arg(HOLD_KEY)).await?) != owner
+            {
+                return Err(Error::new("another import has begun"));
+            }
             release_page(&keys, &page, holds).await?;
             report.progress().done += page.len() as u64;
             Ok(())

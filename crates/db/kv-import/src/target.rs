@@ -81,10 +81,18 @@ enum Outcome {
 }
 
 impl Target {
-    pub(crate) async fn connect(endpoint: &Endpoint, report: &Report) -> Result<Self> {
+    /// The name of a new import's marker.
+    pub(crate) fn new_marker() -> Result<String> {
         let random = ring::rand::generate(&ring::rand::SystemRandom::new());
         let random = random.map_err(|_| Error::new("the system's random source failed"))?;
-        let id = u64::from_le_bytes(random.expose());
+        Ok(format!("kontiki:import:{:016x}", u64::from_le_bytes(random.expose())))
+    }
+
+    pub(crate) async fn connect(
+        endpoint: &Endpoint,
+        marker: &str,
+        report: &Report,
+    ) -> Result<Self> {
         Ok(Self {
             client: Client::connect(endpoint).await?,
             report: report.clone(),
@@ -92,7 +100,7 @@ impl Target {
             databases: 0,
             expects_repair: false,
             is_holding: false,
-            marker: format!("kontiki:import:{id:016x}").into(),
+            marker: marker.to_owned().into(),
             sequence: 0,
             waiting: Default::default(),
             waiting_bytes: 0,
@@ -212,12 +220,17 @@ impl Target {
     pub(crate) async fn note_hold(&mut self, is_holding: bool) -> Result {
         self.is_holding |= is_holding;
         let request = match is_holding {
-            true => Request::of("SET").arg(HOLD_KEY).arg("1"),
+            true => Request::of("SET").arg(HOLD_KEY).key(&self.marker),
             false => Request::of("DEL").arg(HOLD_KEY),
         };
         self.client.call(0, request).await?;
         self.is_holding = is_holding;
         Ok(())
+    }
+
+    /// Whether the import of this marker has left its deadlines held.
+    pub(crate) async fn has_left_holds(&mut self) -> Result<bool> {
+        Ok(string(&self.client.call(0, Request::of("GET").arg(HOLD_KEY)).await?) == self.marker)
     }
 
     /// Deletes the markers. `SWAPDB` may have moved one to any database.

@@ -27,7 +27,7 @@ struct Following {
     source: Connection,
     target: Connection,
     _redis: Redis,
-    cluster: Cluster,
+    _cluster: Cluster,
     dir: Workdir,
 }
 
@@ -48,7 +48,7 @@ impl Following {
             source: connect(format!("redis://{address}")),
             target: connect(cluster.resp_url(0)),
             _redis: redis,
-            cluster,
+            _cluster: cluster,
             dir,
         })
     }
@@ -479,23 +479,53 @@ fn a_field_that_the_source_skipped_as_expired_does_not_live_on() {
 }
 
 #[test]
-fn status_warns_after_an_import_was_killed_and_expiry_can_be_enabled_without_the_source() {
+fn the_keys_of_a_killed_import_get_their_expiry_times() {
     let Some(mut it) = Following::start("--compare-all") else { return };
     it.write("FLUSHALL|SET session 1 EX 600");
     wait_until("the key arrives", || call::<i64>(&mut it.target, "TTL session") > 1 << 32);
     it.import.signal(Signal::KILL);
     it.import.wait();
+    wait_until("the importer's keys are gone", || call::<u64>(&mut it.target, "DBSIZE") == 1);
+    assert!((1..=600).contains(&call::<i64>(&mut it.target, "TTL session")));
+}
+
+#[test]
+fn the_sources_settings_are_copied_unless_the_cluster_has_its_own() {
+    let Some(redis) = Redis::start() else { return };
+    let (dir, mut source) = (Workdir::new(), connect(format!("redis://{}", redis.address())));
+    let cluster = Cluster::start(&dir.path("cluster"), 1);
+    let mut target = connect(cluster.resp_url(0));
+    let settings = "maxmemory 100mb maxmemory-policy allkeys-lru notify-keyspace-events Ex";
+    call::<()>(&mut source, &format!("CONFIG SET {settings}"));
+    call::<()>(&mut target, "CONFIG SET maxmemory 2000000000");
+    let line = format!("import redis://{} --target {}", redis.address(), cluster.address(0, 0));
+    let said = dir.succeeds(&format!("{line} --no-follow"));
+    assert!(said.contains("kept the cluster's maxmemory, 2000000000"), "{said}");
+    for name in ["maxmemory-policy", "notify-keyspace-events"] {
+        let expected: Vec<String> = call(&mut source, &format!("CONFIG GET {name}"));
+        assert_eq!(call::<Vec<String>>(&mut target, &format!("CONFIG GET {name}")), expected);
+    }
+}
+
+/// The watchdog has died too, as with its machine.
+#[test]
+fn status_warns_of_held_deadlines_and_expiry_can_be_enabled_without_the_source() {
+    let dir = Workdir::new();
+    let cluster = Cluster::start(&dir.path("cluster"), 1);
+    let mut target = connect(cluster.resp_url(0));
+    call::<()>(&mut target, "SET kontiki:import:expiry-held marker");
+    call::<()>(&mut target, "SET session 1 PX 35000000600000");
     let run = |line: String, code| {
-        let output = it.dir.command(&line).output().unwrap();
+        let output = dir.command(&line).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(output.status.code(), Some(code), "{line}: {text}");
         text
     };
-    let status = || format!("status --strict --endpoint {}", it.cluster.grpc(0));
+    let status = || format!("status --strict --endpoint {}", cluster.grpc(0));
     assert!(run(status(), 1).contains("kontiki import --enable-expiry"));
-    run(format!("import --enable-expiry --target {}", it.cluster.address(0, 0)), 0);
+    run(format!("import --enable-expiry --target {}", cluster.address(0, 0)), 0);
     run(status(), 0);
-    assert!((1..=600).contains(&call::<i64>(&mut it.target, "TTL session")));
+    assert!((1..=600).contains(&call::<i64>(&mut target, "TTL session")));
 }
 
 #[test]

@@ -20,13 +20,14 @@ use crate::live::{Positions, Replay, SharedReplay, Stream, follow, when_idle};
 use crate::release::release;
 use crate::report::{Stage, counted};
 use crate::scan::Scanner;
+use crate::settings::Settings;
 use crate::target::Target;
 use crate::translate::Translator;
 use crate::verify::Verifier;
 
 const FOLLOWING: &str = "following writes; to cut over, stop the writers and press Ctrl-C";
 
-const UNRELEASED: &str = "keys in the target may never expire: run the import again with --flush, or keep them and run `kontiki import --enable-expiry`";
+const UNRELEASED: &str = "the target lacks the latest writes, and a background process is giving its keys their expiry times: to copy again, use --flush";
 const OUTDATED: &str = "the target lacks the latest writes: to copy again, use --flush";
 const UNREPAIRED: &str = "keys in the target may differ: run the import again with --flush";
 const UNCOMPARED: &str = "the import is complete, but was not compared";
@@ -60,13 +61,33 @@ impl Import {
         if shards.len() > 1 {
             report.say(&format!("it is a Redis Cluster of {} shards", shards.len()));
         }
-        let replay = target.map(Replay::shared);
+        let settings = signals.interrupt(Settings::read(&shards)).await?;
+        settings.announce(args.dry_run, report);
+        let Some(replay) = target.map(Replay::shared) else {
+            return self.copy(&shards, None, signals).await;
+        };
+        let watchdog = self.start_watchdog()?;
+        let copied = self.copy(&shards, Some(&replay), signals).await;
+        if !replay.lock().await.target.is_holding() {
+            watchdog.dismiss()?;
+        }
+        copied?;
+        signals.interrupt(settings.apply(&self.target, report)).await
+    }
+
+    async fn copy(
+        &self,
+        shards: &[Shard],
+        replay: Option<&SharedReplay>,
+        signals: &mut Signals,
+    ) -> Result {
+        let report = &self.report;
         let opened = shards.iter().map(|it| Stream::open(it, &self.spool_dir, report));
         match signals.interrupt(try_join_all(opened)).await {
-            Ok(opened) => Box::pin(self.replicate(&shards, opened, replay.as_ref(), signals)).await,
+            Ok(opened) => Box::pin(self.replicate(shards, opened, replay, signals)).await,
             Err(error) if error.is_forbidden() => {
                 report.warn(&error.to_string());
-                Box::pin(self.scan(&shards, replay.as_ref(), signals)).await
+                Box::pin(self.scan(shards, replay, signals)).await
             }
             Err(error) => Err(error),
         }
@@ -224,7 +245,7 @@ impl Import {
         self.report.say(&format!("applied {commands} after the dump"));
         replay.target.finish().await?;
         if replay.target.is_holding() {
-            release(&self.target, replay.holds, &self.report).await?;
+            release(&self.target, replay.holds, None, &self.report).await?;
             replay.target.note_hold(false).await?;
         }
         Ok(())
