@@ -1,6 +1,7 @@
 //! `cargo xtask chart`: lints the Helm chart, and renders `packaging/kubernetes` from its defaults.
 
 use std::collections::BTreeMap;
+use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
 use xtask::sh;
@@ -48,6 +49,7 @@ pub(crate) fn run(check: bool) -> Result<()> {
         let count = helm(&["template", "other", CHART, "--set", values])?.matches(text).count();
         ensure!(count == expected, "{values} renders {text:?} {count} times, not {expected}");
     }
+    check_settings()?;
     let mut files = BTreeMap::<&str, Vec<&str>>::new();
     let rendered = helm(&["template", "kontiki", CHART])?;
     for size in LARGE_SIZES {
@@ -67,6 +69,19 @@ pub(crate) fn run(check: bool) -> Result<()> {
         let text = format!("# Rendered from {CHART} by `cargo xtask chart`.\n{documents}\n");
         write_generated(&format!("packaging/kubernetes/{name}"), &text, check, "chart")?;
     }
+    Ok(())
+}
+
+/// A node would ignore the variable of an unknown setting, so the chart must know them all.
+fn check_settings() -> Result<()> {
+    let reference = fs::read_to_string(sh::root().join("docs/reference/configuration.md"))?;
+    let keys =
+        reference.lines().filter_map(|it| it.strip_prefix("| `")?.split_once("` | `KONTIKI_"));
+    let all = Vec::from_iter(keys.map(|(key, _)| format!("settings.{key}=1"))).join(",");
+    helm(&["template", "other", CHART, "--set", &all])
+        .context("add the new settings to the chart's values.schema.json")?;
+    let unknown = helm(&["template", "other", CHART, "--set", "settings.memory=1GiB"]);
+    ensure!(unknown.is_err(), "the chart accepts an unknown setting");
     Ok(())
 }
 
