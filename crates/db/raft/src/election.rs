@@ -188,6 +188,7 @@ impl Role {
             if planted!(node.config, InheritedFromElection) { node.now } else { candidate.began };
         leader.inherit_until = node.policies().inherited_until(anchor, candidate.claim);
         node.disk.forget_chances();
+        node.recollection = None;
         self.set_role(node, Self::Leader(Box::new(leader)), RoleReason::Elected);
         let Self::Leader(leader) = self else {
             unreachable!("a leader starts leading");
@@ -221,7 +222,7 @@ impl Role {
     ) {
         let granted = request.term > node.hard_state.term
             && !self.refuses_votes(node, None)
-            && node.is_fit(request.last_index, request.last_term);
+            && node.is_fit(request.term, request.last_index, request.last_term);
         let term = if granted { request.term } else { node.hard_state.term };
         node.outbox.send(from, RequestPreVoteReply { term, granted });
     }
@@ -251,10 +252,13 @@ impl Role {
         let Self::PreCandidate(candidate) = self else {
             return;
         };
+        let end = (node.log.last_term(), node.log.last_index());
         match node.tally(&candidate.votes) {
-            Tally::Won => self.become_candidate(node, None, RoleReason::PreVoteWon),
+            Tally::Won if node.may_elect(node.hard_state.term.next(), end) => {
+                self.become_candidate(node, None, RoleReason::PreVoteWon);
+            }
             Tally::Lost => self.step_down(node, RoleReason::Refused),
-            Tally::Open => {}
+            Tally::Won | Tally::Open => {}
         }
     }
 
@@ -262,7 +266,7 @@ impl Role {
         let term = node.hard_state.term;
         let free = node.hard_state.vote.is_none_or(|vote| vote == from)
             || planted!(node.config, SecondVote);
-        let fit = node.is_fit(request.last_index, request.last_term);
+        let fit = node.is_fit(request.term, request.last_index, request.last_term);
         let granted = request.term == term
             && free
             && fit
@@ -388,7 +392,7 @@ impl Node {
         self.emit(Event::LeaderChanged { leader: None, term });
     }
 
-    fn other_voters(&self) -> Vec<NodeId> {
+    pub(crate) fn other_voters(&self) -> Vec<NodeId> {
         let members = self.memberships.current();
         let mut voters: Vec<_> = members.voters.union(&members.outgoing).copied().collect();
         voters.retain(|&id| id != self.id);
@@ -396,10 +400,11 @@ impl Node {
     }
 
     /// Whether a candidate's log is at least as up to date as this node's, including a log that it
-    /// discarded.
-    fn is_fit(&self, last_index: LogIndex, last_term: Term) -> bool {
+    /// discarded or may have forgotten.
+    fn is_fit(&self, term: Term, last_index: LogIndex, last_term: Term) -> bool {
         let is_up_to_date = self.log.is_up_to_date(last_index, last_term)
-            && (last_term, last_index) >= self.given_up;
+            && (last_term, last_index) >= self.given_up
+            && self.may_elect(term, (last_term, last_index));
         is_up_to_date || planted!(self.config, VoteForStaleLog)
     }
 

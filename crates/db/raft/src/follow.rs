@@ -52,6 +52,7 @@ impl Role {
                     unreachable!("only a follower accepts entries");
                 };
                 follower.accept(node, from, append, through);
+                node.recollect_leader(through);
                 node.request_read_lease(from);
             }
             Fit::Not { hint_index, hint_term } => {

@@ -121,6 +121,7 @@ mod error;
 mod event;
 mod fetch;
 mod follow;
+mod forgetful;
 mod holders;
 mod invariants;
 mod lease;

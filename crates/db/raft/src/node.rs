@@ -32,6 +32,8 @@ pub(crate) struct Node {
     pub(crate) log: Log,
     /// The last term and index of a log that this node discarded.
     pub(crate) given_up: (Term, LogIndex),
+    /// Present while this node may have forgotten votes and entries.
+    pub(crate) recollection: Option<crate::forgetful::Recollection>,
     pub(crate) memberships: Memberships,
     /// Invariant: `applied <= handed <= commit <= log.last_index()`.
     pub(crate) commit: LogIndex,

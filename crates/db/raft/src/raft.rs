@@ -17,6 +17,7 @@ use crate::entry::{Entry, HardState, LogBase, Payload, Restored};
 use crate::error::ProposeError;
 use crate::event::{Event, RoleKind};
 use crate::fetch::{Fetch, Fetches};
+use crate::forgetful::Recollection;
 use crate::lease::Promise;
 use crate::log::{Log, Memberships};
 use crate::membership::Membership;
@@ -88,6 +89,7 @@ impl Raft {
             memberships: Memberships::new(&restored.base, restored.memberships),
             log: Log::new(restored.base, restored.last_index, restored.terms),
             given_up: (Term::ZERO, LogIndex::ZERO),
+            recollection: None,
             commit: restored.committed,
             handed: restored.applied,
             applied: restored.applied,
@@ -118,6 +120,17 @@ impl Raft {
         Self { role: Role::Follower(Follower::new(deadline)), node }
     }
 
+    /// Declares that the restored state may be older than one that this node has had.
+    pub fn start_from_copy(&mut self) {
+        self.node.recollection = Some(Recollection::default());
+    }
+
+    /// Whether it has started from a copy, and has neither caught up with a leader nor become one.
+    #[must_use]
+    pub const fn is_forgetful(&self) -> bool {
+        self.node.recollection.is_some()
+    }
+
     /// Records the end of the log that this node discarded when it last left the group.
     ///
     /// The node keeps voting as if it still had that log. Otherwise members that rejoined with
@@ -141,6 +154,9 @@ impl Raft {
             self.stir(now);
         }
         let Self { role, node } = self;
+        if let Message::RequestPreVote(request) = message {
+            node.recollect_candidate(from, request);
+        }
         if from == node.id || !role.check_term(node, from, &message) {
             return;
         }
@@ -197,6 +213,7 @@ impl Raft {
         self.node.outbox.release(&durable);
         self.node.disk.stalled = false;
         self.role.count_own_vote(&mut self.node);
+        self.node.end_recollection();
         if grew {
             self.node.trim_cache();
             self.role.advance_commit(&mut self.node);

@@ -184,7 +184,7 @@ impl Role {
         if request.term != node.hard_state.term || self.leader(node) != Some(from) {
             return;
         }
-        if !node.may_campaign() || self.is_leader() {
+        if !node.may_campaign() || self.is_leader() || node.recollection.is_some() {
             return;
         }
         let here = request.void_at == node.log.last_index();

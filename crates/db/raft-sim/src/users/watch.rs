@@ -57,7 +57,7 @@ impl Watch {
         let violation = |detail| Err(Violation::new("watches", detail));
         let known = |key| self.known.get(key).map(|(version, _)| *version);
         let (key, value, version) = match change {
-            Change::Put { key, value, version } => (key, value, version),
+            Change::Put { key, value, version, .. } => (key, value, version),
             Change::Deleted { key, version } if self.allows_deletes => {
                 if known(key) != Some(version) {
                     return violation(format!("{change:?} at {index} is not the last version"));

@@ -4,6 +4,7 @@
 
 mod cluster;
 mod codec;
+mod copies;
 mod disk;
 mod keepalives;
 mod leases;
