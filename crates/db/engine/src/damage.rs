@@ -2,23 +2,76 @@
 //!
 //! A node repairs itself when its start finds corruption, but a lazy open reads no records. So the
 //! read that finds it leaves a marker file, which makes the next open read everything.
+//!
+//! Checksums do not show a record that differs from those of the other replicas, but a script's delta
+//! that does not fit does. The file `DIVERGED` then lists the slots that must not be read, one per
+//! line, until the node has replaced the engine.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
+use kv_core::{SLOT_COUNT, SlotSet, hash_slot};
+use parking_lot::Mutex;
+
 const MARKER: &str = "VERIFY";
+
+/// The file that exists in the directory of an engine which differs from its peers.
+pub const DIVERGED: &str = "DIVERGED";
 
 /// The state of one generation.
 #[derive(Debug)]
 pub(crate) struct Damage {
     is_found: AtomicBool,
     marker: PathBuf,
+    /// Whether `diverged` has any slot, for readers that must take no lock.
+    has_diverged: AtomicBool,
+    diverged: Mutex<SlotSet>,
 }
 
 impl Damage {
     pub(crate) fn new(engine_dir: &Path) -> Self {
-        Self { is_found: AtomicBool::new(false), marker: engine_dir.join(MARKER) }
+        let listed = fs::read_to_string(engine_dir.join(DIVERGED)).unwrap_or_default();
+        let slots = listed.lines().filter_map(|it| it.parse().ok()).filter(|it| *it < SLOT_COUNT);
+        let diverged: SlotSet = slots.collect();
+        Self {
+            is_found: AtomicBool::new(false),
+            marker: engine_dir.join(MARKER),
+            has_diverged: AtomicBool::new(!diverged.is_empty()),
+            diverged: Mutex::new(diverged),
+        }
+    }
+
+    /// Records that a script's delta does not fit the records of a key.
+    #[cold]
+    pub(crate) fn report_divergence(&self, key: &[u8]) {
+        let (slot, mut diverged) = (hash_slot(key), self.diverged.lock());
+        if diverged.contains(slot) {
+            return;
+        }
+        diverged.insert(slot);
+        tracing::error!(
+            slot,
+            "a collection differs between this replica and the one that ran a script, so this one \
+             serves no reads of that slot until it has copied the data again"
+        );
+        let (path, lines) = (self.marker.with_file_name(DIVERGED), diverged.iter());
+        let text = Vec::from_iter(lines.map(|it| it.to_string())).join("\n");
+        if let Err(error) = files::replace(&path, text.as_bytes()) {
+            tracing::warn!(path = %path.display(), %error, "cannot record the difference");
+        }
+        self.has_diverged.store(true, Ordering::Release);
+    }
+
+    #[inline]
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.has_diverged.load(Ordering::Acquire)
+    }
+
+    /// Whether a key's slot may differ from that of the other replicas.
+    #[inline]
+    pub(crate) fn is_diverged(&self, key: &[u8]) -> bool {
+        self.has_diverged() && self.diverged.lock().contains(hash_slot(key))
     }
 
     /// Records that a read found corruption.
@@ -50,22 +103,5 @@ impl Damage {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed,
         }
-    }
-}
-
-/// Logs that a script's delta does not fit a key's records. Checksums cannot tell whose are
-/// damaged, so nothing is repaired. Every further script on the key may repeat this, hence the
-/// backoff.
-#[cold]
-pub(crate) fn report_divergence(key: &[u8]) {
-    static COUNT: AtomicU64 = AtomicU64::new(0);
-    let count = COUNT.fetch_add(1, Ordering::Relaxed) + 1;
-    if count.is_power_of_two() {
-        tracing::error!(
-            slot = kv_core::hash_slot(key),
-            count,
-            "a collection differs between this replica and the one that ran a script; run \
-             `kontiki verify` to find the damaged replica"
-        );
     }
 }

@@ -126,7 +126,7 @@ pub(crate) struct Disk {
     /// Whether to delete the directory on drop.
     retired: AtomicBool,
     reads: AtomicU64,
-    damage: Damage,
+    pub(crate) damage: Damage,
     /// After a swap, background compaction waits until the tables take this much.
     pub(crate) compacts_from_bytes: AtomicU64,
     /// While background compaction is paused: the free bytes at which it resumes.

@@ -229,4 +229,6 @@ pub struct EngineStats {
     pub disk_bytes: u64,
     /// A read has found corruption on disk.
     pub damaged: bool,
+    /// A script's delta has not fitted the records.
+    pub diverged: bool,
 }

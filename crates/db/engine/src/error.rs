@@ -12,6 +12,9 @@ use kv_core::{ApplyError, DecodeError};
 /// disk is the exception ([`Self::DiskFull`]).
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
+    /// The key's slot may differ from that of the other replicas.
+    #[error("this node's copy of the key differs from the others, and is about to be replaced")]
+    Diverged,
     /// A committed entry cannot be decoded, perhaps because a newer version wrote it.
     #[error("cannot decode the log entry")]
     Entry(#[source] DecodeError),

@@ -648,7 +648,8 @@ impl Engine for FjallEngine {
             stats.resident_bytes = store.memory_bytes();
             stats.disk_reads = store.disk.reads();
             stats.disk_bytes = store.disk.bytes();
-            stats.damaged = store.disk.is_damaged();
+            (stats.damaged, stats.diverged) =
+                (store.disk.is_damaged(), store.disk.damage.has_diverged());
             stats.cleared |= self.pruner.needs_checkpoint(&store.disk);
         }
         EngineStats {

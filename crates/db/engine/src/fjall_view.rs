@@ -70,6 +70,9 @@ impl<'a> FjallView<'a> {
 
     #[inline]
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
+        if self.store().disk.damage.is_diverged(key) {
+            return Err(EngineError::Diverged);
+        }
         let key = Located::new(key);
         let found = self.store().find(key)?;
         self.note_read(key, found.as_ref());

@@ -104,6 +104,7 @@ mod warm_up;
 mod yielder;
 
 pub use cold::{ColdRecords, Fetch};
+pub use damage::DIVERGED;
 pub use deferred::DeferredReplies;
 pub use digest::{Digest, Divergence};
 pub use disk::manifest::fuzz::{fuzz_manifest, fuzz_manifest_samples};

@@ -661,7 +661,7 @@ impl Table for Store {
     }
 
     fn report_divergence(&self, key: &[u8]) {
-        crate::damage::report_divergence(key);
+        self.disk.damage.report_divergence(key);
     }
 
     fn expire(

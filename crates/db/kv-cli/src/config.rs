@@ -464,6 +464,7 @@ fn cluster(
 #[cfg(test)]
 mod tests {
     use clap::{FromArgMatches as _, Parser as _};
+    use kv_node::shards::Order;
 
     use super::*;
     use crate::absent::Absent;
@@ -565,6 +566,16 @@ mod tests {
         let Node { config, resp, .. } = settings.unwrap().into_node().unwrap();
         assert_eq!((config.threads.apply, config.threads.io, resp.threads.get()), (0, 7, 3));
         assert!(with_file("--resp-threads 0", "").is_err());
+    }
+
+    #[test]
+    fn pipelines_keep_their_order_in_every_view_unless_a_flag_says_otherwise() {
+        let order = |flags: &str| typed(flags).into_node().unwrap().resp.pipeline_order;
+        for view in ["one", "leaders", "redirects"] {
+            assert_eq!(order(&format!("--cluster-view {view}")), Order::Strict);
+            let flags = format!("--cluster-view {view} --pipeline-order per-key");
+            assert_eq!(order(&flags), Order::PerKey);
+        }
     }
 
     #[test]

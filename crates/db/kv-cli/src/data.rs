@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use cli_base::note;
-use kv::client::{Consistency, Expected, Expiry, Failed, Listing, Options, Swap};
+use kv::client::{Consistency, Expected, Expiry, Failed, Listing, Options, Swap, ValueType};
 use tonic::Code;
 
 use crate::client::{ClientArgs, committed, unanswered};
@@ -186,7 +186,10 @@ pub(crate) async fn list(args: ListArgs) -> Result<ExitCode> {
             print(&mut out, key)?;
             if let Some(value) = value {
                 write!(out, "\t")?;
-                print(&mut out, &value.value)?;
+                match omitted_type(value.value_type()) {
+                    Some(name) => write!(out, "\t{name}")?,
+                    None => print(&mut out, &value.value)?,
+                }
             }
             writeln!(out)?;
         }
@@ -198,6 +201,20 @@ pub(crate) async fn list(args: ListArgs) -> Result<ExitCode> {
         listing.after = page.next;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The name of a type whose content gRPC does not return. It is printed in a column of its own, so
+/// that no string can pass for it.
+pub(crate) const fn omitted_type(kind: ValueType) -> Option<&'static str> {
+    Some(match kind {
+        ValueType::String => return None,
+        ValueType::LargeString => "large-string",
+        ValueType::Hash => "hash",
+        ValueType::List => "list",
+        ValueType::Set => "set",
+        ValueType::SortedSet => "zset",
+        ValueType::Stream => "stream",
+    })
 }
 
 /// Repeats a listing that has timed out although the cluster works. A node's first listing reads all

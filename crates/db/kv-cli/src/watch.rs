@@ -16,6 +16,7 @@ use serde::Serialize;
 use tonic::Code;
 
 use crate::client::{ClientArgs, unanswered};
+use crate::data::omitted_type;
 use crate::error::Hint;
 
 /// Print every change of keys, as it happens.
@@ -115,6 +116,9 @@ struct Line<'a> {
     key: Text<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<Text<'a>>,
+    /// The type of a key whose value is not shown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    holds: Option<&'static str>,
 }
 
 /// Bytes in JSON: text, or `{"base64": ".."}`.
@@ -193,6 +197,9 @@ fn print(out: &mut impl Write, change: &Change, group: Option<u64>) -> io::Resul
     if change.r#type() == change::Type::Put {
         write!(out, "\t{}", change.value.escape_ascii())?;
     }
+    if let Some(name) = omitted_type(change.value_type()) {
+        write!(out, "\t{name}")?;
+    }
     writeln!(out)
 }
 
@@ -203,7 +210,7 @@ fn print_json(
     origin: &str,
 ) -> Result<()> {
     let (group, from) = group.unzip();
-    let kind = change.r#type();
+    let (kind, holds) = (change.r#type(), omitted_type(change.value_type()));
     let line = Line {
         revision: change.revision,
         group,
@@ -211,7 +218,8 @@ fn print_json(
         origin,
         r#type: name(kind),
         key: Text::new(&change.key),
-        value: (kind == change::Type::Put).then(|| Text::new(&change.value)),
+        value: (kind == change::Type::Put && holds.is_none()).then(|| Text::new(&change.value)),
+        holds,
     };
     serde_json::to_writer(&mut *out, &line)?;
     writeln!(out)?;

@@ -44,7 +44,7 @@ pub use credentials::{Credentials, CredentialsError, Signature, Signed};
 pub use kv_proto::admin::v1::{LeaseClock, LeaseMode, LeasePolicy, StatusResponse};
 pub use kv_proto::kv::v1::{
     Change, Compare, Consistency, Operation, OperationResult, TxnRequest, TxnResponse, Value,
-    WatchResponse, change, compare, operation, operation_result,
+    ValueType, WatchResponse, change, compare, operation, operation_result,
 };
 pub use kv_proto::shard::v1::{
     Configuration, Departure, Group, Sizing, SlotRange, change_request as shard_change,

@@ -111,6 +111,7 @@ impl CommandError {
             ReplyError::VersionMismatch { .. }
             | ReplyError::ValueMismatch { .. }
             | ReplyError::Outdated { .. }
+            | ReplyError::TokenReused
             | ReplyError::AnswerNotKept => Self::new(format!("ERR {error}")),
         }
     }

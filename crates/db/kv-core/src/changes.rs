@@ -18,6 +18,7 @@ use crate::patched::{Chains, Deferred, PATCHED_BYTES_MIN, resolve};
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::table::Patch;
+use crate::value::Kind;
 
 /// One change.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -26,8 +27,10 @@ pub enum Change<'a> {
     Put {
         /// The key.
         key: &'a [u8],
-        /// Its value; empty for a collection.
+        /// Its value; empty unless it is a plain string.
         value: &'a [u8],
+        /// Its type.
+        kind: Kind,
         /// Its version.
         version: u64,
     },
@@ -66,6 +69,8 @@ pub enum Change<'a> {
 /// ```
 ///
 /// A keyspace event has the same form, with the filter as its version and its name as its value.
+/// A put of anything but a plain string follows an event without a key, whose version is
+/// 2^63 plus the type. It is no valid filter, so a reader that expects none skips it.
 /// Watches of remote groups send these bytes between nodes, so the form is a wire format.
 #[derive(Debug, Default)]
 pub struct Recording {
@@ -137,6 +142,9 @@ const LEFT: u8 = 4;
 const CAME: u8 = 5;
 const EVENT: u8 = 6;
 
+/// See [`Recording`].
+const TYPE_MARK: u64 = 1 << 63;
+
 impl Recording {
     /// Adds a change.
     ///
@@ -145,12 +153,19 @@ impl Recording {
     /// When a key or a value has 4 GiB, which the limits forbid.
     #[inline]
     pub fn push(&mut self, change: Change<'_>) {
+        if let Change::Put { kind, .. } = change
+            && kind != Kind::String
+        {
+            // How a sorted set is stored depends on the batches that have built it.
+            let kind = if kind == Kind::LazySortedSet { Kind::SortedSet } else { kind };
+            self.append(EVENT, TYPE_MARK | kind as u64, &[], &[]);
+        }
         let (kind, version, key, value) = match change {
             Change::Put { key, version, .. } if self.is_overfull() => {
                 self.is_lost = true;
                 (PUT, version, key, &[][..])
             }
-            Change::Put { key, value, version } => (PUT, version, key, value),
+            Change::Put { key, value, version, .. } => (PUT, version, key, value),
             Change::Deleted { key, version } => (DELETED, version, key, &[][..]),
             Change::Expired { key, version } => (EXPIRED, version, key, &[][..]),
             Change::Cleared => (CLEARED, 0, &[][..], &[][..]),
@@ -168,7 +183,7 @@ impl Recording {
     /// Adds the change of a string that `patch` has turned into `value`.
     fn push_patched(&mut self, key: &[u8], version: u64, patch: Patch<'_>, value: &[u8]) {
         if value.len() < PATCHED_BYTES_MIN || self.is_overfull() {
-            return self.push(Change::Put { key, value, version });
+            return self.push(Change::Put { key, value, kind: Kind::String, version });
         }
         self.deferred_bytes += value.len();
         let length_at = self.changes.len() + VALUE_LENGTH_AT;
@@ -392,14 +407,20 @@ impl Recording {
 impl<'a> Change<'a> {
     /// The changes in what [`Recording::take`] returned.
     pub fn all(changes: &'a [u8]) -> impl Iterator<Item = Self> {
-        records(changes).filter_map(|(kind, version, key, value)| {
+        let mut marked = None;
+        records(changes).filter_map(move |(kind, version, key, value)| {
             Some(match kind {
-                PUT => Self::Put { key, value, version },
+                PUT => {
+                    Self::Put { key, value, kind: marked.take().unwrap_or(Kind::String), version }
+                }
                 DELETED => Self::Deleted { key, version },
                 EXPIRED => Self::Expired { key, version },
                 LEFT => Self::Left { shift: version },
                 CAME => Self::Came { shift: version },
-                EVENT => return None,
+                EVENT => {
+                    marked = u8::try_from(version ^ TYPE_MARK).ok().and_then(Kind::from_u8);
+                    return None;
+                }
                 _ => Self::Cleared,
             })
         })
@@ -449,7 +470,7 @@ mod tests {
     #[test]
     fn an_entry_that_repeats_a_large_value_reports_its_keys_and_a_reset() {
         let (mut recording, value) = (Recording::default(), &vec![0; 8 << 20][..]);
-        let put = |version| Change::Put { key: b"k", value, version };
+        let put = |version| Change::Put { key: b"k", value, kind: Kind::String, version };
         (1..=1_000).for_each(|version| recording.push(put(version)));
         let effects = recording.finish(LogIndex::new(1), (false, false));
         assert!(effects.is_reset);

@@ -43,7 +43,7 @@ pub const LIST_ITEMS_MAX: usize = 1_000;
 /// clients take a slower path.
 pub const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// The most bytes that a write returns , and a transaction that writes if it cannot pin its
+/// The most bytes that a write returns, and a transaction that writes if it cannot pin its
 /// replies.
 pub const LOGGED_REPLY_BYTES_MAX: usize = 1 << 30;
 

@@ -7,14 +7,19 @@
 //!
 //! There are two kinds of idempotency key:
 //!
-//! * a *token* for a single request, with sequence number 0;
+//! * a *token* for a single request. In place of a sequence number it has the request's
+//!   [`Fingerprint`], or else 0;
 //! * a *session*, which numbers its requests and sends one at a time. Each reply replaces the
 //!   previous one, so an idle session costs one small record.
+
+mod fingerprint;
 
 use smallvec::SmallVec;
 
 use crate::command::Command;
 use crate::slot::{SLOT_COUNT, tag_of};
+
+pub use self::fingerprint::Fingerprint;
 
 /// An idempotent request.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -30,12 +35,34 @@ pub struct Once<'a> {
 pub struct RequestName<'a> {
     /// The token or session: any bytes that no other client uses.
     pub bytes: &'a [u8],
-    /// The number of the request within its session, from 1; 0 for a token.
+    /// The number of the request within its session, from 1; see [`Self::is_token`].
     pub sequence: u64,
     /// The slot of the session's previous saved reply, which is dropped.
     pub previous: Option<u16>,
     /// How long the reply is saved, in milliseconds.
     pub keep_ms: u64,
+}
+
+/// The upper bits of a sequence number that is a fingerprint. No session gets so far.
+const FINGERPRINT_MARK: u64 = 0xf17e << FINGERPRINT_BITS;
+const FINGERPRINT_BITS: u32 = 48;
+
+/// Whether a sequence number is the fingerprint of a token's request.
+#[must_use]
+pub const fn is_fingerprint(sequence: u64) -> bool {
+    sequence >> FINGERPRINT_BITS << FINGERPRINT_BITS == FINGERPRINT_MARK
+}
+
+pub(crate) const fn is_token(sequence: u64) -> bool {
+    sequence == 0 || is_fingerprint(sequence)
+}
+
+impl RequestName<'_> {
+    /// Whether it names one request, and no session.
+    #[must_use]
+    pub const fn is_token(&self) -> bool {
+        is_token(self.sequence)
+    }
 }
 
 /// The key prefix of saved replies. The hash tag after it selects their slot.

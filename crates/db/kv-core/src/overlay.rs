@@ -15,6 +15,7 @@
 mod absent;
 mod commit;
 mod encode;
+mod history;
 mod index;
 mod layers;
 mod patches;
@@ -31,6 +32,7 @@ use stdx::Prng;
 use self::absent::AbsentKeys;
 pub use self::commit::Commit;
 pub use self::encode::{EncodedCommit, EncodedCommits};
+use self::history::{Superseded, Turn};
 pub use self::layers::DatabaseChanges;
 use self::layers::{Change, Layer};
 use self::table::{OverlayTable, is_user_key};
@@ -114,6 +116,10 @@ pub struct Overlay {
     filter: EventFilter,
     /// Keyspace events: the position of the key, the class and the name.
     events: Vec<(usize, u8, Box<str>)>,
+    /// The running request.
+    turn: Turn,
+    /// The earlier states of keys that the commit also stores, in the order of their replacement.
+    superseded: Vec<Superseded>,
     size: Size,
     size_max: Size,
     held_bytes: usize,
@@ -149,6 +155,8 @@ struct Entry {
     /// The first unit that used it.
     unit: Option<usize>,
     is_dirty: bool,
+    /// The request that has last written it.
+    written_in: Turn,
     /// The source's value if the commit may log a [delta](crate::delta) from it; otherwise empty.
     base: Bytes,
     /// Set if it is dirty, and only parts of its string have changed.
@@ -176,6 +184,7 @@ struct Savepoint {
     absent: usize,
     links: usize,
     events: usize,
+    superseded: usize,
     adding_units: usize,
     size: Size,
 }
@@ -206,6 +215,8 @@ impl Overlay {
             links: Vec::new(),
             filter: EventFilter::default(),
             events: Vec::new(),
+            turn: Turn::default(),
+            superseded: Vec::new(),
             size: Size::default(),
             size_max: SIZE_MAX,
             held_bytes: 0,
@@ -246,6 +257,7 @@ impl Overlay {
     pub fn begin_unit(&mut self) -> usize {
         self.units += 1;
         self.begin_request(false);
+        self.report_changes(false);
         self.save();
         self.units - 1
     }
@@ -267,6 +279,7 @@ impl Overlay {
             absent: self.absent.bytes(),
             links: self.links.len(),
             events: self.events.len(),
+            superseded: self.superseded.len(),
             adding_units: self.adding_units.len(),
             size: self.size,
         };
@@ -293,6 +306,7 @@ impl Overlay {
         self.absent.truncate(self.savepoint.absent);
         self.links.truncate(self.savepoint.links);
         self.events.truncate(self.savepoint.events);
+        self.superseded.truncate(self.savepoint.superseded);
         self.adding_units.truncate(self.savepoint.adding_units);
         self.size = self.savepoint.size;
     }
@@ -515,6 +529,7 @@ impl Overlay {
             record,
             unit: None,
             is_dirty: false,
+            written_in: Turn::default(),
             base: Bytes::new(),
             patched: None,
             is_relative: false,

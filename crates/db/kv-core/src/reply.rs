@@ -118,6 +118,9 @@ pub enum ReplyError {
         /// The latest request that was executed.
         latest: u64,
     },
+    /// The idempotency token belongs to a request with other operations. Nothing was executed.
+    #[error("the token was used for another request: nothing was executed")]
+    TokenReused,
     /// The limit of saved replies is reached: see [`crate::limits::ANSWERS_MAX`].
     #[error("too many replies are saved for idempotent requests: try again later")]
     TooManyAnswers,
@@ -148,7 +151,7 @@ pub enum ReplyError {
     /// A cross-shard transaction has locked the key.
     #[error("a transaction has locked the key: try again")]
     Held,
-    /// The command needs slot locks, which some node of the cluster does not support yet.
+    /// The command cannot be split by group, so only an optimistic executor can run it.
     #[error("this command cannot span shards")]
     AcrossGroups,
     /// The key's group was unreachable; nothing was changed.

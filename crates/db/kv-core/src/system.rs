@@ -29,6 +29,9 @@ pub const MAXMEMORY: [&[u8]; 2] = [b"doors/maxmemory", b"doors/maxmemory-policy"
 pub const LEASES: &[u8] = b"leases/";
 /// The cluster-specific prefix of the marks of the learners that may become voters.
 pub const STANDBYS: &[u8] = b"standbys/";
+/// One byte: the zones that a commit must span again, once the voters of a recovered cluster are in so
+/// many. It is among the marks above, because it is about future voters too.
+pub const PENDING_SPAN: &[u8] = b"standbys/zones-per-commit";
 
 /// The prefix of group 0's copy of the users and the code.
 pub const COPY: &[u8] = b"copy";

@@ -240,7 +240,7 @@ impl KvService {
         self.eviction().admit(&batch).await.map_err(status::of_limit)?;
         self.handle.monitor().recorder().sample_batch(&batch);
         let user = guard::caller(&self.handle)?;
-        let batch = scope_tokens(user.as_deref(), batch);
+        let batch = scope_tokens(self.handle.database(), user.as_deref(), batch);
         let replies = if self.handle.database().is_sharded() {
             // A cancelled call must not abandon a two-phase commit with its locks.
             let handle = self.handle.clone();

@@ -5,9 +5,10 @@ use kv_core::limits::{
     COMMAND_KEYS_MAX, KEY_BYTES_MAX, LIST_BYTES_AIM, LIST_ITEMS_MAX, REQUEST_NAME_BYTES_MAX,
     VALUE_BYTES_MAX,
 };
+use kv_core::once::is_fingerprint;
 use kv_core::{
-    AppendReturning, Batch, ClusterTime, Command, Condition, Deadline, Expiry, Fence, ListPage,
-    ListQuery, Meta, Put, Reply, ReplyError, RequestName, Returning, hash_slot,
+    AppendReturning, Batch, ClusterTime, Command, Condition, Deadline, Expiry, Fence, Kind,
+    ListPage, ListQuery, Meta, Put, Reply, ReplyError, RequestName, Returning, hash_slot,
 };
 use kv_node::api::{ANSWER_KEPT, locks};
 use kv_proto::kv::v1 as pb;
@@ -118,6 +119,9 @@ fn push_named(once: Option<&pb::Once>, request: &Batch, batch: &mut Batch) -> Re
         return Err(Status::invalid_argument(format!(
             "a session id must have 1 to {REQUEST_NAME_BYTES_MAX} bytes"
         )));
+    }
+    if is_fingerprint(once.sequence) {
+        return Err(Status::invalid_argument("the sequence number is too large"));
     }
     let previous = Some(&*once.previous_key).filter(|key| !key.is_empty());
     let name = RequestName {
@@ -281,7 +285,24 @@ fn count(number: i64) -> u64 {
 }
 
 pub(super) const fn value(time: ClusterTime, bytes: Bytes, meta: Meta) -> pb::Value {
-    pb::Value { value: bytes, version: meta.version, expires_at_ms: time.expiry_date_ms(meta) }
+    pb::Value {
+        value: bytes,
+        version: meta.version,
+        expires_at_ms: time.expiry_date_ms(meta),
+        value_type: value_type(meta.kind),
+    }
+}
+
+pub(super) const fn value_type(kind: Kind) -> i32 {
+    (match kind {
+        Kind::String | Kind::Answer | Kind::Page => pb::ValueType::String,
+        Kind::LargeString => pb::ValueType::LargeString,
+        Kind::Hash => pb::ValueType::Hash,
+        Kind::List => pb::ValueType::List,
+        Kind::Set => pb::ValueType::Set,
+        Kind::SortedSet | Kind::LazySortedSet => pb::ValueType::SortedSet,
+        Kind::Stream => pb::ValueType::Stream,
+    }) as i32
 }
 
 pub(super) fn query(request: &pb::ListRequest) -> ListQuery<'_> {

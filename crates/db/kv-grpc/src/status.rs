@@ -113,6 +113,7 @@ pub(super) fn of_reply(error: ReplyError) -> Status {
     let code = match error {
         ReplyError::TooLarge | ReplyError::InvalidExpireTime => Code::InvalidArgument,
         ReplyError::AnswerTooLarge => Code::OutOfRange,
+        ReplyError::TokenReused => return rejected(Status::invalid_argument(error.to_string())),
         // The request was executed before, or has been superseded. Neither may be retried
         // unchanged.
         ReplyError::Outdated { .. } | ReplyError::AnswerNotKept => Code::AlreadyExists,

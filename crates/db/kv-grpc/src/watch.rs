@@ -269,7 +269,9 @@ impl Answer {
     fn push(&mut self, revision: &Revision, change: &Change<'_>) {
         let shared = |part: &[u8]| revision.changes.slice_ref(part);
         let (kind, key, value, version) = match *change {
-            Change::Put { key, value, version } => (Type::Put, shared(key), shared(value), version),
+            Change::Put { key, value, version, .. } => {
+                (Type::Put, shared(key), shared(value), version)
+            }
             Change::Deleted { key, version } => (Type::Delete, shared(key), Bytes::new(), version),
             Change::Expired { key, version } => (Type::Expire, shared(key), Bytes::new(), version),
             Change::Cleared => (Type::Clear, Bytes::new(), Bytes::new(), 0),
@@ -283,6 +285,10 @@ impl Answer {
             key,
             value,
             version,
+            value_type: match *change {
+                Change::Put { kind, .. } => crate::operations::value_type(kind),
+                _ => 0,
+            },
         });
     }
 

@@ -8,14 +8,12 @@ mod bounds;
 mod permissions;
 mod revocation;
 mod sign_in;
-mod tokens;
 pub mod users;
 
 pub use basic::{Applicant, Denied, parse_basic};
 pub use bounds::{Bounds, Forbidden};
 pub use passwords::{Attempt, Busy, Passwords, random_hex, sha256};
 pub use permissions::{AGE_MAX, Caller, DEFAULT_USER, Known, Permissions, Place, Users};
-pub use tokens::scope_tokens;
 pub use users::{Scope, UserError};
 
 /// The largest request accepted from an unauthenticated client. Credentials need a fraction of it.

@@ -20,6 +20,7 @@ mod reserve;
 mod resources;
 mod slot_stats;
 mod staging;
+mod tokens;
 
 use std::sync::Arc;
 
@@ -121,9 +122,10 @@ pub use crate::node::{
 pub mod accounts {
     pub use crate::accounts::{
         AGE_MAX, Applicant, Bounds, Busy, Caller, DEFAULT_USER, Denied, Forbidden, Known,
-        Permissions, Place, Scope, UNAUTHENTICATED_REQUEST_BYTES_MAX, UserError, random_hex,
-        scope_tokens, users,
+        Permissions, Place, Scope, UNAUTHENTICATED_REQUEST_BYTES_MAX, UserError, random_hex, users,
     };
+
+    pub use super::tokens::scope_tokens;
 }
 
 /// What the frontends report about their clients.

@@ -7,6 +7,8 @@
 //!               feature levels, checksum (text)
 //! CLUSTER       the cluster's unique id, and whether `kontiki recover` made this directory
 //!               (text; see `bootstrap/cluster_id.rs`)
+//! ORIGIN        tells the directory from a copy of it (text; see `disk/origin.rs`)
+//! MISTAKE       why the cluster in this directory must not run (text; see `node/enrol.rs`)
 //! PEERS         addresses of nodes (text; see transport/book.rs)
 //! STORES        the ids of other members' directories (text; see transport/stores.rs)
 //! STORES.removed  the ids that the last 32 removed members had
@@ -14,6 +16,8 @@
 //! engine/       the state machine
 //! snapshots/    sending-<id>, receiving, install.data and install.meta
 //! ```
+
+pub(crate) mod origin;
 
 use core::time::Duration;
 use std::fs::{self, File, OpenOptions};

@@ -21,6 +21,15 @@ pub enum StartError {
         /// The directory.
         dir: PathBuf,
     },
+    /// The node has founded a cluster, although it is a member of another one.
+    #[error("{reason}")]
+    FoundedByMistake {
+        /// What has happened, and what to do.
+        reason: Box<str>,
+    },
+    /// A replica has applied an entry differently from its peers.
+    #[error("a script's change does not fit this node's copy of a collection")]
+    Diverged,
     /// The directory belongs to another node or cluster.
     #[error(
         "the data directory {} belongs to {found}, but this is {expected}: choose the directory of \

@@ -31,6 +31,7 @@ pub(crate) mod log_writer;
 mod offload;
 mod peer_endpoint;
 mod pool;
+mod promotion;
 pub(crate) mod publish;
 pub mod push;
 pub(crate) mod read_lease;

@@ -14,10 +14,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use engine::{Engine as _, EngineError, FjallEngine, SnapshotSource};
 use group_core::voters::is_large;
-use kv_core::SlotSet;
-use kv_core::system::SHARDS;
+use kv_core::system::{PENDING_SPAN, SHARDS};
+use kv_core::{Batch, Command, SlotSet, SystemChange, begin_payload};
 use raft::{LogBase, Membership, Payload};
 use shard_core::CONTROLLER;
 use stdx::{GroupId, LogIndex, NodeId, Term};
@@ -376,8 +377,15 @@ impl Survivor {
             store: stdx::random_id(),
             promise: Duration::ZERO,
         };
-        let base =
-            LogBase { index, term, membership: Arc::new(Membership::of_voters([self.successor])) };
+        let (opened, _) = open_damaged(old_log)?;
+        let old = opened.and_then(|it| membership(it.groups.get(&HOME_GROUP)?)).unwrap_or_default();
+        let mut members = Membership::of_voters([self.successor]).with_lease(old.lease);
+        members.zones.preferred = old.zones.preferred;
+        let index = match old.zones.commit {
+            0 | 1 => index,
+            zones => postpone_span(&new.join("engine"), zones)?,
+        };
+        let base = LogBase { index, term, membership: Arc::new(members) };
         begin_log(&new.join("wal"), old_log, identity.node, &base)?;
         let id = stdx::random_id();
         ClusterId::create(new.path(), Some(id), true)?;
@@ -430,6 +438,19 @@ fn stage(
     revived
 }
 
+/// Records the zones that a commit must span, which one node cannot. Returns the index of that entry.
+fn postpone_span(dir: &Path, zones: u8) -> Result<LogIndex, SurvivorError> {
+    let failed = |source| SurvivorError::Engine { dir: dir.to_path_buf(), source };
+    let engine = open_engine(dir, HOME_GROUP).map_err(failed)?;
+    let (zones, mut batch, mut payload) = ([zones], Batch::new(), BytesMut::new());
+    let writes = vec![(PENDING_SPAN, Some(&zones[..]))];
+    batch.push(&Command::System(Box::new(SystemChange { expected: Vec::new(), writes })));
+    begin_payload(&mut payload, engine.view().now_ms());
+    payload.extend_from_slice(batch.bytes());
+    engine.apply(engine.applied().next(), engine.applied_term(), &payload, None).map_err(failed)?;
+    engine.persist().map_err(failed)
+}
+
 fn last(found: &Recovered) -> (Term, LogIndex) {
     let term = found.terms.last().map_or(found.base.term, |(_, term)| *term);
     (term, found.last_index)
@@ -460,6 +481,7 @@ fn log_options(like: &Path, node: Option<NodeId>) -> Result<wal::Options, Surviv
     let found = wal::identity(like)?.ok_or_else(missing)?;
     let mut options =
         wal::Options::new(wal::Identity { node: node.unwrap_or(found.node), ..found });
+    options.special_kinds = vec![KIND_MEMBERSHIP];
     if wal::format(like)?.as_deref() != Some(options.format.name()) {
         options.format = wal::Format::Text(Arc::new(LogLines));
     }

@@ -1,10 +1,8 @@
 //! One client connection: reads its pipelined requests, runs them, and replies with one write.
 //!
-//! A pipeline is split into segments of one kind. Consecutive writes become one batch and one
-//! proposal; consecutive reads share one view, with one check of the lease before and one after.
-//! Segments run one after the other, so replies keep their order and a read sees the writes before
-//! it. A few reads between writes join their batch ([`batch`]), since separate segments would cost
-//! a commit each. So do all reads of keys that this node does not have.
+//! The requests that wait together form a [`window`], which costs one commit. Consecutive reads
+//! outside a window share one view, with one check of the lease before and one after. Windows and
+//! views run one after the other, so replies keep their order and a read sees the writes before it.
 //!
 //! An idle connection holds no input buffer. While a client does not read its replies, its further
 //! requests wait in a [`backlog`].
@@ -13,6 +11,7 @@ mod auth;
 mod backlog;
 mod batch;
 mod blocking;
+mod check;
 mod cold;
 mod copies;
 mod database;
@@ -29,7 +28,10 @@ mod observe;
 mod once;
 mod optimistic;
 mod output;
+mod pending;
+mod plan;
 mod push;
+mod queue;
 mod reads;
 mod redirect;
 mod run;
@@ -39,6 +41,7 @@ mod streamed;
 mod traffic;
 mod transaction;
 mod watched;
+mod window;
 mod written;
 
 use core::sync::atomic::Ordering;
@@ -48,39 +51,29 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::BytesMut;
-use kv_commands::{
-    Command, Control, Flags, Handler, ListingHandler, Lookup, Read, Role, Shape, unknown,
-};
+use kv_commands::{Command, Control, Flags, Handler, ListingHandler, Role, Shape};
 use kv_core::Batch;
 use kv_node::api::Fallback;
 use listen::Stream;
 use push_core::{BlockingCommand, PopSession};
 use resp::{Decoder, Encoder, Protocol, Request};
 
-use self::auth::{Auth, Denial, admit};
+use self::auth::{Auth, admit};
 use self::batch::Budget;
+use self::check::{Rejected, check};
 use self::doubt::{BEHIND_UNKNOWN, Doubt};
 use self::large_put::LargePut;
 use self::output::Output;
+use self::pending::{Job, Pending, needs_executor};
 use super::clients::Client;
 use super::denials::Origin;
-use super::error::{CommandError, check_lengths};
+use super::error::CommandError;
 use super::eviction::OUT_OF_MEMORY;
 use super::limits;
 use super::session::{Flow, Frontend, Session};
 
 pub(super) use self::auth::{allows, explain};
 pub(super) use self::notices::{run_job, track};
-
-/// The reply that a command of the current batch will get.
-enum Pending {
-    /// From the state machine.
-    Reply(Command, Shape),
-    /// From the state machine, formatted by the read whose request is at this offset of the input.
-    Read(Command, Read, usize),
-    /// Already known: the command was refused before it joined the batch.
-    Error(CommandError),
-}
 
 /// Why processing stopped.
 enum Next {
@@ -90,7 +83,7 @@ enum Next {
     Flush,
     /// Reads have taken so long that the thread's other connections get a turn.
     Yield,
-    /// The batch must run before anything else can.
+    /// The window must run before anything else can.
     Execute,
     /// The next reads may need records from disk.
     Fetch(Batch),
@@ -100,10 +93,8 @@ enum Next {
     Barrier,
     /// A read of the whole keyspace must run.
     Listing(Command, ListingHandler),
-    /// The queued transaction must run.
+    /// The queued transaction must run by itself.
     Transaction,
-    /// Scripts must run.
-    Scripts(Command),
     /// The versions of watched keys must be read.
     Watch,
     /// A command may have to wait for an element.
@@ -156,11 +147,13 @@ pub(super) struct Connection {
     batch: Batch,
     pending: Vec<Pending>,
     budget: Budget,
+    /// Present if the window has a script.
+    job: Option<Job>,
     doubt: Doubt,
     /// This replica cannot follow the leader, so the reads of the next batch run there.
     reads_at_leader: bool,
     /// The commands queued since `MULTI`.
-    transaction: Option<transaction::Queue>,
+    transaction: Option<queue::Queue>,
     /// The idempotency token and fence of the open transaction.
     terms: once::KeptTerms,
     watched: watched::Watched,
@@ -201,6 +194,7 @@ impl Connection {
             batch: Batch::new(),
             pending: Vec::new(),
             budget: Budget::default(),
+            job: None,
             doubt: Doubt::default(),
             reads_at_leader: false,
             transaction: None,
@@ -284,8 +278,7 @@ impl Connection {
             return self.qualify_input();
         }
         let admitted = redirect::admit_here(&self.frontend, &self.client, &self.auth, &request);
-        let parties = (&*self.frontend, &*self.client);
-        let deferred = self.output.deferred_count();
+        let (parties, deferred) = ((&*self.frontend, &*self.client), self.output.deferred_count());
         if deferred > 0 && admitted.as_ref().is_ok_and(|it| !joins_deferred(*it, deferred)) {
             return Some(Next::Deferred);
         }
@@ -302,37 +295,35 @@ impl Connection {
             }
         };
         if self.transaction.is_some() && !command.spec.flags.has(Flags::IMMEDIATE) {
-            self.queue(command);
-            return None;
+            return self.queue(command);
         }
         if self.doubt.refuses(command) {
             return self.refuse_behind_unknown();
         }
+        if needs_executor(command, self.job.is_some()) {
+            return self.add_step(command);
+        }
         if let Some(next) = outside_batch(parties.0, &mut self.budget, command, &request, waiting) {
             return Some(next);
         }
-        match command.spec.handler {
-            Handler::Write(write) => {
-                let bytes = request.consumed();
-                if is_batch_full(&self.pending, &self.batch, bytes) {
-                    return Some(Next::Execute);
-                }
-                let gets_string = command.spec.op.is_none() && command.spec.fetches(&request);
-                if bytes > limits::LARGE_INPUT_BYTES
-                    && !(waiting || gets_string)
-                    && let Some(put) = LargePut::parse(&self.input, &request, write)
-                {
-                    consume_write(self, command, bytes, Ok(put.shape));
-                    self.mark();
-                    self.batch = put.into_batch(|short| observe::replace_segment(self, short));
-                    return Some(Next::Execute);
-                }
-                let result = write(&request, &mut self.batch);
-                consume_write(self, command, bytes, result);
-                None
-            }
-            _ => self.dispatch(command),
+        let Handler::Write(write) = command.spec.handler else { return self.dispatch(command) };
+        let bytes = request.consumed();
+        if is_batch_full(&self.pending, &self.batch, bytes) {
+            return Some(Next::Execute);
         }
+        let gets_string = command.spec.op.is_none() && command.spec.fetches(&request);
+        if bytes > limits::LARGE_INPUT_BYTES
+            && !(waiting || gets_string)
+            && let Some(put) = LargePut::parse(&self.input, &request, write)
+        {
+            consume_write(self, command, bytes, Ok(put.shape));
+            self.mark();
+            self.batch = put.into_batch(|short| observe::replace_segment(self, short));
+            return Some(Next::Execute);
+        }
+        let result = write(&request, &mut self.batch);
+        consume_write(self, command, bytes, result);
+        None
     }
 
     /// Runs the command that the input begins with, unless it is a plain write.
@@ -341,6 +332,10 @@ impl Connection {
         match command.spec.handler {
             Handler::Control(Control::Once | Control::Fence) => self.run_on_terms(command),
             Handler::Read(read) if waiting || self.reads_at_leader => self.add_read(command, read),
+            Handler::Control(Control::Script) => self.add_script(command),
+            Handler::Control(Control::Exec) if self.transaction.is_some() => self.add_exec(command),
+            Handler::Control(Control::Multi) if waiting => self.add_multi(command),
+            Handler::Local if waiting => self.add_local(command),
             _ if waiting => Some(Next::Execute),
             Handler::Read(read) => match self.read_locally(self.freshness()) {
                 Ok(_) => self.output.has_streams().then_some(Next::Stream),
@@ -547,42 +542,6 @@ async fn send_dump(connection: &mut Connection) -> io::Result<()> {
     Ok(())
 }
 
-/// Why a request is rejected.
-enum Rejected {
-    Error(CommandError),
-    /// The client may not run it.
-    Denied(Box<Denial>),
-    /// It must wait for eviction, and is then decoded again.
-    Throttled,
-    /// An HTTP request, perhaps from a browser in a cross-protocol attack.
-    Hangup,
-}
-
-impl From<CommandError> for Rejected {
-    fn from(error: CommandError) -> Self {
-        Self::Error(error)
-    }
-}
-
-/// The command that a request names, if it is known and its arity matches.
-#[inline]
-fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Command, Rejected> {
-    match frontend.commands.lookup(request) {
-        Lookup::Known(command) if command.spec.accepts(request.len()) => {
-            check_lengths(command.spec, request)?;
-            Ok(command)
-        }
-        Lookup::Known(command) => {
-            Err(Rejected::Error(CommandError::wrong_arity(command.spec.name)))
-        }
-        Lookup::UnknownCommand if unknown::is_http(&request[0]) => Err(Rejected::Hangup),
-        Lookup::UnknownCommand => Err(Rejected::Error(unknown::command(request))),
-        Lookup::UnknownSubcommand(container) => {
-            Err(Rejected::Error(unknown::subcommand(container.name, request)))
-        }
-    }
-}
-
 /// The command of a request, if it may have to wait.
 #[inline]
 fn blocking_command(command: Command, request: &Request<'_>) -> Option<Box<BlockingCommand>> {
@@ -604,10 +563,6 @@ fn outside_batch(
     request: &Request<'_>,
     is_waiting: bool,
 ) -> Option<Next> {
-    if command.spec.flags.has(Flags::READS_ACCESSES) {
-        // Only the executor can wait for other nodes in the middle of a read.
-        return Some(if is_waiting { Next::Execute } else { Next::Scripts(command) });
-    }
     match blocking_command(command, request) {
         Some(_) if is_waiting => Some(Next::Execute),
         Some(blocking) => Some(Next::Block(command, blocking)),

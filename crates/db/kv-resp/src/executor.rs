@@ -20,6 +20,7 @@ mod observer;
 mod outages;
 mod pool;
 mod registry;
+mod requests;
 mod round;
 mod scripts;
 mod stall;
@@ -35,10 +36,13 @@ use kv_node::api::{ReplySender, Staging};
 use parking_lot::Mutex;
 use script_core::{JobState, ROUNDS_MIN, hash_key};
 
+pub(crate) use self::cluster::CONTENDED;
 pub(crate) use self::contention::Contender;
 use self::contention::Contention;
 use self::job::Job;
-pub(crate) use self::job::{Caller, Executor, Outcome, Work};
+pub(crate) use self::job::{
+    Caller, Executor, Outcome, RequestReply, Requests, Step, StepReply, Work,
+};
 use self::outages::Outages;
 use self::pool::Pool;
 use crate::error::{CommandError, FromNode as _};
@@ -112,18 +116,36 @@ impl Frontend {
         while let Some((work, key)) = outcome.postponed.take() {
             match Box::pin(self.executor.outages.wait(database, key.as_deref())).await {
                 Ok(()) => outcome = self.submit(work).await?,
-                // The other scripts may need other groups.
-                Err(error) if matches!(work, Work::Pipeline(..)) => outcome.push_error(&error),
+                // The later steps may need other groups.
+                Err(error) if matches!(work, Work::Requests(_)) => {
+                    outcome.steps.push(StepReply::Failed(error));
+                }
                 Err(error) => return Err(error),
             }
         }
         outcome.flushes.drain(..).for_each(|flush| self.handle.monitor().record_flush(flush));
         if let Some(publishing) = outcome.publishing.take() {
-            publishing.await;
+            outcome.receivers = publishing.await;
         } else if !outcome.messages.is_empty() {
-            Box::pin(database.publish(core::mem::take(&mut outcome.messages))).await;
+            let messages = core::mem::take(&mut outcome.messages);
+            outcome.receivers = Box::pin(database.publish(messages)).await;
         }
         Ok(outcome)
+    }
+
+    /// Runs a transaction by itself. `None` if a watched key had changed, and nothing ran.
+    pub(crate) async fn run_transaction(
+        self: &Arc<Self>,
+        caller: Caller,
+        transaction: Step,
+    ) -> Result<Option<Vec<RequestReply>>, CommandError> {
+        let work = Work::Requests(Requests { caller, steps: vec![transaction], is_window: false });
+        match self.run_optimistically(work).await?.steps.pop() {
+            Some(StepReply::Transaction(replies)) => Ok(Some(replies)),
+            Some(StepReply::Discarded) => Ok(None),
+            Some(StepReply::Failed(error)) => Err(error),
+            Some(StepReply::Request(_)) | None => Err(CommandError::NO_REPLY),
+        }
     }
 
     async fn submit(self: &Arc<Self>, work: Work) -> Result<Outcome, CommandError> {

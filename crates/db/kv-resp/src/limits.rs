@@ -49,6 +49,9 @@ pub(super) const BATCH_BYTES_AIM: usize = 512 << 10;
 /// free memory, and no other client is served, until its entry is applied.
 pub(super) const CREATED_BYTES_MAX: usize = 24 << 20;
 
+/// A write at a smaller offset does not count, because a whole batch of them stays below that.
+pub(super) const UNCOUNTED_OFFSET_MAX: usize = CREATED_BYTES_MAX / BATCH_COMMANDS_MAX;
+
 /// A larger request gets a batch of its own, because its command may have to be staged.
 pub(super) const BATCHED_REQUEST_BYTES_MAX: usize = BATCH_BYTES_MAX / 2;
 
@@ -72,8 +75,10 @@ pub(super) const READ_TURN_TIME: Duration = Duration::from_millis(10);
 /// Less input than this has too few keys to prefetch them.
 pub(super) const PREFETCH_BYTES_MIN: usize = 64;
 
-/// The most consecutive reads that join the batch of the writes before them.
+/// The most consecutive reads that join the batch of the writes before them, and the most if another
+/// write follows.
 pub(super) const READS_BEHIND_WRITES_MAX: usize = 16;
+pub(super) const READS_BETWEEN_WRITES_MAX: usize = 256;
 
 /// The most reads of a routed batch without writes. Each batch costs a round trip.
 pub(super) const ROUTED_READS_MAX: usize = 128;

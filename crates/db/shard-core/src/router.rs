@@ -6,7 +6,8 @@
 //! a retry cannot reorder the batch. A batch of single-key commands is one step, and is sent
 //! without a plan (see [`Split`]), unless it has [`enqueues`] that must wait.
 //!
-//! In [strict order](Order::Strict), a run of writes shares a commit and a run of reads a snapshot.
+//! In [strict order](Order::Strict), writes share a commit with the reads between them, and a run of
+//! reads shares a snapshot.
 //! If such a step does not reach one of its groups, its commands run again group by group, so that
 //! an unavailable group fails only its own commands. A write with an unknown outcome, or a key that
 //! stays locked, ends the batch: a later command could overtake it.
@@ -27,6 +28,7 @@ use stdx::GroupId;
 use self::enqueues::Deferral;
 pub use self::plan::safe_to_retry;
 use self::plan::{Joining, Route, Step, place, plan};
+use self::shared::{Nesting, flatten};
 pub use self::shared::{is_shareable, ordered_groups, route_shared, shareable_groups};
 use self::split::Split;
 use crate::cross_shard::{Coordinator, is_moving, run_across};
@@ -192,14 +194,6 @@ pub fn anchor(command: &mut Command<'_>) {
     }
 }
 
-/// The reply to each of the `count` commands of a transaction.
-fn replies_of(reply: Reply, count: usize) -> Vec<Reply> {
-    match reply {
-        Reply::Transaction(done) => done.replies,
-        refusal => vec![refusal; count],
-    }
-}
-
 /// A command of the batch.
 struct Item<'a> {
     command: Command<'a>,
@@ -299,9 +293,9 @@ impl<'a, R: Router> Routing<'_, 'a, R> {
                 1
             }
             Step::Snapshot(count) => {
-                let reads = self.transaction_of(&queue[..count]);
+                let (reads, nesting) = self.transaction_of(&queue[..count]);
                 let outcome = self.one(&reads, place(&reads), attempt).await;
-                let outcome = outcome.map(|reply| replies_of(reply, count));
+                let outcome = outcome.map(|reply| nesting.replies(reply));
                 // A read may fail only because of the others, for their size or for a locked key.
                 let is_shared_error = |it: &Reply| {
                     is_moving(it)
@@ -312,7 +306,7 @@ impl<'a, R: Router> Routing<'_, 'a, R> {
                 self.conclude(&queue[..count], outcome, has_failed)
             }
             Step::Bundle(count) => {
-                let bundle = self.transaction_of(&queue[..count]);
+                let (bundle, nesting) = self.transaction_of(&queue[..count]);
                 let route = place(&bundle);
                 // The caller has already tried to share the whole batch.
                 let may_share = self.order == Order::Strict && attempt == 0 && count < items.len();
@@ -322,7 +316,7 @@ impl<'a, R: Router> Routing<'_, 'a, R> {
                 };
                 let outcome = match shared {
                     Some(outcome) => outcome,
-                    None => self.one(&bundle, route, attempt).await.map(|it| replies_of(it, count)),
+                    None => self.one(&bundle, route, attempt).await.map(|it| nesting.replies(it)),
                 };
                 let lacks_a_group = route == Route::Across && are_unreached::<R>(&outcome);
                 self.conclude(&queue[..count], outcome, lacks_a_group)
@@ -333,9 +327,9 @@ impl<'a, R: Router> Routing<'_, 'a, R> {
         (count, refused.to_vec())
     }
 
-    fn transaction_of(&self, members: &[usize]) -> Command<'a> {
-        let then = members.iter().map(|nth| self.items[*nth].command.clone()).collect();
-        Command::Transaction(Box::new(Transaction { then, ..Transaction::default() }))
+    fn transaction_of(&self, members: &[usize]) -> (Command<'a>, Nesting) {
+        let (then, nesting) = flatten(members.iter().map(|nth| self.items[*nth].command.clone()));
+        (Command::Transaction(Box::new(Transaction { then, ..Transaction::default() })), nesting)
     }
 
     /// Runs a bundle in a shared transaction; `None` if it did not run. With a transaction each,

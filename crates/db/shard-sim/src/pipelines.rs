@@ -19,6 +19,9 @@ use crate::{Planted, Shared, lock, turn};
 const KEYS: usize = 4;
 const PIPELINE_MAX: usize = 10;
 
+/// The commands that a pipeline in strict order sometimes adds.
+const WINDOW: usize = 24;
+
 /// The keys that clients contend for.
 const SHARED: [&[u8]; 3] = [b"shared-a", b"shared-b", b"shared-c"];
 
@@ -43,6 +46,10 @@ pub(crate) async fn pipeline(world: Shared, client: usize) {
                 let (value, returning) = (&b"+"[..], AppendReturning::NewLength);
                 commands.extend(run.clone().map(|key| Command::Append { key, value, returning }));
                 commands.extend(run.map(|key| Command::Get { key }));
+            } else if order == Order::Strict && prng.chance(1, 3) {
+                // A window of reads, writes and transactions, which all join one transaction.
+                let mixed = core::iter::repeat_with(|| draw(&mut prng, &keys));
+                commands.extend(mixed.filter(is_shareable).take(WINDOW));
             }
             let replies = send(&world, &commands, order).await;
             match check(&mut model, &commands, replies) {
@@ -69,6 +76,7 @@ fn draw<'a>(prng: &mut Prng, keys: &'a [Vec<u8>]) -> Command<'a> {
     match prng.below(14) {
         0..3 => Command::Get { key },
         3..7 => append,
+        7 if prng.chance(1, 3) => Command::GetDelete { key },
         7 => Command::Delete { keys: vec![key, other] },
         8 => Command::MultiPut {
             pairs: vec![(key, value), (other, value)],
@@ -87,6 +95,7 @@ async fn send(world: &Shared, commands: &[Command<'_>], order: Order) -> Option<
         commands.iter().for_each(|command| batch.push(command));
         if order == Order::Strict
             && commands.iter().all(is_shareable)
+            && !batch.is_read_only()
             && let Some(replies) =
                 route_shared(&router, core::slice::from_ref(&batch)).await.ok()?
         {

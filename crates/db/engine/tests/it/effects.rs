@@ -59,7 +59,12 @@ fn subscribers_get_every_effect() {
         run(engine);
         let seen = seen.lock();
         let seen = seen.iter().map(|it| (it.index().get(), it.iter().collect()));
-        let put = Effect::Changed(Change::Put { key: b"key", value: b"value", version: 1 });
+        let put = Effect::Changed(Change::Put {
+            key: b"key",
+            value: b"value",
+            kind: kv_core::Kind::String,
+            version: 1,
+        });
         assert_eq!(
             seen.collect::<Vec<(_, Vec<_>)>>(),
             [

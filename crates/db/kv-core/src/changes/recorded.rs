@@ -8,7 +8,7 @@ use crate::reply_pins::ReplyPins;
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
 use crate::table::{KeyRange, Patch, Record, Splice, Table, Uncached};
-use crate::value::Meta;
+use crate::value::{Kind, Meta};
 
 /// A table whose changes are recorded.
 #[derive(Debug)]
@@ -121,6 +121,7 @@ impl<T: Table> Table for Recorded<'_, T> {
             self.changes.push(Change::Put {
                 key: T::bytes(key),
                 value: meta.kind.visible(value),
+                kind: meta.kind,
                 version: meta.version,
             });
         }
@@ -173,7 +174,12 @@ impl<T: Table> Table for Recorded<'_, T> {
         self.changes.touch(T::slot(key), T::bytes(key));
         self.changes.settle(T::bytes(key));
         if self.changes.tells(T::slot(key)) {
-            self.changes.push(Change::Put { key: T::bytes(key), value, version });
+            self.changes.push(Change::Put {
+                key: T::bytes(key),
+                value,
+                kind: Kind::String,
+                version,
+            });
         }
         Ok(version)
     }

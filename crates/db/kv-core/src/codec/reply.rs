@@ -142,6 +142,7 @@ fn encode_reply_error(error: ReplyError, buf: &mut BytesMut) {
         ReplyError::AcrossGroups => (22, None),
         ReplyError::Restoring => (40, None),
         ReplyError::DiskFull => (41, None),
+        ReplyError::TokenReused => (42, None),
     };
     buf.put_u8(tag);
     if let Some(number) = number {
@@ -175,6 +176,7 @@ fn decode_reply_error(input: &mut &[u8]) -> Result<ReplyError, DecodeError> {
         22 => ReplyError::AcrossGroups,
         40 => ReplyError::Restoring,
         41 => ReplyError::DiskFull,
+        42 => ReplyError::TokenReused,
         value => {
             return Err(DecodeError::Unknown { what: "error", value: u64::from(value) });
         }

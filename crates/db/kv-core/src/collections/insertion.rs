@@ -96,6 +96,7 @@ impl<T: Table> Execution<'_, T> {
                 self.table.emit(Effect::Changed(Change::Put {
                     key: T::bytes(key),
                     value: &[],
+                    kind,
                     version,
                 }));
             }

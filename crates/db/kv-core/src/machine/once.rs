@@ -8,7 +8,7 @@ use crate::execution::Execution;
 use crate::limits::{
     ANSWER_KEPT_BYTES_MAX, ANSWERS_BYTES_MAX, ANSWERS_MAX, POP_REPLY_KEPT_BYTES_MAX,
 };
-use crate::once::{Once, RequestName, answer_key};
+use crate::once::{Once, RequestName, answer_key, is_token};
 use crate::pinned::{Handle, SAVED_ROOM};
 use crate::planted::planted;
 use crate::reply::{Reply, ReplyError};
@@ -34,7 +34,7 @@ impl<T: Table> Execution<'_, T> {
         } else {
             answer_key(slot, name.bytes)
         };
-        let is_session = name.sequence > 0 && self.allowance.rules.saves_long_pops();
+        let is_session = !name.is_token() && self.allowance.rules.saves_long_pops();
         // The reply of a pop is the only copy of its elements. If it is too long to be saved, every
         // replica pins it, so that it outlives the leader.
         let is_pop = is_session && matches!(command, Command::Call(_));
@@ -166,7 +166,14 @@ impl<T: Table> Answers<'_, T> {
         let mut rest = record.value;
         let latest = take_number(&mut rest, "a sequence number");
         let latest = latest.expect("answers are written by `once`");
-        Ok(match latest.cmp(&sequence) {
+        if is_token(latest) && is_token(sequence) {
+            // A request without a fingerprint comes from a node below feature level 13.
+            let is_other = latest != sequence && latest != 0 && sequence != 0;
+            let refusal = is_other.then(|| Reply::Error(ReplyError::TokenReused).encoded());
+            return Ok(Some(refusal.unwrap_or_else(|| Bytes::copy_from_slice(rest))));
+        }
+        let number = |sequence| if is_token(sequence) { 0 } else { sequence };
+        Ok(match number(latest).cmp(&number(sequence)) {
             core::cmp::Ordering::Less => None,
             core::cmp::Ordering::Greater => {
                 Some(Reply::Error(ReplyError::Outdated { latest }).encoded())

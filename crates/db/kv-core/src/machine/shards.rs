@@ -3,6 +3,7 @@
 mod barrier;
 mod last_migrations;
 mod lock_set;
+mod migration;
 mod parts;
 mod slot_lock;
 mod stage;
@@ -20,21 +21,15 @@ use self::slot_lock::SlotLock;
 use self::stage::{Outcome, Stage};
 pub use self::staged::{staged_bytes, staged_lock_bytes};
 use super::StateMachine;
-use crate::changes::Change;
 use crate::codec::transaction::take_transaction;
 use crate::command::{Command, Put};
-use crate::effects::Effect;
-use crate::layout::{split_value, take_record};
 use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX};
 use crate::reply::{Reply, ReplyError};
-use crate::shards::{
-    EXPIRED_WHILE_FROZEN, HeldPart, Phase, ShiftStep, SlotRemovals, Underway, is_staged,
-};
+use crate::shards::{HeldPart, Phase, ShiftStep, Underway, is_staged};
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
 use crate::table::Table;
 use crate::transaction::{Compare, Transaction};
-use crate::value::Meta;
 use crate::versions::Versions;
 use crate::wire::{
     DecodeError, put_number, put_string, take_number, take_slot, take_string, take_u8,
@@ -59,6 +54,8 @@ pub(super) struct Shards {
     parts: BTreeMap<Box<[u8]>, PreparedPart>,
     /// Their key locks. A key in a slot that its own part has locked needs none.
     keys: BTreeSet<Box<[u8]>>,
+    /// Those of them that their part only reads or compares.
+    read_keys: BTreeSet<Box<[u8]>>,
     /// Their slot locks, by transaction id. No two overlap.
     slot_locks: BTreeMap<Box<[u8]>, SlotLock>,
     /// The further state of the one part whose id [`is_staged`], if there is one.
@@ -67,6 +64,14 @@ pub(super) struct Shards {
     bytes: usize,
     /// The latest write barrier, unless it was released.
     barrier: Option<Barrier>,
+}
+
+/// Where a command runs.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Access {
+    Log,
+    /// It only reads, so a transaction that leaves its keys unchanged does not delay it.
+    View,
 }
 
 /// This group's side of a migration.
@@ -114,6 +119,7 @@ impl Shards {
             in_flight: BTreeMap::new(),
             parts: BTreeMap::new(),
             keys: BTreeSet::new(),
+            read_keys: BTreeSet::new(),
             slot_locks: BTreeMap::new(),
             stage: None,
             bytes: 0,
@@ -167,9 +173,9 @@ impl Shards {
     }
 
     /// The error for a command that cannot run here, if any.
-    fn refusal(&self, command: &Command<'_>) -> Option<ReplyError> {
+    fn refusal(&self, command: &Command<'_>, access: Access) -> Option<ReplyError> {
         if let Command::Put(Put { key, .. }) | Command::Get { key } = command {
-            return self.refusal_of(key);
+            return self.refusal_in(hash_slot(key), key, access);
         }
         if (self.has_slot_locks() || self.stage.is_some()) && command.is_keyspace_wide() {
             return Some(ReplyError::Held);
@@ -186,20 +192,22 @@ impl Shards {
         }
         let mut refusal = None;
         command.for_each_key(&mut |key| {
-            refusal = refusal.or_else(|| self.refusal_of(key));
+            refusal = refusal.or_else(|| self.refusal_in(hash_slot(key), key, access));
         });
         refusal
     }
 
     pub(super) fn refusal_of(&self, key: &[u8]) -> Option<ReplyError> {
-        self.refusal_in(hash_slot(key), key)
+        self.refusal_in(hash_slot(key), key, Access::Log)
     }
 
     #[inline]
-    fn refusal_in(&self, slot: u16, key: &[u8]) -> Option<ReplyError> {
+    fn refusal_in(&self, slot: u16, key: &[u8], access: Access) -> Option<ReplyError> {
+        let is_key_locked =
+            || self.keys.contains(key) && (access == Access::Log || !self.read_keys.contains(key));
         if !self.here.contains(slot) {
             Some(ReplyError::Elsewhere)
-        } else if self.keys.contains(key) || self.is_locked(slot) || self.is_staged_key(key) {
+        } else if is_key_locked() || self.is_locked(slot) || self.is_staged_key(key) {
             Some(ReplyError::Held)
         } else {
             None
@@ -333,6 +341,8 @@ impl Shards {
         for_each_unlocked_key(part, lock.as_ref(), |key| {
             self.keys.insert(key.into());
         });
+        let read = unchanged_keys(part).into_iter().filter(|_| lock.is_none());
+        self.read_keys.extend(read.map(Box::from));
         self.bytes += id.len() + held.part.len();
         self.parts.insert(id.into(), held);
         self.slot_locks.extend(lock.map(|lock| (id.into(), lock)));
@@ -344,6 +354,7 @@ impl Shards {
         self.bytes -= id.len() + held.part.len();
         for_each_unlocked_key(&held.transaction(), lock.as_ref(), |key| {
             self.keys.remove(key);
+            self.read_keys.remove(key);
         });
         Some((held, lock))
     }
@@ -390,17 +401,18 @@ fn for_each_key<'a>(part: &Transaction<'a>, mut see: impl FnMut(&'a [u8])) {
     commands.for_each(|command| command.for_each_key(&mut see));
 }
 
-/// Removes the keys that a migration's source no longer has.
-fn remove_gone<T: Table>(table: &mut T, keys: &[&[u8]], as_expired: bool) -> Result<(), T::Error> {
-    for key in keys {
-        let key = table.key(key);
-        if as_expired && table.get(key)?.is_some() {
-            table.expire_key(key)?;
-        } else {
-            table.remove(key)?;
+/// The keys that a part only reads or compares.
+fn unchanged_keys<'a>(part: &Transaction<'a>) -> BTreeSet<&'a [u8]> {
+    let mut keys: BTreeSet<_> = part.compares.iter().map(|it| it.key).collect();
+    for read in part.commands().filter(|it| it.is_read()) {
+        read.for_each_key(&mut |key| _ = keys.insert(key));
+    }
+    if !keys.is_empty() {
+        for write in part.commands().filter(|it| !it.is_read()) {
+            write.for_each_key(&mut |key| _ = keys.remove(key));
         }
     }
-    Ok(())
+    keys
 }
 
 const fn done(is_done: bool) -> Reply {
@@ -418,29 +430,39 @@ impl StateMachine {
         self.shards.as_ref().map(|shards| &shards.here)
     }
 
-    /// Why a read-only command cannot be answered here, if it cannot.
+    /// Why a view cannot answer a read-only command here, if it cannot.
     #[must_use]
     pub fn refusal(&self, command: &Command<'_>) -> Option<ReplyError> {
+        self.refusal_for(command, Access::View)
+    }
+
+    fn refusal_for(&self, command: &Command<'_>, access: Access) -> Option<ReplyError> {
         if self.sealed_restore().is_some() {
             return Some(ReplyError::Elsewhere);
         }
-        self.shards.as_ref()?.refusal(command)
+        self.shards.as_ref()?.refusal(command, access)
     }
 
     /// Whether a read of one key, which is in this slot, has no [`Self::refusal`].
     #[inline]
     #[must_use]
     pub fn serves(&self, slot: u16, key: &[u8]) -> bool {
+        self.admits(slot, key, Access::View)
+    }
+
+    #[inline]
+    fn admits(&self, slot: u16, key: &[u8], access: Access) -> bool {
         let shards = self.shards.as_ref();
         self.sealed_restore().is_none()
-            && shards.is_none_or(|it| it.refusal_in(slot, key).is_none())
+            && shards.is_none_or(|it| it.refusal_in(slot, key, access).is_none())
     }
 
     /// Whether a command is a put that [`Self::execute_sharded`] would admit. The caller knows the
     /// slot of its key, which saves hashing it again.
     #[inline]
     pub(super) fn admits_put(&self, command: &Command<'_>, slot: u16) -> bool {
-        matches!(command, Command::Put(put) if self.halt().is_none() && self.serves(slot, put.key))
+        matches!(command, Command::Put(put)
+            if self.halt().is_none() && self.admits(slot, put.key, Access::Log))
     }
 
     /// Whether some slots are unavailable until a migration or a restore proceeds.
@@ -522,7 +544,7 @@ impl StateMachine {
         }
         match command {
             Command::Shift(migration) => {
-                Migration { machine: self, table, id: migration.id }.step(&migration.step).map(Some)
+                self.migrate(table, migration.id, &migration.step).map(Some)
             }
             Command::Part(part) => {
                 let reply = Participant { machine: self, table, id: part.id }.step(&part.step)?;
@@ -539,156 +561,7 @@ impl StateMachine {
                 Some(shards) => shards.clear_here(table, self.versions.as_mut()),
                 None => Ok(None),
             },
-            _ => {
-                let refusal = self.refusal(command);
-                Ok(refusal.map(Reply::Error))
-            }
+            _ => Ok(self.refusal_for(command, Access::Log).map(Reply::Error)),
         }
-    }
-}
-
-/// Applies the steps of one slot migration, at its source or its target.
-struct Migration<'a, T> {
-    machine: &'a mut StateMachine,
-    table: &'a mut T,
-    id: u64,
-}
-
-impl<T: Table> Migration<'_, T> {
-    fn step(&mut self, step: &ShiftStep<'_>) -> Result<Reply, T::Error> {
-        let before = self.machine.slots().cloned();
-        let reply = self.apply(step)?;
-        if let Some(after) = self.machine.slots().filter(|after| before.as_ref() != Some(after)) {
-            let id = self.id;
-            let change = match step {
-                ShiftStep::Freeze { .. } if reply == Reply::Ok => Some(Change::Left { shift: id }),
-                ShiftStep::Take => Some(Change::Came { shift: id }),
-                // The group is new, or the slots never left it.
-                _ => None,
-            };
-            self.table.emit(Effect::SlotsServed { slots: after, cause: change });
-        }
-        Ok(reply)
-    }
-
-    fn apply(&mut self, step: &ShiftStep<'_>) -> Result<Reply, T::Error> {
-        let id = self.id;
-        if self.machine.shards.is_none()
-            && !matches!(step, ShiftStep::Found | ShiftStep::Freeze { .. })
-        {
-            // An unsharded group owns all slots and has no migrations.
-            return Ok(done(matches!(step, ShiftStep::Drop { .. })));
-        }
-        Ok(match step {
-            ShiftStep::Found => {
-                if self.machine.shards.is_none() && self.table.count() == 0 {
-                    self.machine.shards = Some(Arc::new(Shards::new(SlotSet::default())));
-                }
-                done(self.machine.shards.is_some())
-            }
-            ShiftStep::Open { slots } => {
-                let is_open = self.machine.shards_mut().open(id, slots);
-                if is_open
-                    && let Some(remap) =
-                        self.machine.versions.as_mut().and_then(|it| it.remap.as_mut())
-                {
-                    remap.exempt(slots);
-                }
-                done(is_open)
-            }
-            ShiftStep::Records { round, now_ms, records, gone } => {
-                let participation = self.machine.shards_mut().in_flight.get_mut(&id);
-                let participation = participation.filter(|it| it.phase == Phase::Coming);
-                let Some(participation) = participation.filter(|it| it.round <= *round) else {
-                    return Ok(Reply::Nil);
-                };
-                participation.round = *round;
-                remove_gone(self.table, gone, *now_ms == EXPIRED_WHILE_FROZEN)?;
-                self.take_in(*now_ms, records)?;
-                Reply::Ok
-            }
-            ShiftStep::Seal { versions } => self.seal(versions, None),
-            ShiftStep::SealWithRemovals { versions, removals } => {
-                self.seal(versions, Some(removals))
-            }
-            ShiftStep::Take => {
-                let shards = self.machine.shards_mut();
-                done(shards.serve(id, Phase::Sealed) || shards.last.contains(id))
-            }
-            ShiftStep::Freeze { slots }
-                if self.machine.remap().is_some_and(|it| it.overlaps_slots(slots)) =>
-            {
-                Reply::Integer(0)
-            }
-            ShiftStep::Freeze { slots } => self.freeze(slots)?,
-            ShiftStep::Thaw => done(self.machine.shards_mut().serve(id, Phase::Frozen)),
-            ShiftStep::Drop { count_max } => {
-                let shards = self.machine.shards_mut();
-                let Some(participation) = shards.in_flight.get_mut(&id) else {
-                    return Ok(Reply::Ok);
-                };
-                participation.phase = Phase::Going;
-                let slots = participation.slots.clone();
-                let count_max = usize::try_from(*count_max).unwrap_or(usize::MAX).max(1);
-                let removed = self.table.remove_slots(&slots, count_max)?;
-                if removed == count_max {
-                    return Ok(Reply::Integer(i64::try_from(removed).unwrap_or(i64::MAX)));
-                }
-                self.machine.shards_mut().end(id, &slots);
-                Reply::Ok
-            }
-        })
-    }
-
-    fn freeze(&mut self, slots: &SlotSet) -> Result<Reply, T::Error> {
-        let is_served = self.machine.slots().is_none_or(|here| slots.is_subset(here));
-        if self.machine.allowance.rules.skips_expired_keys()
-            && is_served
-            && !self.machine.expire_slots(self.table, slots)?
-        {
-            return Ok(Reply::Integer(0));
-        }
-        Ok(self.machine.shards_mut().freeze(self.id, slots))
-    }
-
-    fn seal(&mut self, floors: &[(u16, u64)], removals: Option<&SlotRemovals>) -> Reply {
-        if self.phase() == Some(Phase::Coming) {
-            self.machine.versions.get_or_insert_default().take_in(floors, removals);
-            if let Some(participation) = self.machine.shards_mut().in_flight.get_mut(&self.id) {
-                participation.phase = Phase::Sealed;
-            }
-        }
-        done(self.phase() == Some(Phase::Sealed))
-    }
-
-    fn phase(&self) -> Option<Phase> {
-        let participation = self.machine.shards.as_ref()?.in_flight.get(&self.id)?;
-        Some(participation.phase)
-    }
-
-    /// Writes migrated records, preserving their versions and remaining TTLs.
-    fn take_in(&mut self, now_ms: u64, mut records: &[u8]) -> Result<(), T::Error> {
-        let here_ms = self.machine.time.now_ms();
-        loop {
-            let next = core::iter::from_fn(|| take_record(&mut records)).take(PREFETCHED_MAX);
-            let next = next.map(|(key, stored)| (self.table.key(key), stored));
-            let (keys, stored): (Vec<_>, Vec<_>) = next.unzip();
-            if keys.is_empty() {
-                break;
-            }
-            self.table.prefetch(&keys);
-            for (key, stored) in keys.into_iter().zip(stored) {
-                let (old, value) = split_value(stored).expect("checked when it was decoded");
-                let expires_ms = match old.expires_ms {
-                    0 => 0,
-                    at_ms => here_ms + at_ms.saturating_sub(now_ms).max(1),
-                };
-                if let Some(versions) = &mut self.machine.versions {
-                    versions.reached(old.version);
-                }
-                self.table.put(key, Meta { expires_ms, ..old }, value)?;
-            }
-        }
-        Ok(())
     }
 }

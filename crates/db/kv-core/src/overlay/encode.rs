@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
 
+use super::history::Turn;
 use super::{Commit, Entry, OptimisticCommand, Overlay, Stored};
 use crate::batch::Batch;
 use crate::command::Command;
@@ -61,9 +62,8 @@ enum Step {
     Compare(usize),
     /// Compares a key of the overlay's `absent`.
     Absent(usize),
-    Write(usize, Write),
-    /// Writes the second entry as a delta, in one command with the others of its owner, the first.
-    Edit(usize, usize),
+    /// A change of a record, in the order of the requests.
+    Write(Turn, Write),
     /// Emits one of the overlay's `events`.
     Notify(usize),
     /// The flushes and swaps, and the writes after them.
@@ -72,8 +72,13 @@ enum Step {
 
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 enum Write {
-    Release,
-    Store,
+    /// Releases the reservation of the entry at this position.
+    Release(usize),
+    /// Stores one of the overlay's `superseded`.
+    Superseded(usize),
+    Store(usize),
+    /// Writes the second entry as a delta, in one command with the others of its owner, the first.
+    Edit(usize, usize),
 }
 
 /// Builds one transaction after the other, in the same buffers.
@@ -132,15 +137,20 @@ impl Overlay {
             if entry.anchor.is_none() {
                 steps.push((root, Step::Compare(at)));
                 if reserved.remove(&entry.key) {
-                    steps.push((root, Step::Write(at, Write::Release)));
+                    steps.push((root, Step::Write(Turn::default(), Write::Release(at))));
                 }
             }
+            let turn = self.owner(entry).written_in;
             if may_edit && !entry.base.is_empty() && entry.record.as_ref().is_some_and(is_editable)
             {
-                steps.push((root, Step::Edit(entry.anchor.unwrap_or(at), at)));
+                steps.push((root, Step::Write(turn, Write::Edit(entry.anchor.unwrap_or(at), at))));
             } else if entry.is_dirty {
-                steps.push((root, Step::Write(at, Write::Store)));
+                steps.push((root, Step::Write(turn, Write::Store(at))));
             }
+        }
+        for (nth, it) in self.superseded.iter().enumerate() {
+            let step = Step::Write(it.state.written_in, Write::Superseded(nth));
+            steps.extend(self.entries[it.at].unit.map(|unit| (roots[unit], step)));
         }
         steps.extend(absent.iter().enumerate().map(|(nth, it)| (roots[it.0], Step::Absent(nth))));
         for (nth, (at, ..)) in self.events.iter().enumerate() {
@@ -163,9 +173,11 @@ impl<'o: 'a, 'a> Encoder<'o, 'a> {
         let commits = &self.commits;
         let (bytes, units, keys) =
             (commits.transactions.bytes().len(), commits.units.len(), commits.keys.len());
-        for run in steps
-            .chunk_by(|a, b| matches!((a.1, b.1), (Step::Edit(a, _), Step::Edit(b, _)) if a == b))
-        {
+        let edited = |step: Step| match step {
+            Step::Write(_, Write::Edit(owner, _)) => Some(owner),
+            _ => None,
+        };
+        for run in steps.chunk_by(|a, b| edited(a.1).is_some() && edited(a.1) == edited(b.1)) {
             self.command(run);
         }
         let Self { commits, compares, commands, .. } = self;
@@ -193,12 +205,13 @@ impl<'o: 'a, 'a> Encoder<'o, 'a> {
                 self.compares.push(entries[at].compare());
             }
             Step::Absent(nth) => self.compares.push(Compare::version(&self.absent[nth].1, 0)),
-            Step::Write(at, Write::Release) => {
+            Step::Write(_, Write::Release(at)) => {
                 let key = &entries[at].key;
                 self.push(&Command::Optimistic(OptimisticCommand::Release { key }));
             }
-            Step::Write(at, Write::Store) => self.store(&entries[at]),
-            Step::Edit(owner, _) => self.edit(&entries[owner].key, steps),
+            Step::Write(_, Write::Superseded(nth)) => self.store(&overlay.superseded[nth].state),
+            Step::Write(_, Write::Store(at)) => self.store(&entries[at]),
+            Step::Write(_, Write::Edit(owner, _)) => self.edit(&entries[owner].key, steps),
             Step::Notify(nth) => {
                 let (at, class, name) = &overlay.events[nth];
                 let (key, class) = (&entries[*at].key, *class);
@@ -224,7 +237,7 @@ impl<'o: 'a, 'a> Encoder<'o, 'a> {
         let (overlay, mut own, mut previous) = (self.overlay, None, &[][..]);
         let [mut own_delta, mut page_delta, mut pages] = core::mem::take(&mut self.deltas);
         for (_, step) in steps {
-            let Step::Edit(_, at) = step else { continue };
+            let Step::Write(_, Write::Edit(_, at)) = step else { continue };
             let entry = &overlay.entries[*at];
             let delta = if entry.anchor.is_some() { &mut page_delta } else { &mut own_delta };
             delta.clear();

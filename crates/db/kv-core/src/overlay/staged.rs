@@ -66,7 +66,8 @@ impl Overlay {
             let owner = self.owner(entry);
             owner.unit.map(|_| self.store(&owner.key, entry))
         });
-        stores.chain(self.events.iter().filter_map(|(at, class, name)| {
+        let earlier = self.superseded.iter().map(|it| self.store(&it.state.key, &it.state));
+        earlier.chain(stores).chain(self.events.iter().filter_map(|(at, class, name)| {
             let (Entry { key, unit, .. }, class) = (&self.entries[*at], *class);
             unit.map(|_| Command::Optimistic(OptimisticCommand::Notify { key, class, name }))
         }))

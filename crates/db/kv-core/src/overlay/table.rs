@@ -204,6 +204,7 @@ impl<'o> OverlayTable<'o> {
     /// Notes that a record is about to be written with this deadline.
     fn note_write(&mut self, at: usize, expires_ms: u64) {
         self.has_written = true;
+        self.overlay.supersede(at);
         let entry = self.overlay.change(at);
         if self.has_duration || entry.record.as_ref().map_or(0, |it| it.0.expires_ms) != expires_ms
         {

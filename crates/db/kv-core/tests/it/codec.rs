@@ -253,6 +253,7 @@ fn replies() -> Vec<Reply> {
         ReplyError::InvalidExpireTime,
         ReplyError::AnswerTooLarge,
         ReplyError::Outdated { latest: 300 },
+        ReplyError::TokenReused,
         ReplyError::TooManyAnswers,
         ReplyError::AnswerNotKept,
         ReplyError::Fenced { current: 300 },

@@ -260,7 +260,7 @@ fn commits_have_the_bytes_of_their_commands_also_on_a_reused_overlay() {
     let mut expected = Batch::new();
     let release = OptimisticCommand::Release { key: b"b" };
     for (keys, then) in [
-        ("ab", vec![store(b"a", b"1"), release, store(b"b", b"1"), notify(b"a"), notify(b"b")]),
+        ("ab", vec![release, store(b"a", b"1"), store(b"b", b"1"), notify(b"a"), notify(b"b")]),
         ("x", vec![store(b"x", b"1"), notify(b"x")]),
     ] {
         expected.push(&Command::Transaction(Box::new(Transaction {

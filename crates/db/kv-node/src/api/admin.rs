@@ -112,11 +112,13 @@ impl Admin {
         preferred: Option<Vec<Zone>>,
         commit: Option<u8>,
     ) -> Result<(), AdminError> {
-        let changes = [preferred.map(ZoneChange::Prefer), commit.map(ZoneChange::Commit)];
-        for change in changes.into_iter().flatten() {
-            self.home.change_zone(change).await?;
+        if let Some(zones) = preferred {
+            self.home.change_zone(ZoneChange::Prefer(zones)).await?;
         }
-        Ok(())
+        match commit {
+            Some(zones) => self.home.set_span(zones).await,
+            None => Ok(()),
+        }
     }
 
     /// Adds a node as a learner: it receives the log but does not vote.

@@ -2,6 +2,7 @@
 
 use super::Monitor;
 use crate::condition::{Condition, ConditionKind as Kind};
+use crate::disk::origin;
 use crate::node::full_disk::Finder;
 use crate::node::handle::ReplicaHandle;
 use crate::node::publish::Snapshot;
@@ -17,7 +18,7 @@ impl Monitor {
             Kind::DiskFull.with(disk_trouble(home, snapshot.role)),
             Kind::PeerDisksFull.with(peer_disk_trouble(home)),
             Kind::LostData.with(witness.map(|peer| describe_lost_data(self.node_id(), peer))),
-            Kind::OutsideCluster.with(node.enrolment.trouble()),
+            Kind::OutsideCluster.with(node.enrolment.trouble().or_else(|| copy_trouble(home))),
             Kind::OutdatedMember
                 .with(node.features.outdated_member(&snapshot.membership.members())),
             Kind::ZonesMissing.with(self.missing_zones(snapshot)),
@@ -86,6 +87,20 @@ fn peer_disk_trouble(home: &ReplicaHandle) -> Option<Box<str>> {
         "group {group} accepts only deletions: no majority of its nodes has free disk space"
     );
     Some(text.into())
+}
+
+fn copy_trouble(home: &ReplicaHandle) -> Option<Box<str>> {
+    let node = home.node();
+    let text = || {
+        format!(
+            "node {} has started from a copy of its directory, so it does not vote until it has \
+             caught up with a leader, or all other nodes run; if the copy has the node's latest \
+             state, you can delete {} and restart the node",
+            node.identity.node.get(),
+            node.config.data_dir.join(origin::FILE).display()
+        )
+    };
+    node.enrolment.is_copy().then(|| text().into())
 }
 
 /// Names a local replica that failed its last verification.

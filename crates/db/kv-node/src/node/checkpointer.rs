@@ -141,6 +141,8 @@ struct Past {
     was_full: bool,
     /// Corruption has been reported.
     is_damaged: bool,
+    /// Since when the replica is known to differ from its peers.
+    diverged: Option<Instant>,
     /// The start of the current [`QUIET_PERIOD`], and the applied bytes and next revision then.
     period: (Instant, u64, LogIndex),
 }
@@ -153,6 +155,7 @@ impl Default for Past {
             failed: None,
             was_full: false,
             is_damaged: false,
+            diverged: None,
             period: (Instant::now(), 0, LogIndex::ZERO),
         }
     }
@@ -229,7 +232,10 @@ impl CheckpointThread {
         past: &mut Past,
     ) -> Result<(), String> {
         let applied_bytes = shared.applied_bytes.load(Ordering::Relaxed);
-        if stats.damaged {
+        let has_turn = |since: Instant| since.elapsed() >= repair::delay_of(shared);
+        if stats.damaged
+            || stats.diverged && has_turn(*past.diverged.get_or_insert_with(Instant::now))
+        {
             self.deal_with_damage(past)?;
         }
         let is_full = shared.node.full_disk.is_full();

@@ -3,7 +3,9 @@
 
 use core::time::Duration;
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Weak;
+use std::{fs, io};
 
 use stdx::{LogIndex, NodeId};
 use tokio::task::{JoinSet, spawn_blocking};
@@ -11,11 +13,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::bootstrap::{Admission, Decision, Holder, Knowledge, Standing, decide};
 use crate::config::Cluster;
-use crate::disk;
+use crate::disk::{self, origin};
 use crate::error::{StartError, describe};
 use crate::node::handle::ReplicaHandle;
 use crate::node::join::ask_in_turn;
-use crate::node::runner::Runner;
+use crate::node::runner::{Runner, fail};
+use crate::node::shared::Shared;
 use crate::transport::enrolment::describe_lost_data;
 use crate::transport::{self, Transport};
 
@@ -26,12 +29,20 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Nodes rarely start at the same moment, so a shorter wait is not worth a warning.
 const QUIET_PERIOD: Duration = Duration::from_secs(3);
 
+/// A node that other machines can reach founds no cluster for this long after its start. If it was
+/// emptied, its former peers dial it within that time.
+pub(super) const FOUNDING_DELAY: Duration = Duration::from_secs(2);
+
+/// The file that keeps a cluster from running that was founded by mistake. It has the reason.
+const MISTAKE: &str = "MISTAKE";
+
 /// Asks the peers and follows the decisions, until the log has an entry. Returns the node's
 /// identity, which has changed if it joined.
 pub(super) async fn enrol(
     home: &ReplicaHandle,
     runner: &Weak<Runner>,
     mut found: disk::Identity,
+    founding_delay: Duration,
 ) -> disk::Identity {
     let (node, began) = (home.node(), Instant::now());
     let founders = node.config.cluster.peers().into_keys().collect();
@@ -57,7 +68,10 @@ pub(super) async fn enrol(
         let is_overdue = node.config.bootstrap_timeout.is_some_and(|it| began.elapsed() >= it);
         let decision = decide(&known, is_overdue);
         // An earlier invitation may have been accepted since.
-        if matches!(decision, Decision::Join { peer } if peer != answered) {
+        let is_stale = matches!(decision, Decision::Join { peer } if peer != answered);
+        if is_stale
+            || matches!(decision, Decision::Found { .. }) && began.elapsed() < founding_delay
+        {
             continue;
         }
         let trouble = match act(home, runner, &mut found, decision).await {
@@ -107,7 +121,10 @@ async fn act(
             node.enrolment.decided(Decision::Follow { id: None });
             return Ok(());
         }
-        Decision::Found { id } => Some(id),
+        Decision::Found { id } => {
+            node.enrolment.note_founding();
+            Some(id)
+        }
         Decision::Follow { id } => id,
         Decision::Join { peer } => {
             node.enrolment.decided(decision);
@@ -186,6 +203,71 @@ fn explain(home: &ReplicaHandle, decision: Decision) -> Option<String> {
             peer.get()
         ),
     })
+}
+
+/// Stops a cluster that this node has just founded, if a member of another one takes the node for its
+/// peer: the node was emptied, and would serve no data in that cluster's place. Nothing is deleted.
+pub(super) fn give_way(node: &Shared, from: NodeId, has_same_name: bool) {
+    let is_former_peer = match &node.config.cluster {
+        Cluster::Single => true,
+        // A founder with data is waited for, unless the operator has set a timeout.
+        Cluster::Static { peers, .. } => has_same_name && !peers.contains_key(&from),
+        Cluster::Join { .. } | Cluster::Embedded => false,
+    };
+    if !is_former_peer || !node.enrolment.is_young() {
+        return;
+    }
+    let (own, dir) = (node.identity.node.get(), &node.config.data_dir);
+    let reason = format!(
+        "node {own} was empty and has founded a new cluster, but node {} of another cluster has it \
+         as a member. To return to that cluster, move {} aside, run `kontiki member replace {own}`, \
+         and start this node with --join. To keep the new cluster, stop the nodes of the other one, \
+         and delete {}",
+        from.get(),
+        dir.display(),
+        dir.join(MISTAKE).display()
+    );
+    if let Err(error) = files::replace(&dir.join(MISTAKE), reason.as_bytes()) {
+        tracing::error!("cannot write {}: {error}", dir.join(MISTAKE).display());
+    }
+    fail(node, &reason);
+}
+
+/// Refuses a directory whose cluster [has given way](give_way).
+pub(super) fn check_not_mistaken(dir: &Path) -> Result<(), StartError> {
+    match fs::read_to_string(dir.join(MISTAKE)) {
+        Ok(reason) => Err(StartError::FoundedByMistake { reason: reason.into() }),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(source) => Err(StartError::Io { action: "read", path: dir.join(MISTAKE), source }),
+    }
+}
+
+/// Makes a copied directory the original, once all of the node's groups have caught up.
+pub(super) async fn confirm_copy(home: ReplicaHandle) {
+    let (node, own) = (home.node(), home.node().identity.node);
+    let has_caught_up = || {
+        let replicas = node.replicas.all();
+        // The node may have voted in a group that it has joined after the copy was made.
+        let lacks_a_group = node.shards.known().is_some_and(|known| {
+            let mut groups = known.configuration.groups.iter();
+            groups.any(|(id, it)| {
+                it.nodes.contains(&own) && !replicas.iter().any(|it| it.group == *id)
+            })
+        });
+        !lacks_a_group && replicas.iter().all(|it| !it.published.snapshot().is_forgetful)
+    };
+    loop {
+        sleep(PAUSE_MAX / 4).await;
+        if has_caught_up() && home.read_barrier().await.is_ok() && has_caught_up() {
+            break;
+        }
+    }
+    let dir = node.config.data_dir.clone();
+    match spawn_blocking(move || origin::renew(&dir)).await.unwrap_or_else(|it| Err(it.into())) {
+        Ok(()) => tracing::info!("{own} has started from a copy, and has now caught up"),
+        Err(error) => tracing::warn!("cannot write {}: {error}", origin::FILE),
+    }
+    node.enrolment.confirm_copy();
 }
 
 /// Watches over the identity of a node that has data.

@@ -138,6 +138,9 @@ pub(crate) fn assemble(shared: &Arc<Shared>, recovered: Recovered) -> Group {
     let node = shared.identity.node;
     let mut raft = Raft::new(config, node, restored, clock::now(), stdx::random_id());
     raft.remember_end(memory.last_term, memory.last_index);
+    if shared.enrolment.is_copy() {
+        raft.start_from_copy();
+    }
     let published = Published::new(Snapshot {
         role: Role::Follower,
         term: raft.term(),
@@ -148,6 +151,7 @@ pub(crate) fn assemble(shared: &Arc<Shared>, recovered: Recovered) -> Group {
         first_index: raft.base().index.next(),
         membership: Arc::clone(raft.membership()),
         progress: Vec::new(),
+        is_forgetful: raft.is_forgetful(),
     });
     let replica = Replica::new(group, Arc::clone(shared), engine, published);
     on_replica(raft, Arc::new(replica))

@@ -205,6 +205,10 @@ impl Owner for PeerEndpoint {
         super::runner::fail(&self.replica.node, reason);
     }
 
+    fn on_claim(&self, from: NodeId, has_same_name: bool) {
+        super::enrol::give_way(&self.replica.node, from, has_same_name);
+    }
+
     fn is_ending(&self) -> bool {
         self.replica.node.stop.borrow().is_some()
     }

@@ -38,6 +38,8 @@ pub(crate) struct Snapshot {
     pub(crate) first_index: LogIndex,
     pub(crate) membership: Arc<Membership>,
     pub(crate) progress: Vec<PeerProgress>,
+    /// See [`raft::Raft::is_forgetful`].
+    pub(crate) is_forgetful: bool,
 }
 
 /// One group's published state.
@@ -222,6 +224,7 @@ mod tests {
             first_index: LogIndex::new(1),
             membership: Arc::default(),
             progress: Vec::new(),
+            is_forgetful: false,
         })
     }
 

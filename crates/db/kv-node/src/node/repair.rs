@@ -16,9 +16,10 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{env, fs};
 
-use engine::Engine;
+use engine::{DIVERGED, Engine};
 use raft::{LogBase, Membership};
 use shard_core::CONTROLLER;
 use stdx::{GroupId, LogIndex, NodeId};
@@ -27,9 +28,11 @@ use wal::OpenError;
 use crate::config::{Cluster, Config};
 use crate::disk::{self, DataDir, group_dir};
 use crate::error::{StartError, describe};
+use crate::ids::HOME_GROUP;
 use crate::node::join::ask_in_turn;
 use crate::node::left::{self, Memory};
 use crate::node::recovery::{begin_log, open_engine};
+use crate::node::replica::Replica;
 use crate::node::shared::Shared;
 use crate::node::{hosting, resync};
 use crate::snapshot;
@@ -41,6 +44,9 @@ const ASIDE: &str = "damaged";
 
 /// Rounds over all peers before giving up. They may be starting at the same time as this node.
 const ROUNDS: usize = 240;
+
+/// A node has asked to be replaced by the end of its turn.
+const TURN: Duration = Duration::from_secs(5);
 
 pub(crate) const fn identity_of(found: &disk::Identity) -> Identity {
     Identity { cluster: found.cluster, node: found.node, store: found.store }
@@ -64,6 +70,32 @@ pub(crate) fn is_possible(shared: &Shared, is_live: impl Fn(NodeId) -> bool) -> 
         let others = voters.iter().filter(|it| **it != own && is_live(**it));
         others.count() > voters.len() / 2
     })
+}
+
+/// How long a replica that differs from its peers waits before it is repaired. Several can find that
+/// out from the same entry, and each needs the others for its repair, so they take turns.
+pub(crate) fn delay_of(replica: &Replica) -> Duration {
+    let (own, voters) =
+        (replica.node.identity.node, &replica.published.snapshot().membership.voters);
+    let turn = if replica.published.is_leading() { 0 } else { 1 + voters.range(..own).count() };
+    TURN * u32::try_from(turn).unwrap_or(u32::MAX)
+}
+
+/// Whether one of the node's replicas differs from its peers. A node without any forgets that.
+pub(crate) fn has_diverged(data_dir: &Path, has_peers: bool) -> Result<bool, StartError> {
+    let groups = hosting::on_disk(data_dir)?.into_iter().map(|it| it.0).chain([HOME_GROUP]);
+    let dirs = groups.map(|it| group_dir(data_dir, it)).filter(|it| !resync::is_lost(it));
+    for path in dirs.map(|it| it.join("engine").join(DIVERGED)).filter(|it| it.exists()) {
+        if has_peers {
+            return Ok(true);
+        }
+        fs::remove_file(&path).map_err(|source| StartError::Io {
+            action: "remove",
+            path,
+            source,
+        })?;
+    }
+    Ok(false)
 }
 
 /// Re-executes the program with the same arguments. Returns only on failure.
@@ -148,7 +180,10 @@ pub(crate) fn put_aside(
     }
     let aside = data.join(ASIDE);
     files::make_dir(&aside).map_err(failed)?;
-    let kept = open_engine(config, &data.join("engine"), group);
+    let kept = match data.join("engine").join(DIVERGED).exists() {
+        true => Err(StartError::Diverged),
+        false => open_engine(config, &data.join("engine"), group),
+    };
     let base = kept.map(|engine| base_of(&*engine));
     if let Err(error) = &base {
         tracing::warn!(

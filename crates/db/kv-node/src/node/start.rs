@@ -1,6 +1,7 @@
 //! Starting a node: directory, identity, port, recovery, threads.
 
 use core::sync::atomic::{AtomicBool, AtomicU64};
+use core::time::Duration;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -23,7 +24,7 @@ use crate::clock;
 use crate::config::{Cluster, Config, Valid};
 use crate::diagnosis::observer;
 use crate::diagnosis::state::Recorder;
-use crate::disk::{self, DataDir};
+use crate::disk::{self, DataDir, origin};
 use crate::error::{StartError, describe};
 use crate::eviction::evictor;
 use crate::features::level::{FULL_STOP, Feature};
@@ -31,23 +32,23 @@ use crate::features::{Features, Levels};
 use crate::ids::HOME_GROUP;
 use crate::node::checkpointer::{CheckpointThread, Checkpointer};
 use crate::node::disk_watch::DiskCalls;
-use crate::node::enrol::{enrol, watch_identity};
+use crate::node::enrol::{FOUNDING_DELAY, check_not_mistaken, confirm_copy, enrol, watch_identity};
 use crate::node::full_disk::FullDisk;
 use crate::node::group::Group;
 use crate::node::grpc_queue::OtherGrpc;
 use crate::node::handle::ReplicaHandle;
 use crate::node::hosting::assemble;
 use crate::node::inbox::{Inbox, Limits};
-use crate::node::join::{JOIN_PAUSE, ask_in_turn};
+use crate::node::join::ask_in_turn;
 use crate::node::links_thread;
 use crate::node::log_writer::{LogQueue, LogWriter, Room};
 use crate::node::peer_endpoint::PeerEndpoint;
 use crate::node::pool::Pool;
+use crate::node::promotion::promote_when_ready;
 use crate::node::recovery::{Recovery, recover};
 use crate::node::repair::identity_of;
 use crate::node::replica::Replicas;
 use crate::node::reports::Reports;
-use crate::node::resync;
 use crate::node::runner::{Queues, Runner, Running, spawn};
 use crate::node::shared::Shared;
 use crate::node::staleness::reads::keep_fresh;
@@ -70,8 +71,7 @@ use crate::snapshot::{self, SnapshotThread};
 use crate::trace::Trace;
 use crate::transport::enrolment::Enrolment;
 use crate::transport::{
-    self, Book, GrpcQueues, Identity, Inbound, Joined, PeerQueue, Recipient, Stores, Transport,
-    Welcome,
+    self, Book, GrpcQueues, Identity, Inbound, PeerQueue, Stores, Transport, Welcome,
 };
 use crate::visitors::Connections;
 
@@ -85,7 +85,9 @@ pub(crate) fn start(config: Valid<Config>) -> Boxed<'static, Result<Node, StartE
     Box::pin(async move {
         let data = DataDir::open(&config.data_dir)?;
         abandon::finish(&data)?;
+        check_not_mistaken(data.path())?;
         let known = check_identity(&config, &data)?;
+        let founds_alone = known.is_none() && matches!(config.cluster, Cluster::Single);
         let listener = open_listener(&config)?;
         let listen_address = listener.as_ref().map(Listener::local_addr);
         let own_address = listen_address.map(|bound| config.advertised(bound));
@@ -112,21 +114,12 @@ pub(crate) fn start(config: Valid<Config>) -> Boxed<'static, Result<Node, StartE
         let features = Features::load(&config, data.identity_file().clone(), &found)?;
         let data = Arc::new(data);
         let mut found = found;
-        let recovery = match recover_here(&config, &data, &found).await {
-            Err(damage) if repair::is_damage(&damage) => {
-                let own = own_address.as_deref();
-                found = repair::ask_others(&config, &data, &found, own, &book, damage).await?;
-                let (task_config, task_data) = (config.clone(), Arc::clone(&data));
-                let identity = identity_of(&found);
-                blocking(move || repair::put_aside(&task_config, &task_data, identity, HOME_GROUP))
-                    .await?;
-                recover_here(&config, &data, &found).await?
-            }
-            recovered => recovered?,
-        };
+        let own = own_address.as_deref();
+        let recovery = recover_or_repair(&config, &data, &mut found, own, &book).await?;
         if matches!(config.cluster, Cluster::Embedded) {
             check_alone(&config, &recovery)?;
         }
+        let data_dir = config.data_dir.clone();
         let assembly = Assembly {
             config,
             identity: identity_of(&found),
@@ -137,9 +130,60 @@ pub(crate) fn start(config: Valid<Config>) -> Boxed<'static, Result<Node, StartE
             recovery,
             listener,
         };
-        let (handle, runner, grpc) = assembly.run(found)?;
-        Ok(Node { handle: Handle::new(handle), listen_address, grpc: Some(grpc), runner })
+        let is_reachable = listen_address.is_some_and(|it| !it.ip().is_loopback());
+        let delay = if is_reachable { FOUNDING_DELAY } else { Duration::ZERO };
+        let (handle, runner, grpc) = assembly.run(found, founds_alone, delay)?;
+        let node = Node { handle: Handle::new(handle), listen_address, grpc: Some(grpc), runner };
+        if founds_alone && is_reachable {
+            // No frontend serves before this returns.
+            sleep(delay).await;
+            check_not_mistaken(&data_dir)?;
+        }
+        Ok(node)
     })
+}
+
+/// Opens the log and the engines. If they are damaged, the node gets a new identity and resyncs.
+async fn recover_or_repair(
+    config: &Valid<Config>,
+    data: &Arc<DataDir>,
+    found: &mut disk::Identity,
+    own_address: Option<&str>,
+    book: &Book,
+) -> Result<Recovery, StartError> {
+    let has_peers = !book.addresses_without(config.node_id).is_empty();
+    let damage = match repair::has_diverged(data.path(), has_peers)? {
+        true => StartError::Diverged,
+        false => match recover_here(config, data, found).await {
+            Err(damage) if repair::is_damage(&damage) => damage,
+            recovered => return recovered,
+        },
+    };
+    let is_readable = matches!(damage, StartError::Diverged);
+    match repair::ask_others(config, data, found, own_address, book, damage).await {
+        Ok(identity) => *found = identity,
+        // Its peers may need its vote first. It serves all slots but those that differ.
+        Err(error) if is_readable => {
+            tracing::warn!("{}", describe(&error));
+            return recover_here(config, data, found).await;
+        }
+        Err(error) => return Err(error),
+    }
+    let (task_config, task_data, identity) = (config.clone(), Arc::clone(data), identity_of(found));
+    blocking(move || repair::put_aside(&task_config, &task_data, identity, HOME_GROUP)).await?;
+    recover_here(config, data, found).await
+}
+
+/// Whether the directory is a copy. An original gets a new proof of that.
+fn check_origin(data: &DataDir) -> Result<bool, StartError> {
+    let path = data.join(origin::FILE);
+    let failed = |source| StartError::Io { action: "read", path: path.clone(), source };
+    let is_copy = origin::is_copy(data.path()).map_err(failed)?;
+    // A node must start on a full disk too.
+    if !is_copy && let Err(error) = origin::renew(data.path()) {
+        tracing::warn!("could not write {}: {error}", path.display());
+    }
+    Ok(is_copy)
 }
 
 /// Stores this node's first entry in `peers`, so that a later start notices an edit and announces
@@ -349,7 +393,12 @@ struct Assembly {
 type Started = (ReplicaHandle, Arc<Runner>, mpsc::Receiver<tokio::net::TcpStream>);
 
 impl Assembly {
-    fn run(self, found: disk::Identity) -> Result<Started, StartError> {
+    fn run(
+        self,
+        found: disk::Identity,
+        founds_alone: bool,
+        founding_delay: Duration,
+    ) -> Result<Started, StartError> {
         let Self { config, identity, data, book, stores, features, recovery, listener } = self;
         let Recovery { log, home, others } = recovery;
         let trace = open_trace(&config, &data)?;
@@ -357,7 +406,11 @@ impl Assembly {
         let permissions = Permissions::new(kv_commands::catalogue(), home.engine.view().system());
         let is_pending =
             config.cluster.peers().len() > 1 && home.restored.last_index == LogIndex::ZERO;
-        let enrolment = Enrolment::new(ClusterId::load(data.path())?, is_pending);
+        let is_copy = check_origin(&data)? && !is_pending;
+        let enrolment = Enrolment::new(ClusterId::load(data.path())?, is_pending, is_copy);
+        if founds_alone {
+            enrolment.note_founding();
+        }
         let node = Arc::new(share(config, identity, enrolment, features, permissions, trace));
         let mut groups = vec![assemble(&node, home)];
         groups.extend(others.into_iter().map(|other| assemble(&node, other)));
@@ -394,7 +447,7 @@ impl Assembly {
         let (peers, links) = mpsc::channel(1);
         let runner = start_threads(&handle, log, groups, data, links).map_err(no_threads)?;
         let (grpc_sender, grpc) = mpsc::channel(GRPC_BACKLOG);
-        spawn_tasks(&runner, &handle, listener, peers, grpc_sender, found);
+        spawn_tasks(&runner, &handle, listener, peers, grpc_sender, (found, founding_delay));
         Ok((handle, runner, grpc))
     }
 }
@@ -546,7 +599,7 @@ fn spawn_tasks(
     listener: Option<Listener>,
     peers: PeerQueue,
     grpc: mpsc::Sender<tokio::net::TcpStream>,
-    found: disk::Identity,
+    (found, founding_delay): (disk::Identity, Duration),
 ) {
     let mut tasks = Vec::new();
     let mut start = |name, task: Boxed<'static, ()>| {
@@ -575,12 +628,15 @@ fn spawn_tasks(
     }
     let (home, weak) = (handle.clone(), Arc::downgrade(runner));
     let become_member = async move {
-        let found = enrol(&home, &weak, found).await;
+        let found = enrol(&home, &weak, found, founding_delay).await;
         if found.joining {
             promote_when_ready(home, weak, found).await;
         }
     };
     start("enrolment", Box::pin(become_member));
+    if handle.node().enrolment.is_copy() {
+        start("the copy of a directory", Box::pin(confirm_copy(handle.clone())));
+    }
     if let Some(zone) = handle.node().config.zone.clone() {
         start("the node's zone", Box::pin(declare_home(handle.clone(), zone)));
     }
@@ -597,49 +653,4 @@ fn spawn_tasks(
             runner.shut_down(mode).await;
         }
     });
-}
-
-/// Requests promotion for a node that joined, as soon as it has caught up, unless it is to stay a
-/// learner. Then deletes the files of a repair.
-async fn promote_when_ready(
-    handle: ReplicaHandle,
-    runner: std::sync::Weak<Runner>,
-    found: disk::Identity,
-) {
-    let (own, stays_learner) = (handle.node().identity.node, handle.node().config.learner);
-    let has_joined = |it: &raft::Membership| {
-        let is_placed = stays_learner || handle.standbys().contains(&own);
-        it.voters.contains(&own) || is_placed && it.contains(own)
-    };
-    loop {
-        sleep(JOIN_PAUSE).await;
-        if handle.membership_is(has_joined).await {
-            break;
-        }
-        let Some((leader, _)) = handle.leader() else { continue };
-        let Some(recipient) = Recipient::leader(&handle.transport, leader) else { continue };
-        if stays_learner || !handle.is_learner() {
-            continue;
-        }
-        let tls = handle.node().config.tls.as_ref();
-        match transport::promote(tls, &recipient, found.cluster, own).await {
-            Ok(Joined::Done(_)) => tracing::info!("{own} was promoted to voter or standby"),
-            Ok(Joined::Refused { reason }) => tracing::debug!("not promoted yet: {reason}"),
-            Ok(Joined::NotLeader { .. }) => {}
-            Err(error) => tracing::debug!("could not request promotion from {leader}: {error}"),
-        }
-    }
-    // The node counts as joining until then, so that a restart resumes here.
-    resync::all_renewed(&handle.node().config.data_dir).await;
-    let Some(runner) = runner.upgrade() else {
-        return;
-    };
-    let running = runner.running.lock();
-    let Some(running) = &*running else { return };
-    if let Err(error) =
-        running.data.set_identity(&disk::Identity { joining: stays_learner, ..found })
-    {
-        return tracing::warn!("{}", describe(&error));
-    }
-    repair::forget(&running.data);
 }

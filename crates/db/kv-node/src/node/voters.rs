@@ -97,9 +97,17 @@ impl ReplicaHandle {
         if self.marked_nodes().contains(&node) == is_standby {
             return Ok(());
         }
-        let (name, mut batch) =
-            ([STANDBYS, node.get().to_string().as_bytes()].concat(), Batch::new());
-        let writes = vec![(&name[..], is_standby.then_some(&[][..]))];
+        let name = [STANDBYS, node.get().to_string().as_bytes()].concat();
+        self.set_record(&name, is_standby.then_some(&[])).await
+    }
+
+    /// Writes or deletes a system record of the home group.
+    pub(super) async fn set_record(
+        &self,
+        name: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), AdminError> {
+        let (mut batch, writes) = (Batch::new(), vec![(name, value)]);
         batch.push(&Command::System(Box::new(SystemChange { expected: Vec::new(), writes })));
         let reason = match self.execute_in_group(batch).await.as_deref() {
             Ok([Reply::Version(_)]) => return Ok(()),
@@ -107,7 +115,7 @@ impl ReplicaHandle {
             Err(error) => error.to_string(),
             Ok(other) => format!("{other:?}"),
         };
-        let reason = format!("cannot record whether {node} is a standby: {reason}");
+        let reason = format!("cannot write the record {}: {reason}", name.escape_ascii());
         Err(AdminError::Refused { reason: reason.into() })
     }
 }
@@ -118,7 +126,7 @@ pub(crate) async fn tend_voters(home: ReplicaHandle) {
     // The handle owns the sender.
     while leadership.wait_for(|it| it.serves).await.is_ok() {
         sleep(PERIOD).await;
-        if let Err(error) = change_voters(&home).await {
+        if let Err(error) = change_voters(&home).await.and(home.resume_span().await) {
             tracing::debug!("cannot change the voters: {}", describe(&error));
         }
     }

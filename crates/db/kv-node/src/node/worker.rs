@@ -623,5 +623,6 @@ pub(crate) fn status_of(group: &Group) -> Snapshot {
         first_index: raft.base().index.next(),
         membership,
         progress: raft.progress(),
+        is_forgetful: raft.is_forgetful(),
     }
 }

@@ -1,5 +1,6 @@
 //! Zones: registers this node's zone, and changes the zone settings.
 
+use kv_core::system::PENDING_SPAN;
 use raft::{ChangeError, Membership, MembershipChange, Zone, ZoneChange};
 use stdx::NodeId;
 use tokio::time::sleep;
@@ -24,6 +25,30 @@ impl ReplicaHandle {
             return Ok(());
         }
         self.change(MembershipChange::Zones(change)).await
+    }
+
+    /// The zones that a commit had to span before `kontiki recover`, until it does so again.
+    fn pending_span(&self) -> Option<u8> {
+        self.replica.system_records().list(PENDING_SPAN).next()?.1.value.first().copied()
+    }
+
+    /// Sets the zones that a commit must span, which replaces a pending number.
+    pub(crate) async fn set_span(&self, zones: u8) -> Result<(), AdminError> {
+        self.change_zone(ZoneChange::Commit(zones)).await?;
+        match self.pending_span() {
+            Some(_) => self.set_record(PENDING_SPAN, None).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Restores a pending number, once the voters are in enough zones.
+    pub(super) async fn resume_span(&self) -> Result<(), AdminError> {
+        let members = self.replica.published.snapshot().membership;
+        let reach = members.zones.span(members.voters.iter().copied());
+        match self.pending_span().filter(|zones| usize::from(*zones) <= reach) {
+            Some(zones) => self.set_span(zones).await,
+            None => Ok(()),
+        }
     }
 }
 

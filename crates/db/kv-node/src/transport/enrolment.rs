@@ -2,13 +2,20 @@
 
 use core::sync::atomic::{AtomicBool, Ordering};
 
+use core::time::Duration;
+
 use parking_lot::Mutex;
 use raft::Message;
-use stdx::{LogIndex, NodeId};
+use stdx::{Instant, LogIndex, NodeId};
 
 use crate::bootstrap::Decision;
 use crate::bootstrap::cluster_id::ClusterId;
+use crate::clock;
 use crate::transport::received::Received;
+
+/// For this long after its founding, a cluster gives way to one that has had its node's id and address.
+/// Later, no stray node can stop it.
+const YOUTH: Duration = Duration::from_secs(60);
 
 /// The state that `node/enrol.rs` maintains.
 #[derive(Debug)]
@@ -20,17 +27,39 @@ pub(crate) struct Enrolment {
     /// Why the node is outside its cluster, for its operator.
     trouble: Mutex<Option<Box<str>>>,
     is_removed: AtomicBool,
+    /// When this process has founded the cluster, if it has.
+    founded_at: Mutex<Option<Instant>>,
+    /// The node has started from a copy of its directory, and not all of its groups have caught up.
+    is_copy: AtomicBool,
 }
 
 impl Enrolment {
-    pub(crate) const fn new(id: ClusterId, is_pending: bool) -> Self {
+    pub(crate) const fn new(id: ClusterId, is_pending: bool, is_copy: bool) -> Self {
         Self {
             id,
             is_pending: AtomicBool::new(is_pending),
             decision: Mutex::new(None),
             trouble: Mutex::new(None),
             is_removed: AtomicBool::new(false),
+            founded_at: Mutex::new(None),
+            is_copy: AtomicBool::new(is_copy),
         }
+    }
+
+    pub(crate) fn is_copy(&self) -> bool {
+        self.is_copy.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn confirm_copy(&self) {
+        self.is_copy.store(false, Ordering::Release);
+    }
+
+    pub(crate) fn note_founding(&self) {
+        self.founded_at.lock().get_or_insert_with(clock::now);
+    }
+
+    pub(crate) fn is_young(&self) -> bool {
+        self.founded_at.lock().is_some_and(|at| clock::now().since(at) < YOUTH)
     }
 
     /// Whether the node is listed in `peers`, and has no data yet.

@@ -1,5 +1,7 @@
 //! The transport's state: the links to all peers, their addresses and their liveness.
 
+mod hello;
+
 use core::future::Future;
 use core::pin::Pin;
 use core::time::Duration;
@@ -28,15 +30,13 @@ use crate::transport::enrolment::Enrolment;
 use crate::transport::frame::{
     FrameError, ItemBuilder, ItemReader, Kind, put_clocks, put_levels, put_proofs,
     put_replacements, put_report, take_clocks, take_levels, take_proofs, take_replacement,
-    take_report, take_u64,
+    take_report,
 };
 use crate::transport::link::{Link, WantedLink};
 use crate::transport::mesh::{Mesh, RollCall};
 use crate::transport::received::Received;
 use crate::transport::routes::Routes;
-use crate::transport::standing::{
-    Identities, LOST_DATA, describe_fence, peek_cluster_id, take_cluster_id,
-};
+use crate::transport::standing::{Identities, LOST_DATA, describe_fence, take_cluster_id};
 use crate::transport::stores::Stores;
 use crate::transport::submission::Submission;
 use crate::transport::witnesses::{Contact, Witnesses, is_of_election};
@@ -85,6 +85,8 @@ pub(crate) trait Owner: Send + Sync {
     fn unreachable(&self, peer: NodeId);
     /// Stops the node, which cannot continue for this reason.
     fn fail(&self, reason: &str);
+    /// A member of another cluster, with this one's name or not, takes this node for its peer.
+    fn on_claim(&self, from: NodeId, has_same_name: bool);
     /// Whether the node is shutting down, perhaps together with all others.
     fn is_ending(&self) -> bool;
     /// Serves a dedicated connection, on which a peer asks for a group's snapshot or changes.
@@ -607,68 +609,6 @@ impl Transport {
         let (transport, runtime) = (self.clone(), &self.inner.links_runtime);
         let done = runtime.spawn_blocking(move || work(&transport)).await;
         done.unwrap_or(Err(FrameError::Closed))
-    }
-
-    /// The first item on a connection to `to`.
-    pub(crate) fn hello(&self, to: NodeId) -> Bytes {
-        let mut item = ItemBuilder::new(Kind::Hello);
-        let body = item.body();
-        body.put_u64_le(self.inner.identity.cluster);
-        body.put_u64_le(self.inner.identity.node.get());
-        body.put_u64_le(to.get());
-        body.put_u64_le(self.inner.identity.store);
-        self.book().encode(body);
-        put_clocks(body, self.owner().clocks());
-        put_levels(body, self.owner().features().advertisement());
-        self.identities().put_cluster_id(body);
-        if self.is_private(to) {
-            put_proofs(body, &Proofs::shared().all());
-        }
-        item.finish()
-    }
-
-    /// Checks the first item of a connection. Returns the peer's identity.
-    pub(crate) fn check_hello(
-        &self,
-        kind: Kind,
-        mut body: Bytes,
-        expected: Option<NodeId>,
-    ) -> Result<NodeId, FrameError> {
-        match kind {
-            Kind::Hello => {}
-            Kind::Refusal => {
-                return Err(FrameError::Refused(String::from_utf8_lossy(&body).into()));
-            }
-            _ => {
-                return Err(FrameError::Malformed { what: "the first item" });
-            }
-        }
-        let cluster = take_u64(&mut body)?;
-        let from = NodeId::new(take_u64(&mut body)?);
-        let to = NodeId::new(take_u64(&mut body)?);
-        let store = take_u64(&mut body)?;
-        let Identity { cluster: own_cluster, node: own, store: _ } = self.inner.identity;
-        let refusal = if cluster != own_cluster {
-            Some(format!(
-                "wrong cluster: {from} belongs to cluster {cluster:016x}, {own} to {own_cluster:016x}"
-            ))
-        } else if to != own {
-            Some(format!("wrong node: {from} wants to talk to {to}, but this is {own}"))
-        } else if expected.is_some_and(|expected| expected != from) || from == own {
-            Some(format!("wrong node: expected {}, but {from} answered", expected.unwrap_or(own)))
-        } else {
-            let id = peek_cluster_id(body.clone())?;
-            // A peer with data may refuse this node's reply, unless it has sent one itself.
-            let is_tentative = id.is_some() && expected.is_none();
-            self.identities()
-                .refuse_foreign(Identity { cluster, node: from, store }, id)
-                .or_else(|| self.identities().meet(from, store, is_tentative))
-        };
-        if let Some(refusal) = refusal {
-            return Err(FrameError::Refused(refusal.into()));
-        }
-        self.take_book(from, &mut body)?;
-        Ok(from)
     }
 
     /// The queued bytes and dropped items of each peer.

@@ -14,6 +14,7 @@ use kv_node::api::accounts::{
 };
 use resp::Request;
 
+use super::check::Denial;
 use super::notices::Mode;
 use super::output::Output;
 use super::transaction::NOT_IN_TRANSACTION;
@@ -33,12 +34,6 @@ pub(super) struct Auth {
     is_proven: bool,
     /// The node cannot confirm the users: it may be partitioned, and the permissions revoked.
     is_unconfirmed: bool,
-}
-
-/// Why a command may not run, with what `ACL LOG` shows.
-pub(super) struct Denial {
-    pub(super) error: CommandError,
-    reason: Option<(Reason, Vec<u8>)>,
 }
 
 impl Auth {

@@ -1,23 +1,25 @@
-//! A batch of pipelined writes, and of the reads that run with them.
+//! A [window](super::window) without scripts: one batch of writes, transactions and reads.
 //!
 //! A read joins the batch if writes are waiting before it, or if its keys may be elsewhere. It then
 //! runs where they are: at its position in the log, at the leader, or on the shards that own them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use engine::ReadView;
 use kv_commands::{
-    Command, Context, Flags, Read, ReplyWindow, Source, Spec, returns_value, write_reply,
+    Command, Context, Control, Flags, Handler, Read, ReplyWindow, Source, Spec, returns_value,
+    write_reply,
 };
-use kv_core::collections::is_whole;
 use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::pinned::{Handle, parts_of};
 use kv_core::{Kind, Reply, ReplyError, Transaction, hash_slot};
 use kv_node::api::{Database, Freshness, Pipeline, ReadSet};
 use resp::{Decoder, Request};
 
+use super::copies::may_copy_pages;
 use super::notices::OwnWrites;
 use super::output::Streamed;
 use super::reads::Applied;
@@ -32,6 +34,9 @@ use crate::{databases, limits};
 pub(super) struct Budget {
     /// Reads since the last write.
     reads: usize,
+    has_write: bool,
+    /// The offset in the input of a write that follows many reads.
+    next_write: usize,
     /// The batch has one command, which may need the executor: see [`Self::admits`].
     is_alone: bool,
     /// No write may follow: a read may have to run again to stream its reply, or there are too
@@ -78,7 +83,7 @@ impl Budget {
     fn add_long_string(&mut self, spec: &Spec, request: &Request<'_>) -> bool {
         let length = spec.offset_written(request);
         let (lengths, bytes) = &mut self.long_strings;
-        if length > limits::CREATED_BYTES_MAX / limits::BATCH_COMMANDS_MAX {
+        if length > limits::UNCOUNTED_OFFSET_MAX {
             let counted = lengths.entry(request[1].to_vec()).or_default();
             *bytes += length.saturating_sub(*counted);
             *counted = length.max(*counted);
@@ -88,23 +93,26 @@ impl Budget {
 
     /// Counts a write.
     pub(super) const fn add_write(&mut self) {
-        self.reads = 0;
+        (self.reads, self.has_write) = (0, true);
+    }
+
+    /// Whether the batch needs a commit, which any other request may share.
+    pub(super) const fn is_open(&self) -> bool {
+        self.has_write && !self.is_sealed
+    }
+
+    /// Returns false if the batch must run before a transaction.
+    pub(super) const fn admits_transaction(
+        &mut self,
+        returns_values: bool,
+        is_waiting: bool,
+    ) -> bool {
+        !returns_values || self.window.admit_write() || !is_waiting
     }
 }
 
-/// Whether a command may copy a large collection, as far as this node can tell.
-pub(super) fn may_copy_pages(database: &Database, spec: &Spec, request: &Request<'_>) -> bool {
-    let has_pages = |view: ReadView<'_>| {
-        let source = view.get(&request[1]).ok().flatten();
-        source.is_some_and(|it| !is_whole(it.meta.kind, &it.value))
-    };
-    // Without an operation, only a rename spans slots.
-    spec.op.map_or_else(|| spec.spans_slots(request), |op| op.copies_key)
-        && database.complete_view().is_none_or(has_pages)
-}
-
 /// Whether a read may visit many pages. In the log it would delay all writes of its group.
-fn may_take_long(
+pub(super) fn may_take_long(
     database: &Database,
     view: Option<&ReadView<'_>>,
     spec: &Spec,
@@ -132,6 +140,22 @@ fn returns_values_of_several_slots(reads: &[kv_core::Command<'_>]) -> bool {
     is_spread
 }
 
+/// The offset of the first request that needs a commit, if only reads and messages precede it.
+fn next_write(frontend: &Frontend, input: &[u8]) -> Option<usize> {
+    let (mut decoder, mut at) = (Decoder::new(limits::REQUEST), 0);
+    for _ in limits::READS_BEHIND_WRITES_MAX..limits::READS_BETWEEN_WRITES_MAX {
+        let request = decoder.decode(&input[at..]).ok()?.filter(|it| !it.is_empty())?;
+        match frontend.commands.find(&request[0])?.spec.handler {
+            Handler::Write(_) | Handler::Control(Control::Multi | Control::Script) => {
+                return Some(at);
+            }
+            Handler::Read(_) | Handler::Local => at += request.consumed(),
+            _ => return None,
+        }
+    }
+    None
+}
+
 impl Connection {
     /// Adds the read that the input begins with to the batch, unless the batch must run first.
     pub(super) fn add_read(&mut self, command: Command, read: Read) -> Option<Next> {
@@ -141,8 +165,14 @@ impl Connection {
         };
         let view = database.complete_view().filter(|_| !self.reads_at_leader);
         // Many reads in a row are cheaper from a view, which takes no space in the log.
-        let reads_max = match view.is_none() && self.budget.reads == self.pending.len() {
+        let Budget { reads, has_write, next_write: known, .. } = &mut self.budget;
+        if *has_write && *reads == limits::READS_BEHIND_WRITES_MAX {
+            *known = self.done + next_write(&self.frontend, &self.input[self.done..]).unwrap_or(0);
+        }
+        let precedes_write = self.done < *known;
+        let reads_max = match view.is_none() && !*has_write {
             true => limits::ROUTED_READS_MAX,
+            false if precedes_write => limits::READS_BETWEEN_WRITES_MAX,
             false => limits::READS_BEHIND_WRITES_MAX,
         };
         let is_small = self.budget.reads < reads_max
@@ -155,7 +185,7 @@ impl Connection {
             is_small && database.logs_reads()
         };
         let may_take_long = may_take_long(database, view.as_ref(), command.spec, &request);
-        if !joins || may_take_long && self.budget.reads < self.pending.len() {
+        if !joins || may_take_long && self.budget.has_write {
             return Some(Next::Execute);
         }
         let (at, bytes) = (self.done, request.consumed());
@@ -165,8 +195,8 @@ impl Connection {
         let must_be_last = database.is_sharded()
             && reads.as_ref().is_ok_and(|it| returns_values_of_several_slots(it));
         drop(view);
-        self.budget.is_sealed |=
-            self.budget.reads >= limits::READS_BEHIND_WRITES_MAX || may_take_long || must_be_last;
+        let are_many = self.budget.reads >= limits::READS_BEHIND_WRITES_MAX && !precedes_write;
+        self.budget.is_sealed |= are_many || may_take_long || must_be_last;
         match reads {
             Ok(reads) => {
                 match &reads[..] {
@@ -187,6 +217,13 @@ impl Connection {
         self.count(command);
         // Only a batch of one command can be staged.
         (is_long && !self.pending.is_empty()).then_some(Next::Execute)
+    }
+
+    /// Drops the batch of a window that has become a job.
+    pub(super) fn discard_batch(&mut self) {
+        self.batch.clear();
+        self.budget = Budget { window: self.budget.window, ..Budget::default() };
+        self.reads_at_leader = false;
     }
 
     /// Runs the batch and answers its commands.
@@ -215,8 +252,7 @@ impl Connection {
         if let Some(mut recorder) = recorder.filter(|_| may_have_flushed(&self.pending, &outcome)) {
             observe::for_each_of_segment(self, |spec, it| recorder.visit(&self.frontend, spec, it));
         }
-        let is_write = |pending: &Pending| matches!(pending, Pending::Reply(..));
-        if self.pending.iter().any(is_write) {
+        if self.pending.iter().any(Pending::is_write) {
             stats.writes.record(spent);
         } else {
             stats.reads.record(spent);
@@ -224,10 +260,8 @@ impl Connection {
         }
         // The commands ran as one batch, so each is charged an equal share of the time.
         let share = spent / u32::try_from(self.pending.len().max(1)).unwrap_or(u32::MAX);
-        for pending in &self.pending {
-            if let Pending::Reply(command, _) | Pending::Read(command, ..) = pending {
-                stats.spend(command.index, share);
-            }
+        for command in self.pending.iter().filter_map(Pending::command) {
+            stats.spend(command.index, share);
         }
         match outcome {
             Ok(replies) => self.answer(&replies),
@@ -236,26 +270,22 @@ impl Connection {
     }
 
     fn answer(&mut self, replies: &[Reply]) {
-        let stats = self.frontend.stats.thread(self.thread);
+        let frontend = Arc::clone(&self.frontend);
         let mut decoder = Decoder::new(limits::REQUEST);
-        let now_ms = || self.frontend.handle.database().now_ms();
-        let mut context = Context::new(&now_ms).with_accesses(&*self.frontend);
+        let now_ms = || frontend.handle.database().now_ms();
+        let mut context = Context::new(&now_ms).with_accesses(&*frontend);
         let has_handles = replies.iter().any(Handle::is_in);
         let requests = if has_handles { observe::requests_of_segment(self) } else { Vec::new() };
         let (mut replies, mut has_rerun) = (replies.iter(), false);
-        let last_write = self.pending.iter().rposition(|it| matches!(it, Pending::Reply(..)));
+        let mut window = core::mem::take(&mut self.pending);
+        let last_write = window.iter().rposition(Pending::is_write);
         let mut large = observe::LargeReplies::default();
-        for (position, pending) in self.pending.drain(..).enumerate() {
+        for (position, pending) in window.drain(..).enumerate() {
             let (mark, mut out) = (self.output.mark(), self.output.encoder(self.protocol));
             match pending {
-                // It was counted when it was refused.
-                Pending::Error(error) => {
-                    out.error(error.text());
-                    continue;
-                }
                 Pending::Reply(command, shape) => match replies.next() {
                     Some(reply) if has_handles && Handle::is_in(reply) => {
-                        let bytes = requests.get(position).cloned().unwrap_or_default();
+                        let (bytes, _) = requests.get(position).cloned().unwrap_or_default();
                         self.output.stream(Streamed::pinned(
                             command,
                             bytes,
@@ -290,61 +320,66 @@ impl Connection {
                         out.error(error.text());
                     }
                 }
+                Pending::Exec(exec) => {
+                    let before = self.output.bytes();
+                    self.answer_exec(&exec, replies.next());
+                    large.add(&frontend, position, self.output.bytes().saturating_sub(before));
+                    continue;
+                }
+                other => {
+                    self.answer_locally(&other);
+                    continue;
+                }
             }
-            self.frontend.count_if_error(self.thread, self.output.since(mark));
+            frontend.count_if_error(self.thread, self.output.since(mark));
             self.doubt.see_reply(self.output.since(mark));
-            large.add(&self.frontend, position, self.output.since(mark).len());
+            large.add(&frontend, position, self.output.since(mark).len());
         }
+        self.pending = window;
         large.record(self);
-        stats.add_hits(context.hits);
+        frontend.stats.thread(self.thread).add_hits(context.hits);
     }
 
     /// Answers a batch that failed. Its reads may still succeed from this node's view.
     async fn answer_failure(&mut self, failure: &CommandError) {
         self.doubt.see_error(failure.text().as_bytes());
-        let database = self.frontend.handle.database();
+        let frontend = Arc::clone(&self.frontend);
+        let database = frontend.handle.database();
         let has_reads = self.pending.iter().any(|it| matches!(it, Pending::Read(..)));
         let view = match has_reads {
             true => database.reads(Freshness::Linearizable).view(|| ReadSet::Everything).await,
             false => Ok(None),
         };
         let mut decoder = Decoder::new(limits::REQUEST);
-        let mut out = self.output.encoder(self.protocol);
         let now_ms = || database.now_ms();
-        let mut context = Context::new(&now_ms).with_accesses(&*self.frontend);
+        let mut context = Context::new(&now_ms).with_accesses(&*frontend);
         // A write with an unknown outcome may be in the view, and an earlier read must not see it.
-        let last_write = self
-            .pending
-            .iter()
-            .rposition(|it| matches!(it, Pending::Reply(..)))
-            .filter(|_| *failure == CommandError::UNKNOWN);
+        let last_write = self.pending.iter().rposition(Pending::is_write);
+        let last_write = last_write.filter(|_| *failure == CommandError::UNKNOWN);
         // Only a lone read is certain to be the cause of the failure, such as an exceeded limit.
         // A full disk is the cause for every read that was routed together with a write.
         let is_alone = self.pending.len() == 1 && *failure != CommandError::UNKNOWN;
         let is_own = is_alone || failure.is_out_of_space();
-        for (position, pending) in self.pending.drain(..).enumerate() {
+        for (position, pending) in core::mem::take(&mut self.pending).into_iter().enumerate() {
             let result = match pending {
                 Pending::Read(..) if Some(position) < last_write => Err(CommandError::NO_LEADER),
-                Pending::Error(error) => {
-                    out.error(error.text());
-                    continue;
-                }
-                Pending::Reply(..) => Err(failure.clone()),
                 Pending::Read(command, read, at) => {
                     match (&view, decoder.decode(&self.input[at..])) {
                         (Ok(Some(view)), Ok(Some(request))) => {
                             let source = Source::Local(&mut Applied(view));
-                            read.answer(command.spec, &request, source, &mut context, &mut out)
+                            let out = &mut self.output.encoder(self.protocol);
+                            read.answer(command.spec, &request, source, &mut context, out)
                         }
                         (Err(error), _) => Err(CommandError::of_read(*error)),
                         (Ok(None), _) if !is_own => Err(CommandError::NO_LEADER),
                         _ => Err(failure.clone()),
                     }
                 }
+                other if self.answer_locally(&other) => Ok(()),
+                _ => Err(failure.clone()),
             };
             if let Err(error) = result {
-                out.error(error.text());
-                self.frontend.count_error(self.thread, error.text().as_bytes());
+                self.answer_error(&error);
             }
         }
     }
@@ -357,7 +392,7 @@ const fn flushes(pending: &Pending) -> bool {
 
 /// Returns false if all flushes of a batch have certainly failed.
 fn may_have_flushed(pending: &[Pending], outcome: &Result<Vec<Reply>, CommandError>) -> bool {
-    let commands = pending.iter().filter(|it| !matches!(it, Pending::Error(_)));
+    let commands = pending.iter().filter(|it| it.command().is_some());
     let has_failed =
         |reply: &Reply| matches!(reply, Reply::Error(it) if *it != ReplyError::Undecided);
     match outcome {

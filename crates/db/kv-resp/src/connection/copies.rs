@@ -1,14 +1,15 @@
 //! Finds the transactions that copy a large collection. In the log, such a copy would stop its
 //! group until it is done, so the executor makes it and logs the pages.
 
+use engine::ReadView;
 use kv_commands::{Handler, Spec};
 use kv_core::Batch;
+use kv_core::collections::is_whole;
 use kv_core::staging::Tail as _;
 use kv_node::api::{Database, Freshness, Staging};
 use resp::Request;
 
-use super::batch::may_copy_pages;
-use super::exec::Plan;
+use super::plan::Plan;
 
 /// The copies of one transaction that are measured. Each takes at least one read.
 const MEASURED_MAX: usize = 64;
@@ -52,4 +53,15 @@ impl Copies {
         let Some(tail) = plan.tail.clone().filter(|_| is_large) else { return is_large };
         database.run_bulk_read(async move { tail.pieces().all(|piece| is_keyed(&piece)) }).await
     }
+}
+
+/// Whether a command may copy a large collection, as far as this node can tell.
+pub(super) fn may_copy_pages(database: &Database, spec: &Spec, request: &Request<'_>) -> bool {
+    let has_pages = |view: ReadView<'_>| {
+        let source = view.get(&request[1]).ok().flatten();
+        source.is_some_and(|it| !is_whole(it.meta.kind, &it.value))
+    };
+    // Without an operation, only a rename spans slots.
+    spec.op.map_or_else(|| spec.spans_slots(request), |op| op.copies_key)
+        && database.complete_view().is_none_or(has_pages)
 }

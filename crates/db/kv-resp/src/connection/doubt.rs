@@ -31,6 +31,10 @@ impl Doubt {
         }
     }
 
+    pub(super) const fn is_raised(self) -> bool {
+        self.0
+    }
+
     /// Ends the doubt, unless the pipeline goes on.
     #[inline]
     pub(super) fn end_unless(&mut self, has_more: impl FnOnce() -> bool) {

@@ -9,102 +9,34 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use engine::ReadView;
-use kv_commands::{
-    Command, Context, Control, Flags, Handler, Listing, Method, REPLY_BYTES_MAX, Read, Shape,
-    Source, Walk, write_reply,
-};
+use kv_commands::{Context, Listing, Method, REPLY_BYTES_MAX, Source, Walk, write_reply};
 use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, STAGED_KEYS_MAX};
 use kv_core::pinned::{Handle, no_op};
 use kv_core::staging::Tail;
-use kv_core::{Batch, Reply, ReplyError, SlotSet};
+use kv_core::{Batch, Reply, ReplyError};
 use kv_node::api::accounts::scope_tokens;
 use kv_node::api::shards::Order;
 use kv_node::api::{Database, Freshness, Pipeline, ReadSet, ReplyStream, Staging};
 use resp::{Request, encode_request};
 
+use super::Connection;
 use super::copies::Copies;
-use super::long_reads::may_be_long;
 use super::notices::OwnWrites;
 use super::once::KeptTerms;
 use super::output::Streamed;
+use super::pending::Exec;
+use super::plan::{Part, Plan, walk};
+use super::queue::Queue;
 use super::reads::Applied;
-use super::transaction::{Ending, NOT_IN_TRANSACTION, Queue, for_each_in};
+use super::transaction::Ending;
 use super::watched::Watched;
-use super::{Connection, check};
-use crate::databases::selected_by;
 use crate::error::{CommandError, FromNode as _};
 use crate::executor::{Contender, Work, needs_executor};
 use crate::limits;
-use crate::random;
 use crate::session::{Frontend, Session};
 
 /// The memory of each command of a staged transaction, besides its request and any value it reads.
 const COMMAND_BYTES: usize = size_of::<Part>() + 3 * size_of::<Reply>();
-
-/// A transaction as commands of the state machine.
-#[derive(Default)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
-pub(super) struct Plan {
-    /// One for each queued request.
-    parts: Vec<Part>,
-    /// All commands, or those before the `tail`.
-    pub(super) commands: Batch,
-    pub(super) tail: Option<QueueTail>,
-    /// The number and the bytes of all commands.
-    count: usize,
-    pub(super) bytes: usize,
-    writes: bool,
-    /// It only reads, but runs in the log, which pins its large replies.
-    is_logged: bool,
-    /// It has a read such as `SORT_RO .. BY`, whose keys cannot be pinned.
-    reads_unnamed_keys: bool,
-    /// It must not run under a view: `KEYS` or a long read would block writes, and a command such
-    /// as `INFO` takes a view of its own, which deadlocks with a waiting write.
-    excludes_view: bool,
-    /// The database of the next request.
-    database: u8,
-    /// It contains a script, so the executor must run all of it.
-    has_script: bool,
-    pub(super) copies: Copies,
-    /// See [`Copies::include_a_large_one`].
-    has_large_copy: bool,
-}
-
-/// The requests of a large transaction that are encoded again while they are staged.
-#[derive(Clone)]
-pub(super) struct QueueTail {
-    frontend: Arc<Frontend>,
-    queue: Arc<Queue>,
-    /// Their first segment, and the database of its first request.
-    first: usize,
-    database: u8,
-}
-
-impl Tail for QueueTail {
-    fn pieces(&self) -> Box<dyn Iterator<Item = Batch> + Send + '_> {
-        let mut plan = Plan { database: self.database, ..Plan::default() };
-        Box::new(self.queue.segments[self.first..].iter().map(move |segment| {
-            plan.parts.clear();
-            plan.add_all(&self.frontend, segment);
-            core::mem::take(&mut plan.commands)
-        }))
-    }
-}
-
-enum Part {
-    /// The next command.
-    Write(Command, Shape),
-    /// The next N commands.
-    Read(Command, Read, usize),
-    /// The next command.
-    Listing(Command, Listing),
-    /// It runs when its reply is written.
-    Local(Command),
-    /// It has no effect: the transaction ends the watch in any case.
-    Unwatch,
-    /// Its arguments are invalid. The other commands run, as in Redis.
-    Refused(CommandError),
-}
 
 /// The source of a transaction's results.
 enum Results<'a, 'v> {
@@ -113,38 +45,6 @@ enum Results<'a, 'v> {
 }
 
 impl Plan {
-    fn of(frontend: &Arc<Frontend>, database: u8, queue: &Arc<Queue>) -> Self {
-        let limits = Staging(frontend.handle.database()).limits();
-        let is_large = queue.bytes > limits.bytes_max || queue.count > limits.steps_max;
-        let mut plan = Self { database, parts: Vec::with_capacity(queue.count), ..Self::default() };
-        let (mut head, mut has_key) = (Batch::new(), false);
-        for (first, segment) in queue.segments.iter().enumerate() {
-            // A token's reply is saved in the slot of the first key, so the tail begins after that.
-            if has_key && plan.tail.is_none() {
-                let (frontend, queue) = (Arc::clone(frontend), Arc::clone(queue));
-                plan.tail = Some(QueueTail { frontend, queue, first, database: plan.database });
-            }
-            plan.add_all(frontend, segment);
-            let commands = core::mem::take(&mut plan.commands);
-            plan.count += commands.len();
-            plan.bytes += commands.bytes().len();
-            has_key = is_large && commands.each().any(|it| it.0.first_key().is_some());
-            if first == 0 {
-                head = commands;
-            } else if plan.tail.is_none() {
-                head.append(&commands);
-            }
-        }
-        Self { commands: head, ..plan }
-    }
-
-    fn add_all(&mut self, frontend: &Frontend, requests: &[u8]) {
-        for_each_in(requests, |request| {
-            let part = self.add(frontend, request);
-            self.parts.push(part.unwrap_or_else(Part::Refused));
-        });
-    }
-
     /// Stages the transaction `head` and the tail. `None` if it must run as one batch instead.
     async fn stage(&self, head: Batch, terms: &KeptTerms) -> Result<Option<Reply>, CommandError> {
         let Some(tail) = &self.tail else { return Ok(None) };
@@ -156,32 +56,6 @@ impl Plan {
         let is_refused =
             terms.is_empty() && (self.bytes > BATCH_BYTES_MAX || self.count > BATCH_COMMANDS_MAX);
         Ok(reply.or_else(|| is_refused.then_some(Reply::Error(ReplyError::AcrossGroups))))
-    }
-
-    /// Whether it can run again on pins, outside the log, if its replies turn out to be large.
-    fn can_be_streamed(&self) -> bool {
-        !self.reads_unnamed_keys
-            && self.parts.iter().all(|part| matches!(part, Part::Read(..) | Part::Listing(..)))
-    }
-
-    /// Whether a read-only transaction has a reply that was too large, and cannot be streamed.
-    fn is_cut(&self, reply: Option<&Reply>) -> bool {
-        let too_large = Reply::Error(ReplyError::AnswerTooLarge);
-        matches!(reply, Some(Reply::Transaction(done)) if done.replies.contains(&too_large))
-            && !self.can_be_streamed()
-    }
-
-    /// Whether the executor can run it without tokens, and does so better: in the log, a scan would
-    /// delay all writes for as long as `KEYS`, and a large copy until it is done. Only the executor
-    /// asks other nodes for accesses.
-    fn prefers_executor(&self) -> bool {
-        let is_scan = |part: &&Part| matches!(part, Part::Listing(_, it) if it.is_scan());
-        let scans = self.parts.iter().filter(is_scan).count();
-        let asks = |part: &Part| matches!(part, Part::Read(it, ..) if it.spec.flags.has(Flags::READS_ACCESSES));
-        self.has_large_copy
-            || (self.writes && scans > 0 || self.parts.iter().any(asks))
-                && self.tail.is_none()
-                && self.commands.each().filter(|it| it.0.first_key().is_none()).count() == scans
     }
 
     /// Registers it if it `is_plain`: the executor knows neither of tokens nor of `NOLOOP`.
@@ -196,51 +70,6 @@ impl Plan {
         (is_plain && self.writes && self.tail.is_none())
             .then(|| frontend.executor.contention.enter(database, &self.commands, keys))?
     }
-
-    fn add(&mut self, frontend: &Frontend, request: &Request<'_>) -> Result<Part, CommandError> {
-        // It was checked when it was queued.
-        let command = check(frontend, request).map_err(|_| CommandError::SYNTAX)?;
-        Ok(match command.spec.handler {
-            Handler::Write(write) => {
-                self.writes = true;
-                let shape = write(request, &mut self.commands)?;
-                if command.spec.keys.last == 2 {
-                    self.copies.add(frontend.handle.database(), command.spec, request);
-                }
-                Part::Write(command, shape)
-            }
-            Handler::Read(read) => {
-                let reads = read.commands(command.spec, request)?;
-                reads.iter().for_each(|read| self.commands.push(read));
-                self.excludes_view = self.excludes_view
-                    || !self.writes
-                        && may_be_long(frontend.handle.database(), command.spec, request);
-                self.reads_unnamed_keys |= reads.iter().any(kv_core::Command::reads_unnamed_keys);
-                Part::Read(command, read, reads.len())
-            }
-            Handler::Listing(parse) => {
-                let listing = parse(request)?.in_database(self.database);
-                let walk = walk(&listing, Method::OneRead);
-                let read = walk.next_read().ok_or(CommandError::NO_REPLY)?;
-                self.commands.push(&read);
-                self.excludes_view |= listing.is_keys();
-                Part::Listing(command, listing)
-            }
-            Handler::Local => {
-                self.database = selected_by(command.spec, request).unwrap_or(self.database);
-                self.excludes_view |= !command.spec.flags.has(Flags::UNDER_VIEW);
-                Part::Local(command)
-            }
-            Handler::Control(Control::Unwatch) => Part::Unwatch,
-            Handler::Control(Control::Script) => {
-                self.has_script = true;
-                return Err(NOT_IN_TRANSACTION);
-            }
-            Handler::Control(_) | Handler::Container(_) => {
-                return Err(NOT_IN_TRANSACTION);
-            }
-        })
-    }
 }
 
 impl Connection {
@@ -253,7 +82,7 @@ impl Connection {
     ) -> Result<Ending, CommandError> {
         let frontend = Arc::clone(&self.frontend);
         let database = frontend.handle.database();
-        let mut plan = make_plan(&frontend, self.client.database(), queue).await;
+        let mut plan = make_plan(&frontend, self.client.database(), queue, terms).await;
         if !plan.copies.is_empty() {
             plan.has_large_copy = Box::pin(Copies::include_a_large_one(&plan, database)).await;
         }
@@ -282,7 +111,7 @@ impl Connection {
         let is_cut = !writes && plan.is_cut(reply.as_ref());
         // The log cannot pin unnamed keys, and their read may have been cut for its duration.
         if is_cut && !plan.reads_unnamed_keys {
-            plan = make_plan(&frontend, self.client.database(), queue).await;
+            plan = make_plan(&frontend, self.client.database(), queue, terms).await;
             plan.is_logged = true;
             reply = Box::pin(run(self, queue, &mut plan, watched, terms)).await?;
         }
@@ -331,6 +160,18 @@ impl Connection {
         self.output.rewind(start);
         self.client.select(selected);
         Ok(None)
+    }
+
+    /// Writes the reply of a transaction that has run in a batch.
+    pub(super) fn answer_exec(&mut self, exec: &Exec, reply: Option<&Reply>) {
+        match reply {
+            Some(Reply::Transaction(done)) => {
+                self.write_replies(&exec.queue, &exec.plan, None, Results::Replies(&done.replies));
+                self.count_calls(&exec.calls);
+            }
+            Some(Reply::Error(error)) => self.answer_error(&CommandError::of_reply(*error, "exec")),
+            _ => self.answer_error(&CommandError::NO_REPLY),
+        }
     }
 
     /// `watched` is given if the transaction may run again, to stream its replies. Returns false
@@ -471,9 +312,15 @@ impl<'a> Results<'a, '_> {
     }
 }
 
-async fn make_plan(frontend: &Arc<Frontend>, selected: u8, queue: &Arc<Queue>) -> Plan {
+async fn make_plan(
+    frontend: &Arc<Frontend>,
+    selected: u8,
+    queue: &Arc<Queue>,
+    terms: &KeptTerms,
+) -> Plan {
+    let has_terms = !terms.is_empty();
     let shared = (Arc::clone(frontend), Arc::clone(queue));
-    let planning = move || Plan::of(&shared.0, selected, &shared.1);
+    let planning = move || Plan::of(&shared.0, selected, &shared.1, has_terms);
     compute(frontend.handle.database(), queue, planning).await
 }
 
@@ -493,9 +340,9 @@ async fn run(
 ) -> Result<Option<Reply>, CommandError> {
     let frontend = &*connection.frontend;
     let (database, writes) = (frontend.handle.database(), plan.writes || terms.has_fence());
-    let user = connection.auth.user();
+    let (user, fingerprint) = (connection.auth.user(), plan.fingerprint.sequence());
     let with_tokens = |batch: Batch| match writes && !terms.is_empty() {
-        true => scope_tokens(user, terms.wrap(&batch)),
+        true => scope_tokens(database, user, terms.wrap(&batch, fingerprint)),
         false => batch,
     };
     // `NOLOOP` needs all commands at once.
@@ -556,8 +403,4 @@ fn encode(watched: &Watched, commands: &Batch) -> Batch {
 
 fn first_key(commands: &Batch) -> Option<Vec<u8>> {
     commands.each().find_map(|(command, _)| command.first_key().map(<[u8]>::to_vec))
-}
-
-fn walk(listing: &Listing, method: Method) -> Walk {
-    listing.clone().walk(SlotSet::all(), method, random::number())
 }

@@ -14,6 +14,7 @@ use kv_core::{Batch, Reply};
 use kv_node::api::push::{Cluster, Kind, Message, Notice};
 use resp::{Encoder, Protocol, Request};
 
+use super::written::Written;
 use super::{Connection, Rejected};
 use crate::clients::Client;
 use crate::commands::slot_stats::write_slot_stats;
@@ -218,9 +219,12 @@ impl Connection {
 /// Waits for the invalidations of a connection's writes, and puts its own behind their replies.
 pub(super) async fn add_invalidations(connection: &mut Connection) {
     connection.complete_deferred().await;
-    let written = core::mem::take(&mut connection.written);
-    written.until_invalidated(connection.frontend.handle.database()).await;
-    connection.write_notices();
+    connection.written.until_invalidated(connection.frontend.handle.database()).await;
+    // Otherwise some of those writes have yet to run.
+    if connection.pending.is_empty() {
+        connection.written = Written::default();
+        connection.write_notices();
+    }
 }
 
 fn consecutive_messages(first: Message, rest: &[(Protocol, Job)]) -> Vec<Message> {

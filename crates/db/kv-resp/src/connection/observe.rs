@@ -96,18 +96,43 @@ pub(super) fn replied_to_exec(connection: &mut Connection, bytes: usize) {
     }
 }
 
-/// A copy of each request of the current segment that gets a reply.
-#[cold]
-pub(super) fn requests_of_segment(connection: &Connection) -> Vec<Bytes> {
-    let segment = Consumed::since(connection, connection.marks.segment).input;
+/// A copy of each request of the current segment that gets a reply, and the offset of its end.
+pub(super) fn requests_of_segment(connection: &Connection) -> Vec<(Bytes, usize)> {
+    let segment = segment(connection);
     let (mut rest, mut decoder) = (Bytes::copy_from_slice(segment), Decoder::new(limits::REQUEST));
-    let mut requests = Vec::new();
+    let mut requests = Vec::with_capacity(connection.pending.len());
     while let Ok(Some(request)) = decoder.decode(&rest) {
         let (bytes, is_empty) = (request.consumed(), request.is_empty());
         let encoded = rest.split_to(bytes);
-        requests.extend((!is_empty || decoder.refused().is_some()).then_some(encoded));
+        let has_reply = !is_empty || decoder.refused().is_some();
+        requests.extend(has_reply.then(|| (encoded, connection.done - rest.len())));
     }
     requests
+}
+
+/// The requests that are consumed, but not answered.
+#[inline]
+pub(super) fn segment(connection: &Connection) -> &[u8] {
+    &connection.input[connection.marks.segment..connection.done]
+}
+
+/// Reports the time and the large replies of the segment's requests up to an offset. The others
+/// remain the segment.
+pub(super) fn end_segment_at(
+    connection: &mut Connection,
+    end: usize,
+    spent: Duration,
+    large: &LargeReplies,
+) {
+    let Connection { frontend, client, auth, input, marks, .. } = &*connection;
+    let answered = Consumed { frontend, client, auth, input: &input[marks.segment..end] };
+    if frontend.timings.is_notable(spent) {
+        answered.record(spent);
+    }
+    if !large.0.is_empty() {
+        answered.record_replies(&large.0);
+    }
+    connection.marks.segment = end;
 }
 
 /// The large replies of the current segment: the position of each request, and the bytes.

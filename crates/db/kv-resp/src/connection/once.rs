@@ -63,14 +63,14 @@ impl<'a> Terms<'a> {
 
     /// Adds the only command of `request` to a batch. The idempotency token is the outer wrapper,
     /// so a retry gets the saved reply even if the lock is lost.
-    fn push(self, request: &Batch, batch: &mut Batch) {
+    fn push(self, request: &Batch, sequence: u64, batch: &mut Batch) {
         let mut fenced = Batch::new();
         match self.fence {
             Some(fence) => fenced.push_fenced(fence, request),
             None => fenced.append(request),
         }
         match self.token {
-            Some(token) => batch.push_once(name(token), &fenced),
+            Some(token) => batch.push_once(RequestName { sequence, ..name(token) }, &fenced),
             None => batch.append(&fenced),
         }
     }
@@ -94,15 +94,16 @@ impl KeptTerms {
         self.token.is_none() && self.fence.is_none()
     }
 
-    /// The transaction on these terms.
-    pub(super) fn wrap(&self, transaction: &Batch) -> Batch {
+    /// The transaction on these terms. The fingerprint is that of all its commands, of which a staged
+    /// one has only the first here.
+    pub(super) fn wrap(&self, transaction: &Batch, fingerprint: u64) -> Batch {
         let fence = self.fence.as_ref();
         let terms = Terms {
             token: self.token.as_deref(),
             fence: fence.map(|(name, token)| Fence { name, token: *token }),
         };
         let mut batch = Batch::new();
-        terms.push(transaction, &mut batch);
+        terms.push(transaction, fingerprint, &mut batch);
         batch
     }
 }
@@ -125,6 +126,9 @@ impl Connection {
         };
         let bytes = request.consumed();
         let in_transaction = self.transaction.is_some();
+        if !self.pending.is_empty() && (in_transaction || self.job.is_some()) {
+            return Some(Next::Execute);
+        }
         let is_exec = in_transaction && is_exec(&self.frontend.commands, &request);
         let refused = |text| Err(CommandError::fixed(text));
         let mut batch = Batch::new();
@@ -152,7 +156,7 @@ impl Connection {
                     }
                     let mut one = Batch::new();
                     write(&request, &mut one).map(|shape| {
-                        terms.push(&one, &mut batch);
+                        terms.push(&one, 0, &mut batch);
                         (command, shape)
                     })
                 }
@@ -170,7 +174,7 @@ impl Connection {
         self.done += bytes;
         match result {
             Ok((command, shape)) => {
-                let batch = scope_tokens(self.auth.user(), batch);
+                let batch = scope_tokens(self.frontend.handle.database(), self.auth.user(), batch);
                 self.batch.append(&batch);
                 self.budget.add_write();
                 self.count(command);

@@ -61,8 +61,7 @@ impl Connection {
                     Box::pin(traffic::flush_surplus(self)).await?;
                 }
                 Next::Flush => {
-                    let is_answered = self.pending.is_empty() && self.transaction.is_none();
-                    if is_answered && !self.written.is_empty() {
+                    if self.transaction.is_none() && !self.written.is_empty() {
                         Box::pin(notices::add_invalidations(self)).await;
                     }
                     self.flush().await?;
@@ -107,12 +106,12 @@ impl Connection {
 /// Runs a step that waits for the node, and does not use the socket.
 async fn run_step(connection: &mut Connection, step: Next) {
     match step {
+        Next::Execute if connection.job.is_some() => Box::pin(connection.run_job()).await,
         Next::Execute => connection.execute().await,
         Next::Barrier => connection.wait_to_read().await,
         Next::Listing(command, parse) => connection.list(command, parse).await,
         Next::Transaction => run_transaction(connection).await,
         Next::Throttle => Box::pin(connection.frontend.eviction().wait()).await,
-        Next::Scripts(command) => Box::pin(connection.run_scripts(command)).await,
         Next::Watch => connection.watch().await,
         _ => unreachable!("`serve` runs the other steps"),
     }

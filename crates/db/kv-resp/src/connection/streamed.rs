@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use super::output::{Pinned, States, Streamed};
 use super::{Connection, check, observe};
 use crate::error::CommandError;
-use crate::executor::Work;
+use crate::executor::{RequestReply, Step};
 use crate::session::Frontend;
 use crate::{limits, random};
 
@@ -306,17 +306,20 @@ async fn execute(
     unsent: &mut Unsent,
 ) -> Result<(), Failure> {
     let states = watched.cloned().unwrap_or_default();
-    let work = Work::Transaction(connection.caller(), vec![requests], states);
-    let outcome = connection.frontend.run_optimistically(work).await.map_err(Failure::Read)?;
-    if outcome.is_discarded {
+    let transaction = Step::Transaction(vec![requests], states);
+    let running = connection.frontend.run_transaction(connection.caller(), transaction);
+    let Some(replies) = running.await.map_err(Failure::Read)? else {
         Encoder::new(&mut unsent.bytes, connection.protocol).null_array();
         return Ok(());
-    }
+    };
     if watched.is_some() {
-        Encoder::new(&mut unsent.bytes, connection.protocol).array(outcome.encoded.len());
+        Encoder::new(&mut unsent.bytes, connection.protocol).array(replies.len());
     }
-    for reply in outcome.encoded {
-        unsent.bytes.unsplit(reply.ok_or(Failure::Read(CommandError::NO_REPLY))?);
+    for reply in replies {
+        let RequestReply::Encoded(reply) = reply else {
+            return Err(Failure::Read(CommandError::NO_REPLY));
+        };
+        unsent.bytes.unsplit(reply);
     }
     Ok(())
 }

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
 use kv_commands::{Command, CommandTable, Control, Handler, Role, Spec};
 use kv_node::api::Staging;
-use resp::{Decoder, Request, encode_request};
+use resp::Request;
 
 use super::notices::{revoke, track};
+use super::pending::Pending;
+use super::queue::{Queue, for_each_in};
 use super::watched::Watched;
 use super::{Connection, Next, Rejected, admit};
 use crate::databases::selected_by;
@@ -17,6 +18,8 @@ pub(super) use crate::error::NOT_IN_TRANSACTION;
 use crate::flushes::{FlushRecorder, is_flush};
 use crate::limits;
 
+const QUEUED: &[u8] = b"+QUEUED\r\n";
+
 /// The way in which an `EXEC` has ended, unless it has failed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Ending {
@@ -24,64 +27,6 @@ pub(super) enum Ending {
     Answered,
     /// A watched key had changed, and nothing has run.
     Discarded,
-}
-
-/// Commands between `MULTI` and `EXEC`.
-#[derive(Debug, Default)]
-pub(super) struct Queue {
-    /// Encoded requests, as a client would send them. One growing buffer would need up to three
-    /// times their size.
-    pub(super) segments: Vec<Bytes>,
-    /// The requests after those, until `EXEC`.
-    open: BytesMut,
-    pub(super) bytes: usize,
-    pub(super) count: usize,
-    /// A command was refused when it was queued: nothing will run.
-    pub(super) refused: bool,
-    /// The database of the last queued `SELECT`. The client's own changes only when that runs.
-    pub(super) selected: Option<u8>,
-}
-
-impl Queue {
-    /// Calls back for every queued request.
-    pub(super) fn for_each(&self, mut visit: impl FnMut(&Request<'_>)) {
-        self.segments.iter().for_each(|segment| for_each_in(segment, &mut visit));
-    }
-
-    fn push(&mut self, request: &Request<'_>, segment_bytes: usize) {
-        if !self.open.is_empty() && self.open.len() + request.consumed() > segment_bytes {
-            // A small request between two large ones must not keep a whole segment's memory.
-            let is_sparse = self.open.len() < self.open.capacity() / 2;
-            let next = BytesMut::with_capacity(segment_bytes.max(request.consumed()));
-            let full = core::mem::replace(&mut self.open, next);
-            self.segments.push(if is_sparse {
-                Bytes::copy_from_slice(&full)
-            } else {
-                full.freeze()
-            });
-        }
-        let (arguments, before) = (request.iter().collect::<Vec<_>>(), self.open.len());
-        self.open.reserve(request.consumed());
-        encode_request(&mut self.open, &arguments);
-        self.bytes += self.open.len() - before;
-        self.count += 1;
-    }
-
-    /// Makes the last requests a segment.
-    fn close(mut self) -> Self {
-        self.segments.push(core::mem::take(&mut self.open).freeze());
-        self
-    }
-}
-
-/// Calls back for every request of a segment.
-pub(super) fn for_each_in(mut segment: &[u8], mut visit: impl FnMut(&Request<'_>)) {
-    let mut decoder = Decoder::new(limits::REQUEST);
-    // Decoding fails only at the end of the buffer.
-    while let Ok(Some(request)) = decoder.decode(segment) {
-        segment = &segment[request.consumed()..];
-        visit(&request);
-    }
 }
 
 /// Returns true for `EXEC`, with or without tokens.
@@ -110,30 +55,34 @@ impl Connection {
     }
 
     /// Queues the command that the input begins with.
-    pub(super) fn queue(&mut self, command: Command) {
-        let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
-            return;
-        };
+    pub(super) fn queue(&mut self, command: Command) -> Option<Next> {
+        let (is_waiting, room) = (!self.pending.is_empty(), self.window_room());
+        let request = self.decoder.decode(&self.input[self.done..]).ok()??;
+        let queue = self.transaction.as_mut()?;
+        if is_waiting && (request.consumed() > room || queue.if_small().is_none()) {
+            return Some(Next::Execute);
+        }
         self.done += request.consumed();
-        let Some(queue) = &mut self.transaction else {
-            return;
-        };
         if queue.count == limits::QUEUED_COMMANDS_MAX
             || queue.bytes + request.consumed() > limits::QUEUED_BYTES_MAX
         {
             let error = "ERR the transaction exceeds 1,048,576 commands or 576 MiB";
-            return self.refuse(CommandError::fixed(error));
+            self.refuse(CommandError::fixed(error));
+            return None;
         }
         let staging = Staging(self.frontend.handle.database()).limits();
         queue.push(&request, staging.chunk_bytes.min(staging.bytes_max));
         queue.selected = selected_by(command.spec, &request).or(queue.selected);
-        self.output.encoder(self.protocol).raw(b"+QUEUED\r\n");
+        match is_waiting {
+            true => self.pending.push(Pending::Status(QUEUED)),
+            false => self.output.encoder(self.protocol).raw(QUEUED),
+        }
+        None
     }
 
     /// Runs a command about transactions that the input begins with.
     pub(super) fn control(&mut self, command: Command, control: Control) -> Option<Next> {
         match control {
-            Control::Script => return Some(Next::Scripts(command)),
             Control::Auth | Control::Hello | Control::SetUser | Control::DeleteUser => {
                 return Some(Next::Users(command, control));
             }
@@ -235,10 +184,7 @@ impl Connection {
             self.for_each_admitted(&queue, |spec, it| recorder.visit(&self.frontend, spec, it));
         }
         match result {
-            Ok(Ending::Answered) => {
-                let calls = &self.frontend.stats.thread(self.thread).calls;
-                commands.iter().for_each(|index| calls[usize::from(*index)].add(1));
-            }
+            Ok(Ending::Answered) => self.count_calls(&commands),
             Ok(Ending::Discarded) => self.output.encoder(self.protocol).null_array(),
             Err(error) => return self.refuse(error),
         }
@@ -250,7 +196,11 @@ impl Connection {
         }
     }
 
-    fn for_each_admitted(&self, queue: &Queue, mut visit: impl FnMut(&Spec, &Request<'_>)) {
+    pub(super) fn for_each_admitted(
+        &self,
+        queue: &Queue,
+        mut visit: impl FnMut(&Spec, &Request<'_>),
+    ) {
         queue.for_each(|request| {
             if let Ok(command) = admit(&self.frontend, &self.auth, request) {
                 visit(command.spec, request);

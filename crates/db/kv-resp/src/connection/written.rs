@@ -34,8 +34,8 @@ impl Written {
         self.groups.is_empty() && !self.is_any
     }
 
-    pub(super) async fn until_invalidated(self, database: &Database) {
-        Cluster(database).until_invalidated((!self.is_any).then_some(self.groups)).await;
+    pub(super) async fn until_invalidated(&self, database: &Database) {
+        Cluster(database).until_invalidated((!self.is_any).then(|| self.groups.clone())).await;
         if self.has_flush {
             Cluster(database).invalidate_flushed();
         }

@@ -14,6 +14,11 @@ use super::declared::for_each_key;
 use super::job::Job;
 use crate::error::{CommandError, FromNode as _};
 
+/// The error of a job that has lost conflicts for too long.
+pub(crate) const CONTENDED: CommandError = CommandError::fixed(
+    "TRYAGAIN keys were changed or expired during every attempt; nothing was written",
+);
+
 pub(super) struct NodeCluster<'a>(pub(super) &'a Database);
 
 /// The locks of a long job, whose overlay is admitted as a large one from the start.
@@ -30,9 +35,7 @@ impl<'a> Cluster for NodeCluster<'a> {
 
     const UNKNOWN: CommandError = CommandError::UNKNOWN;
     const TOO_LARGE: CommandError = CommandError::COMMAND_TOO_LARGE;
-    const CONTENDED: CommandError = CommandError::fixed(
-        "TRYAGAIN keys were changed or expired during every attempt; nothing was written",
-    );
+    const CONTENDED: CommandError = CONTENDED;
 
     fn refused(error: ReplyError) -> CommandError {
         CommandError::of_reply(error, "eval")

@@ -1,6 +1,6 @@
 //! Detects the cross-shard transactions of this node that contend for a key.
 //!
-//! The router shares a two-phase commit only among blind writes. Other transactions would hold a hot
+//! The router shares a two-phase commit only among unconditional transactions. Others would hold a hot
 //! key for several commits each, so the executor runs them in rounds instead.
 
 use std::collections::hash_map::Entry;

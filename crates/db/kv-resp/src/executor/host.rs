@@ -9,7 +9,8 @@ use bytes::{Bytes, BytesMut};
 use engine::ReadView;
 use kv_commands::databases::{number, qualify};
 use kv_commands::{
-    AccessCounts, Command, Context, Flags, Handler, Listing, Lookup, Method, Role, write_reply,
+    AccessCounts, Command, Context, Flags, Handler, Hits, Listing, Lookup, Method, Role,
+    write_reply,
 };
 use kv_core::eviction::Pressure;
 use kv_core::overlay::{Interrupt, Overlay, PRELOADED_BYTES_MAX, Source};
@@ -275,6 +276,8 @@ pub(super) struct Host {
     pub(super) published_bytes: usize,
     /// The flushes and swaps of the running job's scripts.
     pub(super) flushes: Vec<Flush>,
+    /// Those of the last read.
+    pub(super) hits: Hits,
     /// The running script may not write.
     pub(super) is_read_only: bool,
     /// Why the running script was aborted with [`Abort::Host`].
@@ -299,6 +302,7 @@ impl Host {
             messages: Vec::new(),
             published_bytes: 0,
             flushes: Vec::new(),
+            hits: Hits::default(),
             is_read_only: false,
             stop: None,
             timer: Timer::default(),
@@ -313,6 +317,12 @@ impl Host {
 
     pub(super) fn end(&mut self) -> Overlay {
         core::mem::replace(self, Self::new()).overlay
+    }
+
+    /// Begins a step of a job, which can be rolled back by itself.
+    pub(super) fn begin_step(&mut self) {
+        self.overlay.save();
+        self.timer.begin_script();
     }
 
     pub(super) fn set_caller(&mut self, caller: &Caller) {
@@ -432,7 +442,9 @@ impl Host {
                     let source = kv_commands::Source::Replies(&replies);
                     // The replies carry the script's own time, which is frozen.
                     let mut context = Context::new(&|| 0).with_accesses(self.node());
-                    read.answer(spec, request, source, &mut context, out)
+                    let answered = read.answer(spec, request, source, &mut context, out);
+                    self.hits = context.hits;
+                    answered
                 }
                 Err(error) => Err(error),
             },
@@ -445,7 +457,7 @@ impl Host {
                 out.ok();
             }),
             Handler::Local if let Role::Publish { is_sharded } = spec.role => {
-                self.publish(if is_sharded { Kind::Shard } else { Kind::Channel }, request, out)?
+                self.publish(is_sharded, request, out)?
             }
             Handler::Local if spec.role == Role::QuerySubscribers => {
                 let Node { frontend, runtime, .. } = self.node();
@@ -475,8 +487,17 @@ impl Host {
         Ok(ran)
     }
 
-    /// Queues a message, and replies with the number of its receivers.
-    fn publish(&mut self, kind: Kind, request: &Request<'_>, out: &mut Encoder<'_>) -> Ran {
+    /// Queues a script's message, and replies with the number of its receivers.
+    fn publish(&mut self, is_sharded: bool, request: &Request<'_>, out: &mut Encoder<'_>) -> Ran {
+        let queued = self.queue_message(is_sharded, request)?;
+        if let Some(message) = self.messages.last().filter(|_| queued.is_ok()) {
+            out.integer(self.node.as_mut().expect(IN_A_ROUND).receivers(message).cast_signed());
+        }
+        Ok(queued)
+    }
+
+    /// Keeps the message of a `PUBLISH` until the commit.
+    pub(super) fn queue_message(&mut self, is_sharded: bool, request: &Request<'_>) -> Ran {
         if let Err(error) = check_channel(&request[1]) {
             return Ok(Err(error));
         }
@@ -486,10 +507,8 @@ impl Host {
             return Err(CommandError::fixed(text).into());
         }
         self.published_bytes += request.consumed() + size_of::<Message>();
-        let message = Message::new(kind, &request[1], &request[2]);
-        let node = self.node.as_mut().expect(IN_A_ROUND);
-        out.integer(node.receivers(&message).cast_signed());
-        self.messages.push(message);
+        let kind = if is_sharded { Kind::Shard } else { Kind::Channel };
+        self.messages.push(Message::new(kind, &request[1], &request[2]));
         Ok(Ok(()))
     }
 

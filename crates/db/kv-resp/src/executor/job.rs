@@ -5,13 +5,14 @@ use std::sync::atomic::AtomicU64;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
+use kv_commands::Hits;
 use kv_core::{Batch, Command, Reply};
 use kv_node::api::ReplySender;
 use kv_node::api::accounts::Known;
 use kv_node::api::diagnosis::Flush;
 use kv_node::api::push::Message;
 use parking_lot::Mutex;
-use resp::{Encoder, Protocol};
+use resp::Protocol;
 use script_core::{JobState, Needs};
 
 use super::cache::Cache;
@@ -41,24 +42,69 @@ pub(crate) struct Caller {
 }
 
 pub(crate) enum Work {
-    /// Encoded requests of the scripting commands. At least the first is answered.
-    Pipeline(Caller, Bytes),
-    /// The encoded requests of a `MULTI` in segments, and the watched keys as they were.
-    Transaction(Caller, Vec<Bytes>, Vec<(Vec<u8>, kv_core::Operand<'static>)>),
+    Requests(Requests),
     /// One command of the state machine.
     Commands(Batch),
+}
+
+/// Requests of one client, which run in order. A job may end before the last of them.
+pub(crate) struct Requests {
+    pub(crate) caller: Caller,
+    pub(crate) steps: Vec<Step>,
+    /// They are a connection's window, so its plain commands behave as they do in the log: each
+    /// reports its own changes. The job also publishes their messages, in order with those of scripts.
+    pub(crate) is_window: bool,
+}
+
+/// An atomic part of [`Requests`].
+pub(crate) enum Step {
+    /// One encoded request.
+    Request(Bytes),
+    /// The encoded requests of a `MULTI` in segments, and the watched keys as they were.
+    Transaction(Vec<Bytes>, Vec<(Vec<u8>, kv_core::Operand<'static>)>),
+}
+
+impl Step {
+    pub(super) fn segments(&self) -> &[Bytes] {
+        match self {
+            Self::Request(request) => core::slice::from_ref(request),
+            Self::Transaction(segments, _) => segments,
+        }
+    }
+}
+
+/// The result of a [`Step`].
+pub(crate) enum StepReply {
+    Request(RequestReply),
+    Transaction(Vec<RequestReply>),
+    /// A watched key had changed, and nothing ran.
+    Discarded,
+    Failed(CommandError),
+}
+
+pub(crate) enum RequestReply {
+    Encoded(BytesMut),
+    /// The connection must run the request itself.
+    Local,
+    /// The number at this position of [`Outcome::receivers`].
+    Published(usize),
 }
 
 /// The result of committed work.
 #[derive(Default)]
 pub(crate) struct Outcome {
-    /// The encoded reply of each request; `None` where the connection must run it itself.
-    pub(crate) encoded: Vec<Option<BytesMut>>,
-    /// A watched key had changed, and nothing ran.
-    pub(crate) is_discarded: bool,
+    /// The replies to the first steps. There is at least one, unless the job `is_slow`.
+    pub(crate) steps: Vec<StepReply>,
+    /// The job has met a slow request. The next step should get a job of its own, which claims no
+    /// keys of other requests.
+    pub(crate) is_slow: bool,
+    /// Those of the plain reads.
+    pub(crate) hits: Hits,
+    /// The deliveries of each message.
+    pub(crate) receivers: Vec<u64>,
     /// The replies to [`Work::Commands`].
     pub(crate) replies: Vec<Reply>,
-    /// The messages of scripts that have yet to be published.
+    /// The messages that have yet to be published.
     pub(super) messages: Vec<Message>,
     /// The flushes and swaps of scripts, which have yet to be recorded.
     pub(super) flushes: Vec<Flush>,
@@ -69,10 +115,8 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    pub(super) fn push_error(&mut self, error: &CommandError) {
-        let mut reply = BytesMut::new();
-        Encoder::new(&mut reply, Protocol::Resp2).error(error.text());
-        self.encoded.push(Some(reply));
+    pub(crate) fn of(steps: Vec<StepReply>) -> Self {
+        Self { steps, ..Self::default() }
     }
 }
 
@@ -105,7 +149,7 @@ impl script_core::Job for Job {
     }
 
     fn scripts(&self, outcome: &Outcome) -> usize {
-        if matches!(self.work, Work::Pipeline(..)) { outcome.encoded.len() } else { 1 }
+        outcome.steps.len().max(1)
     }
 
     fn reply(outcome: &Outcome) -> Option<&Reply> {

@@ -9,7 +9,7 @@ use kv_core::overlay::Overlay;
 use kv_node::api::Database;
 use script_core::Observer;
 
-use super::job::{Attempt, Work};
+use super::job::{Attempt, Requests, Work};
 
 pub(super) struct CommitObserver<'a> {
     database: &'a Database,
@@ -31,7 +31,7 @@ impl<'a> CommitObserver<'a> {
         let mut clients = BTreeMap::new();
         for (unit, (job, _)) in ran.iter().enumerate() {
             if database.broker().has_caches()
-                && let Work::Pipeline(caller, ..) | Work::Transaction(caller, ..) = &job.work
+                && let Work::Requests(Requests { caller, .. }) = &job.work
                 && caller.client.pushes.lock().tracking.as_ref().is_some_and(|it| it.no_loop)
             {
                 clients.insert(unit, caller.client.id);

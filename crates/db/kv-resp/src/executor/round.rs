@@ -6,33 +6,29 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::future::join;
-use kv_commands::{Control, Handler};
 use kv_core::Batch;
 use kv_core::overlay::Overlay;
 use kv_node::api::push::Message;
 use kv_node::api::{Database, Freshness, ReplyBatch, Staging};
-use resp::{Decoder, Encoder, Request};
+use resp::Decoder;
 use script_core::{Answer, Cluster as _, Listings, Needs, Retries, Round, Tokens, distinct_keys};
 
 use super::cluster::{Locks, NodeCluster};
-use super::declared::{for_each_key, for_each_request};
+use super::declared::for_each_key;
 use super::host::{Host, Node, Stop};
 use super::job::Attempt;
 use super::observer::CommitObserver;
 use super::pool::Worker;
+use super::requests::Runner;
 use super::scripts::Scripts;
 use super::stall::{answer_early, needs_busy_group, unless_stalled};
 use super::timer::{Others, Timer};
-use super::{Caller, Job, Outcome, Work};
-use crate::databases::selected_by;
+use super::{Job, Outcome, StepReply, Work};
 use crate::error::{CommandError, FromNode as _};
 use crate::session::Frontend;
 use crate::{limits, random};
-
-/// The initial capacity of a reply.
-const REPLY_BYTES: usize = 64;
 
 /// A job with more bytes of messages is left to its connection, which sends them in pieces.
 const ORDERED_BYTES_MAX: usize = 1 << 20;
@@ -144,9 +140,12 @@ impl Rounds {
         while let Some(mut job) = self.next_job(now) {
             let others = self.others(&job, ran.is_empty());
             self.host.borrow_mut().timer = Timer::new(others);
-            let result = self.run(frontend, &mut job);
+            let mut result = self.run(frontend, &mut job);
             let others = core::mem::take(&mut self.host.borrow_mut().timer.others);
             job.state.needs.is_slow = matches!(others, Others::Absent);
+            if let Ok(outcome) = &mut result {
+                outcome.is_slow |= job.state.needs.is_slow;
+            }
             if let Others::Waiting(.., rest) = others {
                 self.jobs = rest;
             }
@@ -163,16 +162,15 @@ impl Rounds {
         self.round.next_job(&mut self.jobs, &host.overlay, host.published_bytes, now)
     }
 
-    fn is_full(&self) -> bool {
-        let host = self.host.borrow();
-        self.round.is_full(&host.overlay, host.published_bytes, self.worker.now())
-    }
-
-    /// Lends the other jobs to the timer, unless they have run or hold reservations.
+    /// Lends the other jobs to the timer, unless they have run or hold reservations. A slow request
+    /// also leaves a job of several steps, whose other keys it must not claim for long.
     fn others(&mut self, job: &Job, is_first: bool) -> Others {
         if job.state.needs.is_slow {
             Others::Absent
-        } else if is_first && self.jobs.iter().all(|it| it.state.contended().is_empty()) {
+        } else if is_first
+            && !has_several_steps(&job.work)
+            && self.jobs.iter().all(|it| it.state.contended().is_empty())
+        {
             let needs = Needs { is_slow: true, ..job.state.needs.clone() };
             Others::Waiting(Rc::clone(&self.worker), needs, core::mem::take(&mut self.jobs))
         } else {
@@ -207,13 +205,11 @@ impl Rounds {
         let retries = script_core::finish(cluster, ran, self.worker.now(), |job, answer| {
             let result = match answer {
                 Answer::Committed(outcome) => Ok(outcome),
-                // Only the first script was refused. The connection submits the others again.
+                // Only the first step was refused. The connection submits the others again.
                 Answer::Failed(error)
-                    if error.is_out_of_space() && matches!(job.work, Work::Pipeline(..)) =>
+                    if error.is_out_of_space() && matches!(job.work, Work::Requests(_)) =>
                 {
-                    let mut outcome = Outcome::default();
-                    outcome.push_error(&error);
-                    Ok(outcome)
+                    Ok(Outcome::of(vec![StepReply::Failed(error)]))
                 }
                 Answer::Failed(error) => Err(error),
                 Answer::Postponed(key) => {
@@ -259,15 +255,14 @@ impl Rounds {
         let unit = self.host.borrow_mut().overlay.begin_unit();
         let mut outcome = Outcome::default();
         let result = match &job.work {
-            Work::Pipeline(caller, requests) => self.pipeline(
-                frontend,
-                (caller, unit),
-                (requests, job.state.scripts_max()),
-                &mut outcome,
-            ),
-            Work::Transaction(caller, requests, watched) => self
-                .transaction(frontend, caller, (requests, watched), &mut outcome)
-                .and_then(|()| self.host.borrow_mut().validate_listings(unit)),
+            Work::Requests(requests) => {
+                let Self { worker, host, scripts, round, decoder, .. } = self;
+                let decoder = decoder.get_or_insert_with(|| Decoder::new(limits::REQUEST));
+                let steps_max = job.state.scripts_max();
+                let has_room = |steps| steps < steps_max && !is_full(round, &host.borrow(), worker);
+                let mut runner = Runner { frontend, host, scripts, unit, outcome: &mut outcome };
+                runner.run(requests, decoder, has_room)
+            }
             Work::Commands(batch) => batch.each().try_for_each(|(mut command, _)| {
                 let reply = self.host.borrow_mut().execute_watched(command.unwrapped())?;
                 outcome.replies.push(reply);
@@ -281,107 +276,27 @@ impl Rounds {
             job.state.roll_back(&mut host.overlay, &stop);
             host.messages.clear();
             host.flushes.clear();
-            // The connection submits the rest of a pipeline again, but only after a conflict.
-            match stop {
-                _ if !matches!(job.work, Work::Pipeline(..)) => return Err(stop),
-                Stop::Failed(error) => outcome.push_error(&error),
-                _ if outcome.encoded.is_empty() => return Err(stop),
-                Stop::Conflict | Stop::Preempted | Stop::Postponed(_) => {}
+            // The connection submits the remaining steps again.
+            match (stop, &job.work) {
+                (stop, Work::Commands(_)) => return Err(stop),
+                (Stop::Failed(error), _) => outcome.steps.push(StepReply::Failed(error)),
+                (Stop::Preempted, work) if has_several_steps(work) => outcome.is_slow = true,
+                (stop, _) if outcome.steps.is_empty() => return Err(stop),
+                (Stop::Conflict | Stop::Preempted | Stop::Postponed(_), _) => {}
             }
         }
         outcome.messages.append(&mut host.messages);
         outcome.flushes.append(&mut host.flushes);
         Ok(outcome)
     }
+}
 
-    fn pipeline(
-        &mut self,
-        frontend: &Frontend,
-        (caller, unit): (&Caller, usize),
-        (requests, scripts_max): (&[u8], usize),
-        outcome: &mut Outcome,
-    ) -> Result<(), Stop> {
-        let (mut result, mut bytes) = (Ok(()), 0);
-        let mut decoder = self.decoder.take().unwrap_or_else(|| Decoder::new(limits::REQUEST));
-        for_each_request(frontend, &[requests], &mut decoder, |command, request| {
-            self.host.borrow_mut().overlay.save();
-            let reply = self.request(caller, command, request);
-            let reply =
-                reply.and_then(|it| self.host.borrow_mut().validate_listings(unit).map(|()| it));
-            result = reply.map(|reply| {
-                bytes += reply.len();
-                outcome.encoded.push(Some(reply));
-                outcome.messages.append(&mut self.host.borrow_mut().messages);
-            });
-            let has_room = bytes < limits::OUTPUT_BYTES_MAX && outcome.encoded.len() < scripts_max;
-            result.is_ok() && has_room && !self.is_full()
-        });
-        self.decoder = Some(decoder);
-        result
-    }
+fn is_full(round: &Round, host: &Host, worker: &Worker) -> bool {
+    round.is_full(&host.overlay, host.published_bytes, worker.now())
+}
 
-    fn transaction(
-        &mut self,
-        frontend: &Frontend,
-        caller: &Caller,
-        (requests, watched): (&[Bytes], &[(Vec<u8>, kv_core::Operand<'_>)]),
-        outcome: &mut Outcome,
-    ) -> Result<(), Stop> {
-        for (key, state) in watched {
-            if !self.host.borrow_mut().is_unchanged(key, *state)? {
-                outcome.is_discarded = true;
-                return Ok(());
-            }
-        }
-        let (mut result, mut bytes, caller) = (Ok(()), 0, &mut caller.clone());
-        for_each_request(
-            frontend,
-            requests,
-            &mut Decoder::new(limits::REQUEST),
-            |command, request| {
-                caller.database = selected_by(command.spec, request).unwrap_or(caller.database);
-                let reply = match command.spec.handler {
-                    // Libraries are not changed by the commit, and a retry would change them twice.
-                    Handler::Control(Control::Script) if !super::functions::changes(command) => {
-                        self.request(caller, command, request).map(Some)
-                    }
-                    Handler::Local | Handler::Control(_) | Handler::Container(_) => Ok(None),
-                    _ => self.request(caller, command, request).map(Some),
-                };
-                result = reply.and_then(|reply| {
-                    bytes += reply.as_ref().map_or(0, BytesMut::len);
-                    outcome.encoded.push(reply);
-                    // There is room for the framing of the longest string.
-                    if bytes > kv_commands::REPLY_BYTES_MAX + REPLY_BYTES {
-                        let text = "ERR the replies exceed 512 MiB; nothing was written";
-                        return Err(CommandError::fixed(text).into());
-                    }
-                    Ok(())
-                });
-                result.is_ok()
-            },
-        );
-        result
-    }
-
-    /// Runs a request that was admitted by its connection, and returns the encoded reply.
-    fn request(
-        &mut self,
-        caller: &Caller,
-        command: kv_commands::Command,
-        request: &Request<'_>,
-    ) -> Result<BytesMut, Stop> {
-        let (mut reply, mut large) = (BytesMut::with_capacity(REPLY_BYTES), BytesMut::new());
-        let out = &mut Encoder::new(&mut reply, caller.protocol);
-        self.host.borrow_mut().set_caller(caller);
-        self.host.borrow_mut().overlay.begin_request(false);
-        let result = match command.spec.handler {
-            Handler::Control(_) => self.scripts.run(command, request, out)?,
-            _ => self.host.borrow_mut().run(command, request, out, Some(&mut large))?,
-        };
-        result.unwrap_or_else(|error| out.error(error.text()));
-        Ok(if large.is_empty() { reply } else { large })
-    }
+const fn has_several_steps(work: &Work) -> bool {
+    matches!(work, Work::Requests(requests) if requests.steps.len() > 1)
 }
 
 /// Waits for a round's transactions. While one is stalled, it answers the jobs that have succeeded,

@@ -2,13 +2,17 @@
 //! same name. `kv-node` tests the rules themselves in every order.
 
 use std::fs;
+use std::path::Path;
+use std::process::Command;
 
 use kv_node::config::Config;
-use kv_node::node::NodeStatus;
+use kv_node::node::{Node, NodeStatus, StartError};
 use kv_node::survivor::Survivor;
+use raft::LeasePolicy;
 use stdx::NodeId;
 
 use crate::cluster::{TestCluster, contents, n, read, within, write};
+use crate::members::{joining, started};
 
 fn patient(config: &mut Config) {
     config.bootstrap_timeout = Config::default().bootstrap_timeout;
@@ -153,4 +157,103 @@ async fn a_removed_node_says_so_whether_it_was_down_or_ran() {
         let refusal = cluster.handle(id).monitor().check_ready().unwrap_err();
         assert!(refusal.contains("removed"), "{refusal}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_emptied_first_node_of_a_grown_cluster_stops_instead_of_serving_an_empty_one() {
+    let mut cluster = TestCluster::started(1).await;
+    write(&cluster.handle(cluster.leader().await), "key", "old").await;
+    for id in [2, 3].map(n) {
+        let node = started(joining(&cluster, id, n(1))).await;
+        cluster.nodes.insert(id, node);
+    }
+    until_whole(&cluster).await;
+    cluster.shut_down(n(1)).await;
+    wipe(&cluster, n(1));
+    let node = cluster.try_start(n(1)).await.unwrap();
+    let mut failed = node.failed();
+    let reason = within("the stop", failed.wait_for(Option::is_some)).await.unwrap().clone();
+    assert!(reason.unwrap().contains("kontiki member replace 1"));
+    drop(node);
+    let is_refused = async || match Node::start(cluster.config(n(1)).validate().unwrap()).await {
+        Err(StartError::DirectoryInUse { .. }) => false,
+        other => other.unwrap_err().to_string().contains("was empty and has founded"),
+    };
+    testkit::clock::eventually(testkit::DEADLINE, "a refused start", is_refused).await;
+    assert_eq!(read(&cluster.handle(cluster.leader().await), "key").await.as_deref(), Some("old"));
+}
+
+fn copy_directory(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_on_a_copy_of_its_directory_votes_only_once_it_has_caught_up() {
+    let mut cluster = with_a_key(patient).await;
+    let copy = cluster.data_dir(n(2)).with_extension("copy");
+    cluster.shut_down(n(2)).await;
+    copy_directory(&cluster.data_dir(n(2)), &copy);
+    cluster.start(n(2)).await;
+    cluster.shut_down(n(3)).await;
+    write(&cluster.handle(cluster.leader().await), "key", "acknowledged").await;
+    for id in [1, 2].map(n) {
+        cluster.shut_down(id).await;
+    }
+    wipe(&cluster, n(2));
+    fs::rename(copy, cluster.data_dir(n(2))).unwrap();
+    for id in [2, 3].map(n) {
+        cluster.start(id).await;
+    }
+    until_trouble(&cluster, n(2), "has started from a copy").await;
+    // Node 3 would have won its first campaign.
+    let has_campaigned_often = |all: &[NodeStatus]| {
+        assert!(all.iter().all(|it| it.leader.is_none()), "{all:#?}");
+        all.iter().all(|it| it.uptime > 4 * cluster.config(n(3)).raft.election_timeout_max)
+    };
+    cluster.until("several campaigns", has_campaigned_often).await;
+    cluster.start(n(1)).await;
+    until_whole(&cluster).await;
+    assert_eq!(read(&cluster.handle(n(2)), "key").await.as_deref(), Some("acknowledged"));
+    // The copy is now the original.
+    for id in [1, 2].map(n) {
+        cluster.shut_down(id).await;
+    }
+    cluster.start(n(2)).await;
+    write(&cluster.handle(cluster.leader().await), "key", "later").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovered_cluster_keeps_its_lease_policy_and_its_zone_rules() {
+    let in_zones: fn(&mut Config) = |config| {
+        patient(config);
+        config.zone = Some(format!("zone-{}", config.node_id.get()).parse().unwrap());
+    };
+    let mut cluster = with_a_key(in_zones).await;
+    let has_zones = |it: &NodeStatus| it.members.iter().all(|it| it.zone.is_some());
+    cluster.until("all zones", |all| all.iter().all(has_zones)).await;
+    let (leader, preferred) =
+        (cluster.handle(cluster.leader().await), vec!["zone-1".parse().unwrap()]);
+    leader.admin().set_lease(LeasePolicy::Off).await.unwrap();
+    leader.admin().change_zones(None, Some(2)).await.unwrap();
+    leader.admin().change_zones(Some(preferred.clone()), None).await.unwrap();
+    drop(leader);
+    let has_rules = |commit| {
+        let preferred = &preferred;
+        move |all: &[NodeStatus]| {
+            all.iter().all(|it| {
+                (it.lease_policy, &it.preferred_zones, it.commit_zones.max(1))
+                    == (LeasePolicy::Off, preferred, commit)
+            })
+        }
+    };
+    cluster.until("the rules", has_rules(2)).await;
+    lose_quorum(&mut cluster).await;
+    cluster.start(n(3)).await;
+    write(&cluster.handle(cluster.leader().await), "key", "alone").await;
+    cluster.until("the rules that one node can keep", has_rules(1)).await;
+    for id in [1, 2].map(n) {
+        cluster.start(id).await;
+    }
+    until_whole(&cluster).await;
+    cluster.until("all rules", has_rules(2)).await;
 }

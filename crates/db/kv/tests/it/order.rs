@@ -6,7 +6,6 @@ use std::net::{SocketAddr, TcpStream};
 use std::thread;
 
 use kv_core::hash_slot;
-use kv_node::shards::Order;
 use kv_resp::Options;
 use resp::Value;
 
@@ -64,7 +63,7 @@ async fn line_requests_and_strict_pipelines_take_effect_in_order_across_groups()
             keys.find(|key| configuration.holder(hash_slot(key.as_bytes())) == group(id)).unwrap()
         })
     };
-    let options = Options { pipeline_order: Order::Strict, ..Options::default() };
+    let options = Options { shows_leaders: true, ..Options::default() };
     let (strict, line) = (listen(handle.clone(), options), open_line(&handle));
     let reader = listen(cluster.handle(n(2)), Options::default());
 

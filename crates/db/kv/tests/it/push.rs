@@ -26,6 +26,7 @@ mod restored_code;
 mod rounds;
 mod routing;
 mod stalls;
+mod windows;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -5,7 +5,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use kv_core::overlay::{OptimisticCommand, Stored};
+use kv_core::{Batch, Command, Kind};
 use kv_node::node::NodeStatus;
+use stdx::NodeId;
 
 use crate::cluster::{TestCluster, n, within};
 use crate::shard_controller::controlled_by;
@@ -123,4 +126,41 @@ async fn only_the_present_directory_of_a_node_may_ask_for_a_resync() {
     fs::write(dir.join("IDENTITY"), identity).unwrap();
     cluster.start(node).await;
     cluster.until("its vote", |all| all.iter().all(votes)).await;
+}
+
+/// The delta fits no replica, as if the node that ran the script had been damaged and was gone.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_that_a_delta_does_not_fit_stop_serving_its_key_and_are_repaired_in_turn() {
+    let mut cluster = TestCluster::started(3).await;
+    let handle = cluster.handle(cluster.leader().await);
+    for key in ["key", "other"] {
+        set(&handle, key, "value").await;
+    }
+    let record =
+        Stored { kind: Kind::Hash, expires_ms: 0, counted_from_ms: 0, clock: None, value: b"?" };
+    let (record, mut batch) = (Some(Box::new(record)), Batch::new());
+    batch.push(&Command::Optimistic(OptimisticCommand::Edit { key: b"key", record, pages: &[] }));
+    // The leader may stop before it answers.
+    let _outcome = handle.database().execute(batch).await;
+    drop(handle);
+    let mut waiting = Vec::from([1, 2, 3].map(n));
+    while !waiting.is_empty() {
+        let has_stopped = |id: &NodeId| cluster.nodes[id].failed().borrow().is_some();
+        let has_one = async || waiting.iter().any(has_stopped);
+        testkit::clock::eventually(2 * testkit::DEADLINE, "a node's turn", has_one).await;
+        let id = waiting.remove(waiting.iter().position(has_stopped).unwrap());
+        for id in &waiting {
+            let handle = cluster.handle(*id);
+            let refuses = async || handle.database().view().get(b"key").is_err();
+            testkit::clock::eventually(testkit::DEADLINE, "a refused read", refuses).await;
+            assert!(handle.database().view().get(b"other").unwrap().is_some());
+        }
+        // A real node restarts by itself.
+        cluster.kill(id);
+        cluster.start(id).await;
+    }
+    let votes = |it: &NodeStatus| it.members.iter().filter(|it| it.voter).count() == 3;
+    cluster.until("three voters", |all| all.iter().all(votes)).await;
+    cluster.assert_agreement().await;
+    assert_eq!(get(&cluster.handle(n(1)), "key").await.as_deref(), Some("value"));
 }

@@ -218,3 +218,30 @@ async fn outlast_an_outage(has_users: bool, reason: &str) {
     done(client.put("k", "v", Expiry::Never).await);
     assert_eq!(watching.await.unwrap()[0].value, "v");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_and_listings_tell_other_types_from_an_empty_string() {
+    use pb::ValueType::{Hash, LargeString, List, Set, SortedSet, Stream, String};
+    let frontends = Frontends::open().await;
+    let client = Client::new(&Options::new([frontends.grpc.to_string()])).unwrap();
+    let mut watch = begun(&client, "", None).await;
+    let mut redis = testkit::AsyncClient::connect(frontends.resp.local_addr()).await;
+    let writes: [(&[&str], _); 7] = [
+        (&["SET", "a", ""], String),
+        (&["SETRANGE", "b", "20000000", "x"], LargeString),
+        (&["HSET", "c", "f", "v"], Hash),
+        (&["RPUSH", "d", "x"], List),
+        (&["SADD", "e", "x"], Set),
+        (&["ZADD", "f", "1", "x"], SortedSet),
+        (&["XADD", "g", "*", "f", "v"], Stream),
+    ];
+    for (words, kind) in writes {
+        redis.send_words(words).await;
+        redis.next().await.unwrap();
+        let change = next(&mut watch, 1).await.remove(0);
+        assert_eq!((change.key.as_ref(), change.value_type()), (words[1].as_bytes(), kind));
+    }
+    let page = client.list(&Listing::default()).await.unwrap();
+    let listed = page.entries.iter().map(|(_, value)| value.as_ref().unwrap().value_type());
+    assert_eq!(Vec::from_iter(listed), writes.map(|it| it.1));
+}

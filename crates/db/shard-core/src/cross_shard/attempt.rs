@@ -368,7 +368,7 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
             batch.push(&Command::Part(Box::new(Part { id, step })));
             // A token may be repeated at once and with other compares, so its final reply must be
             // saved first. A session repeats a request exactly, and can collect the reply.
-            if name.sequence != 0 || ask_slot(self.coordinator, slot, &batch).await.is_none() {
+            if !name.is_token() || ask_slot(self.coordinator, slot, &batch).await.is_none() {
                 self.coordinator.tell(slot, batch);
             }
         }

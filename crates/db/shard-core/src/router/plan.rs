@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::{AppendReturning, Batch, Command, Reply, Returning, hash_slot};
+use kv_core::{Batch, Command, Reply, hash_slot};
 use stdx::GroupId;
 
-use super::{Order, Router};
+use super::{Order, Router, is_shareable};
 use crate::configuration::{Configuration, HOME};
 use crate::cross_shard::is_moving;
 
@@ -16,11 +16,38 @@ const BUNDLE_BYTES_MAX: usize = 1 << 20;
 /// The encoding overhead of a key-value pair in a log entry.
 const PAIR_BYTES: usize = 2;
 
-/// With more changes of group than this, one two-phase commit is faster than a commit per group.
-pub(super) const BUNDLE_GROUP_CHANGES_MAX: usize = 6;
+/// More commits than this, one after the other, are slower than one two-phase commit.
+const STEPWISE_COMMITS_MAX: usize = 7;
 
-/// The same for a snapshot of several groups, which takes two round trips.
+/// With more changes of group than this, one snapshot is faster than a read from each group in turn.
 const SNAPSHOT_GROUP_CHANGES_MAX: usize = 2;
+
+/// The commits that some commands need if they run in order, one group after the other.
+#[derive(Default)]
+pub(super) struct StepwiseCost {
+    commits: usize,
+    /// The route of the last command, unless only reads have followed since it changed.
+    committing: Option<Route>,
+}
+
+impl StepwiseCost {
+    pub(super) fn add(&mut self, command: &Command<'_>, route: Route) {
+        if self.committing == Some(route) {
+            return;
+        }
+        self.committing = (!command.is_read_only()).then_some(route);
+        self.commits += match self.committing {
+            None => 0,
+            // The other commands can join its transaction for free.
+            Some(Route::Across) => STEPWISE_COMMITS_MAX + 1,
+            Some(_) => 1,
+        };
+    }
+
+    pub(super) const fn exceeds_a_transaction(&self) -> bool {
+        self.commits > STEPWISE_COMMITS_MAX
+    }
+}
 
 /// Whether a step in strict order may join commands of several groups, which then fail together.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -45,7 +72,7 @@ pub(super) enum Route {
 pub(super) enum Step {
     /// Single-group commands that run concurrently: the group of each.
     Wave(Vec<GroupId>),
-    /// This many writes as one transaction, so that all or none of them are refused.
+    /// This many commands as one transaction, so that all or none of them are refused.
     Bundle(usize),
     /// This many reads from one snapshot, which cannot show them out of order.
     Snapshot(usize),
@@ -248,45 +275,53 @@ fn snapshot<'c, 'a: 'c>(
     }
 }
 
-/// The writes at the front that can be one transaction without changing their replies.
+/// The commands at the front that can be one transaction without changing their replies. It begins
+/// with a write, because a view answers earlier reads without a log entry.
 fn bundle<'c, 'a: 'c>(
     commands: impl Iterator<Item = &'c Command<'a>>,
     joining: Joining,
     place: impl Fn(&Command<'_>) -> Route,
 ) -> Step {
-    let (mut places, mut bytes) = (Vec::new(), 0);
-    for command in commands.take(BUNDLE_COMMANDS_MAX) {
-        let value = match command {
-            _ if let Some(more) = multi_put_bytes(command) => {
-                bytes += more;
-                &[][..]
-            }
-            Command::Put(put) if put.returning != Returning::Old => put.value,
-            Command::Append { value, returning, .. } if *returning != AppendReturning::OldValue => {
-                value
-            }
-            Command::Call(call) if call.op().is_bounded => {
-                bytes += call.args().iter().map(|it| it.len() + PAIR_BYTES).sum::<usize>();
-                &[][..]
-            }
-            Command::Delete { keys } if keys.len() == 1 => &[][..],
-            Command::Increment { .. } | Command::Expire { .. } | Command::Persist { .. } => &[],
-            _ => break,
-        };
-        bytes += value.len() + command.first_key().map_or(0, <[u8]>::len);
-        if bytes > BUNDLE_BYTES_MAX {
-            break;
+    let (mut places, mut cost) = (Vec::new(), StepwiseCost::default());
+    let (mut size, mut through_last_write) = (Size::default(), 0);
+    for command in commands.take_while(|it| is_shareable(it) && size.admits(it)) {
+        let route = place(command);
+        cost.add(command, route);
+        places.push(route);
+        if !command.is_read_only() {
+            through_last_write = places.len();
+        } else if through_last_write == 0 {
+            return Step::Alone;
         }
-        places.push(place(command));
     }
-    let mut runs = places.chunk_by(|a, b| a == b);
-    let first = runs.next().map_or(0, <[Route]>::len);
-    match runs.count() {
-        changes if changes > BUNDLE_GROUP_CHANGES_MAX && joining == Joining::Allowed => {
-            Step::Bundle(places.len())
-        }
-        _ if first > 1 => Step::Bundle(first),
-        _ => Step::Alone,
+    let count = match joining == Joining::Allowed && cost.exceeds_a_transaction() {
+        true => through_last_write,
+        false => places.chunk_by(|a, b| a == b).next().map_or(0, <[Route]>::len),
+    };
+    if count > 1 { Step::Bundle(count) } else { Step::Alone }
+}
+
+/// The size of a bundle.
+#[derive(Default)]
+struct Size {
+    commands: usize,
+    bytes: usize,
+    scratch: Batch,
+}
+
+impl Size {
+    /// Counts a shareable command, and returns false if the bundle is too large with it.
+    fn admits(&mut self, command: &Command<'_>) -> bool {
+        self.bytes += match command {
+            Command::Transaction(it) => return it.then.iter().all(|it| self.admits(it)),
+            other => {
+                self.scratch.clear();
+                self.scratch.push(other);
+                self.scratch.bytes().len()
+            }
+        };
+        self.commands += 1;
+        self.commands <= BUNDLE_COMMANDS_MAX && self.bytes <= BUNDLE_BYTES_MAX
     }
 }
 

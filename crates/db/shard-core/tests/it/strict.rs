@@ -122,10 +122,10 @@ fn write(nth: usize) -> Command<'static> {
 }
 
 #[test]
-fn only_consecutive_commands_on_one_key_share_a_request() {
+fn only_consecutive_commands_of_one_group_share_a_request() {
     let neighbour = Command::Get { key: b"{b}other" };
     let commands = [write(0), read(0), write(0), neighbour, read(1), write(1), read(0)];
-    assert_eq!(requests(&commands, None), [(1, 3), (1, 1), (2, 2), (1, 1)]);
+    assert_eq!(requests(&commands, None), [(1, 1), (2, 2), (1, 1)]);
 }
 
 #[test]

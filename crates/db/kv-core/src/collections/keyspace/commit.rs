@@ -161,8 +161,8 @@ impl Writes {
                 emitted = events;
                 if nth + 1 < self.run_writes.len() {
                     stored.version += 1;
-                    let (value, version) = (&[][..], stored.version);
-                    table.emit(Effect::Changed(Change::Put { key, value, version }));
+                    let (value, Meta { kind, version, .. }) = (&[][..], *stored);
+                    table.emit(Effect::Changed(Change::Put { key, value, kind, version }));
                 }
             }
         }

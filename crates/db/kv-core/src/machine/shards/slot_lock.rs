@@ -158,7 +158,7 @@ impl StateMachine {
         for command in &read.reads {
             let prefix = match (command, command.first_key()) {
                 (_, Some(_)) => {
-                    shards.refusal(command).map_or(Ok(()), Err)?;
+                    shards.refusal(command, super::Access::View).map_or(Ok(()), Err)?;
                     continue;
                 }
                 (Command::List(query), _) => query.prefix,

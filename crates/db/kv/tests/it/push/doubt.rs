@@ -26,13 +26,16 @@ async fn nothing_of_a_pipeline_runs_behind_an_unknown_outcome() {
         switch.break_links(&[[other, leader], [last, leader]]);
         let unlock = "EVAL return(redis.call('del','lock')) 0";
         let rest = format!("PING\n{unlock}\nMULTI\nDEL lock\nEXEC\nGET lock\nPUBLISH done 1");
-        client.send(&format!("{first}\n{rest}\nBLPOP q 0\nDEL lock")).await;
-        let refused = "-TRYAGAIN";
-        for start in ["-UNKNOWN", "PONG", refused, "OK", "QUEUED"].into_iter().chain([refused; 5]) {
+        client.send(&format!("{first}\n{rest}\nBLPOP q 0\nSET later 1")).await;
+        // The writes before `BLPOP` are one window, so they take effect together or not at all.
+        let window = ["-UNKNOWN", "PONG", "-UNKNOWN", "OK", "QUEUED", "-UNKNOWN"];
+        for start in window.into_iter().chain(["-TRYAGAIN"; 4]) {
             let reply = client.next().await;
             assert!(reply.starts_with(start), "{first}: {reply} instead of {start}");
         }
         switch.break_links(&[]);
-        assert_eq!(client.retry("GET lock").await, "held");
+        let is_unlocked = client.retry("EXISTS lock").await == "0";
+        assert!(!is_unlocked || client.retry("GET value").await == "1");
+        assert_eq!(client.retry("EXISTS later").await, "0");
     }
 }

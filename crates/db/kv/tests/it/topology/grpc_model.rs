@@ -122,6 +122,7 @@ impl Model {
             value: self.value(key)?,
             version: self.observe_version(key, version),
             expires_at_ms,
+            value_type: shown.map_or(0, |it| it.value_type),
         })
     }
 
