@@ -531,7 +531,7 @@ async fn worker(args: WorkerArgs) -> Result<ExitCode> {
     let config = WorkerConfig {
         listen: args.listen,
         tls: fetch_tls.filter(|_| !args.fetch_plaintext),
-        door: listener,
+        listener,
         threads: args.threads.max(1),
         isa: isa_of(&args.hooks)?,
         fail_probability: args.hooks.fail_probability,

@@ -46,7 +46,7 @@ pub(crate) struct CoordinatorConfig {
     /// The listen address for workers and clients.
     pub(crate) listen: SocketAddr,
     /// Access control and TLS.
-    pub(crate) door: ServiceListener,
+    pub(crate) listener: ServiceListener,
     /// The location of the store.
     pub(crate) store: Location,
     /// The native jobs of this binary.
@@ -71,7 +71,7 @@ pub(crate) async fn run(
     ready: impl FnOnce(SocketAddr),
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error> {
-    let arrivals = config.door.open(&config.listen.to_string())?;
+    let arrivals = config.listener.open(&config.listen.to_string())?;
     let local = arrivals.local_addr();
     ready(local);
     let (leading, leading_changes) = watch::channel(None);
@@ -86,7 +86,7 @@ pub(crate) async fn run(
     let scratch = scratch(&config.store);
     let pages = http::Pages {
         leading: leading_changes.clone(),
-        access: config.door.clone(),
+        access: config.listener.clone(),
         scratch: scratch.clone(),
     };
     let _serving = port.map(|port| port.spawn(Arc::new(pages)));
@@ -94,11 +94,11 @@ pub(crate) async fn run(
     let server = CoordinatorServer::new(service)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
-    let server = InterceptedService::new(server, RequireCertificate::new(&config.door));
+    let server = InterceptedService::new(server, RequireCertificate::new(&config.listener));
     let settings =
         Server::builder().http2_keepalive_interval(Some(std::time::Duration::from_secs(5)));
     let (routes, never) = (Routes::new(server), core::future::pending());
-    let server = listen::grpc::serve(settings, &config.door, routes, arrivals, never);
+    let server = listen::grpc::serve(settings, &config.listener, routes, arrivals, never);
     let server = tokio::spawn(server);
     let result = tokio::select! {
         result = serve(config, on_full_disk, local, &scratch, &leading) => result,

@@ -53,7 +53,7 @@ pub(crate) struct WorkerConfig {
     /// The listen address of the shuffle service.
     pub(crate) listen: SocketAddr,
     /// Access control, and TLS for this and all other connections.
-    pub(crate) door: ServiceListener,
+    pub(crate) listener: ServiceListener,
     /// The address advertised to other workers; by default the listen address.
     pub(crate) advertise: Option<String>,
     /// The directory for map output and spills. The worker removes its files at the end.
@@ -75,12 +75,12 @@ pub(crate) async fn run(
     leave: impl Future<Output = ()>,
     abort: impl Future<Output = ()>,
 ) -> Result<(), Error> {
-    let arrivals = config.door.open(&config.listen.to_string())?;
+    let arrivals = config.listener.open(&config.listen.to_string())?;
     let address = ShuffleAddress::find(&config, arrivals.local_addr()).await;
     let id = WorkerId(stdx::random_id());
     let dir = outputs::worker_dir(&config.dir, id);
     files::make_private_dir(&dir).context(format!("cannot create {}", dir.display()))?;
-    let access = config.door.clone();
+    let access = config.listener.clone();
     let mut worker = Worker::new(id, address, dir.clone(), config);
     worker.is_scheduled = is_scheduled;
     let pages = http::Pages {
@@ -166,7 +166,7 @@ async fn connect(
 ) -> Result<(CoordinatorClient<Signed>, Duration), Error> {
     let mut backoff = Backoff::new(limits::CONNECT_BACKOFF.0, limits::CONNECT_BACKOFF.1);
     let count = config.coordinators.len();
-    let dialer = Dialer(config.door.tls.clone());
+    let dialer = Dialer(config.listener.tls.clone());
     let mut last_warning = String::new();
     loop {
         let mut last = None;

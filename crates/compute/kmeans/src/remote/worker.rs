@@ -42,7 +42,7 @@ pub struct WorkerConfig {
     /// The listen address; port 0 picks a free one.
     pub listen: SocketAddr,
     /// Access control and TLS.
-    pub door: ServiceListener,
+    pub listener: ServiceListener,
     /// TLS for connections to other workers.
     pub tls: Option<Tls>,
     /// Threads for a part.
@@ -67,7 +67,7 @@ pub async fn serve(
     ready: impl FnOnce(SocketAddr),
     shutdown: impl Future<Output = ()>,
 ) -> std::io::Result<()> {
-    let listener = config.door.clone();
+    let listener = config.listener.clone();
     let guard = RequireCertificate::new(&listener);
     let arrivals = listener.open(&config.listen.to_string());
     let arrivals = arrivals.map_err(std::io::Error::other)?;

@@ -126,7 +126,7 @@ pub(crate) async fn coordinator(
     let store = args.store()?;
     let mut config = CoordinatorConfig {
         listen: args.listen,
-        door: args.listener.door().await?,
+        listener: args.listener.door().await?,
         store,
         registry: program.registry,
     };
@@ -138,8 +138,8 @@ pub(crate) async fn coordinator(
             () = gone => {}
         }
     };
-    let port = bind_http(args.http_listen.as_deref(), &config.door)?;
-    restrict_to_owner(&mut config.door, args.as_child.as_deref())?;
+    let port = bind_http(args.http_listen.as_deref(), &config.listener)?;
+    restrict_to_owner(&mut config.listener, args.as_child.as_deref())?;
     let url = port.as_ref().map(Port::url);
     let ready = |address| {
         announce(&format!("{READY} {address}"));
@@ -161,7 +161,7 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
         coordinators: args.at.coordinator,
         slots,
         listen: args.listen,
-        door: args.listener.door().await?,
+        listener: args.listener.door().await?,
         advertise: args.advertise,
         dir: args.dir.unwrap_or_else(std::env::temp_dir),
         name: args.name.unwrap_or_else(|| format!("worker {}", std::process::id())),
@@ -172,8 +172,8 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
     let leave = async move {
         signals.next().await;
     };
-    let port = bind_http(args.http_listen.as_deref(), &config.door)?;
-    restrict_to_owner(&mut config.door, args.as_child.as_deref())?;
+    let port = bind_http(args.http_listen.as_deref(), &config.listener)?;
+    restrict_to_owner(&mut config.listener, args.as_child.as_deref())?;
     if let Some(port) = &port {
         announce(&format!("Metrics are at {}metrics", port.url()));
     }

@@ -131,7 +131,7 @@ impl Worker {
         dir: PathBuf,
         config: WorkerConfig,
     ) -> Self {
-        let channels = Arc::new(Channels::new(Dialer(config.door.tls.clone())));
+        let channels = Arc::new(Channels::new(Dialer(config.listener.tls.clone())));
         Self {
             id,
             address,
