@@ -35,7 +35,7 @@ pub use source::{open_range, parquet_metadata, parquet_size};
 
 #[cfg(feature = "parquet")]
 pub(crate) use parquet::{
-    Batches, fuzz as fuzz_parquet, fuzz_samples as fuzz_parquet_samples, subdivide,
+    Batches, arrow_schema, fuzz as fuzz_parquet, fuzz_samples as fuzz_parquet_samples, subdivide,
 };
 
 use crate::error::{InputError, UserError};

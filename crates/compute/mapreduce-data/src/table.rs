@@ -26,6 +26,7 @@ pub(crate) mod number;
 pub(crate) mod refine;
 mod sample;
 mod scan;
+pub(crate) mod temporal;
 pub(crate) mod time;
 mod types;
 mod value;
@@ -57,6 +58,7 @@ pub(crate) use sample::{
     first_part, first_record, keep_headers_whole, may_have_header, skip_headers,
 };
 pub use scan::{Scan, ScanOptions};
+pub(crate) use temporal::{Temporal, Temporals};
 #[cfg(feature = "parquet")]
 pub(crate) use types::DECIMAL_DIGITS_MAX;
 pub(crate) use types::{Type, parse_declarations};
@@ -122,6 +124,12 @@ pub struct Schema {
     /// Those that were already literal in a job's CSV output, by [`manifest::output_of`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     recorded_literals: BTreeMap<String, BTreeSet<usize>>,
+    /// The time zones and durations of the columns that have any.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    temporals: BTreeMap<usize, Temporals>,
+    /// The columns whose files have durations in different units. Only needed during planning.
+    #[serde(skip)]
+    mixed_units: BTreeSet<usize>,
     /// How CSV files write the columns of formatted numbers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     notations: Vec<field::Notation>,

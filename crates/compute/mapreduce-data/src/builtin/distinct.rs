@@ -62,6 +62,7 @@ impl Job for Distinct {
         }
         match verbatim::classify(plan, &lines) {
             Ok(Lines::Table(splits, mut table)) => {
+                table.schema.check_units(|_| true)?;
                 table.normalize(&splits);
                 Ok((splits, plan_args(&table)))
             }

@@ -127,7 +127,11 @@ impl GroupBy {
                 Function::Mean => (Kind::Number, Type::Double),
                 Function::Min | Function::Max => (source.kind, source.data_type),
             };
-            fields.push(Field { name, kind, data_type, is_literal: source.is_literal });
+            let temporals = match aggregate.function {
+                Function::Count | Function::Mean => Vec::new(),
+                Function::Sum | Function::Min | Function::Max => source.temporals,
+            };
+            fields.push(Field { name, kind, data_type, is_literal: source.is_literal, temporals });
         }
         Ok(fields)
     }

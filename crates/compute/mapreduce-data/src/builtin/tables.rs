@@ -22,6 +22,8 @@ pub(super) struct TableArgs {
     pub(super) output: Option<Dialect>,
     /// Whether the job uses no column, but writes all of them under their names.
     copies_rows: bool,
+    /// Whether the job reads only the columns that it names.
+    is_projection: bool,
 }
 
 /// The plan of a job that reads all its inputs as one table.
@@ -46,6 +48,7 @@ impl TableArgs {
             null: arguments.value("null").map(str::to_owned),
             output: arguments.value("output").map(output).transpose()?,
             copies_rows: arguments.job == "convert",
+            is_projection: arguments.job == "groupby",
         })
     }
 
@@ -81,6 +84,8 @@ impl TableArgs {
         let dialect = self.output.or_else(|| scan.dialect()).unwrap_or(Dialect::Csv(b','));
         let (mut schema, splits) = scan.finish()?;
         Schema::check_declared(&[&schema], plan.types)?;
+        let is_named = |at| names.iter().any(|name| schema.find(name) == Ok(at));
+        schema.check_units(|at| !self.is_projection || is_named(at))?;
         bind(&mut schema, &splits)?;
         Ok((splits, plan_args(&TablePlan { schema, dialect })))
     }

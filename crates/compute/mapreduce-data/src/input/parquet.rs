@@ -13,6 +13,7 @@ use crate::input::hive;
 use crate::split::Split;
 use crate::table::Field;
 
+pub(crate) mod arrow_schema;
 mod batches;
 mod chunks;
 mod entries;
@@ -78,8 +79,17 @@ pub(super) fn columns(split: &Split) -> Result<Vec<Field>, InputError> {
     let chunks = Chunks::open(&split.location, split.file_len)?;
     let columns = guarded(|| {
         let reader = TableFile::open(chunks, |_| false)?;
-        let nodes = reader.metadata().file_metadata().schema().get_fields();
-        Ok(nodes.iter().map(|node| types::field(node)).collect())
+        let footer = reader.metadata().file_metadata();
+        let mut pairs = footer.key_value_metadata().into_iter().flatten();
+        let saved = pairs.find(|pair| pair.key == arrow_schema::KEY);
+        // Without a readable Arrow schema, the file still has its Parquet types.
+        let temporals = saved.and_then(|pair| arrow_schema::temporals(pair.value.as_ref()?));
+        let mut temporals = temporals.unwrap_or_default();
+        let fields = footer.schema().get_fields().iter().map(|node| Field {
+            temporals: temporals.remove(node.name()).unwrap_or_default(),
+            ..types::field(node)
+        });
+        Ok(fields.collect())
     });
     columns.map_err(|error| InputError::io(&split.location, error))
 }

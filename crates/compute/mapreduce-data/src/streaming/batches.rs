@@ -83,8 +83,13 @@ impl Table {
 
     fn fields(&self) -> Vec<Field> {
         let field = |at| self.refined.get(&at).cloned().unwrap_or_else(|| self.schema.field(at));
-        self.columns().into_iter().map(field).collect()
+        self.columns().into_iter().map(field).map(as_stored).collect()
     }
+}
+
+/// A column as Parquet stores it. The program's Arrow library finds the rest in each file's footer.
+fn as_stored(field: Field) -> Field {
+    Field { temporals: Vec::new(), ..field }
 }
 
 impl BatchJob {
@@ -320,6 +325,7 @@ impl Mapper for BatchMapper {
         let table = self.tables.get(number).ok_or_else(|| TaskError::user(unplanned()))?;
         let is_parquet = split.format == Format::Parquet;
         let stored = is_parquet.then(|| input::parquet_columns(split)).transpose()?;
+        let stored = stored.map(|fields| Vec::from_iter(fields.into_iter().map(as_stored)));
         self.names = table.fields().into_iter().map(|field| field.name).collect();
         let mut in_place = Vec::new();
         // Single row groups are copied, so that those of many small files can share a batch.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::error::SpecError;
-use crate::table::{Cell, Kind, Schema, Type};
+use crate::table::{Cell, Kind, Schema, Temporals, Type, temporal};
 
 /// A column with its type, as a job's manifest records it.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -16,6 +16,8 @@ pub struct Field {
     /// partition. In a job's CSV, `""` is then empty text, and null markers are text too.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub(crate) is_literal: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) temporals: Temporals,
 }
 
 impl Field {
@@ -23,14 +25,15 @@ impl Field {
     pub(crate) fn unify(&self, other: &Self) -> Self {
         let data_type = self.data_type.unify(&other.data_type);
         let both = Self::settled(self.name.clone(), self.kind.unify(other.kind), data_type);
-        Self { is_literal: self.is_literal || other.is_literal, ..both }
+        let temporals = temporal::shared(&self.temporals, &other.temporals);
+        Self { is_literal: self.is_literal || other.is_literal, temporals, ..both }
     }
 
     /// A column whose sources have these unified kinds and types, which may contradict each other.
     pub(super) fn settled(name: String, kind: Kind, data_type: Type) -> Self {
         match data_type.kind() {
             Some(own) if own == kind || data_type.needs_cast() => {
-                Self { name, kind: own, data_type, is_literal: false }
+                Self { name, kind: own, data_type, ..Self::default() }
             }
             _ => Self { name, kind, ..Self::default() },
         }
@@ -53,6 +56,7 @@ impl Schema {
             kind: column.kind,
             data_type: self.types.get(at).cloned().unwrap_or_default(),
             is_literal: self.literals.contains(&at),
+            temporals: self.temporals.get(&at).cloned().unwrap_or_default(),
         })
     }
 
@@ -126,6 +130,9 @@ impl Schema {
             if let Ok(at) = self.find(name) {
                 self.cast(at, target.clone());
                 self.declared.insert(at);
+                if let Some(temporals) = self.temporals.get_mut(&at) {
+                    temporals.retain(|(_, it)| matches!(it, temporal::Temporal::Zone(_)));
+                }
             }
         }
     }

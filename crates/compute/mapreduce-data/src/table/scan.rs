@@ -11,7 +11,7 @@ use crate::table::layout::Layout;
 use crate::table::manifest::{Manifest, Manifests};
 use crate::table::sample::{self, Evidence, Record};
 use crate::table::{
-    Cell, Column, Dialect, Header, Kind, Schema, Type, formatted, json, positional_name,
+    Cell, Column, Dialect, Header, Kind, Schema, Temporals, Type, formatted, json, positional_name,
 };
 
 mod typing;
@@ -71,6 +71,8 @@ struct File<'a> {
     ambiguous: BTreeSet<String>,
     /// The types of `columns`, except for JSON keys that were found after the sample.
     types: Vec<Type>,
+    /// For each of `columns`, if the file or its manifest has types.
+    temporals: Vec<Temporals>,
     /// Those of `columns` that can be read as formatted numbers, and their decimal separator.
     notations: BTreeMap<usize, Decimal>,
     /// Those of `columns` that a job's manifest calls literal.
@@ -383,6 +385,7 @@ impl<'a> File<'a> {
             formatted: Vec::new(),
             ambiguous: BTreeSet::new(),
             types: Vec::new(),
+            temporals: Vec::new(),
             notations: BTreeMap::new(),
             literals: BTreeSet::new(),
             titles: 0,
@@ -440,9 +443,11 @@ impl<'a> File<'a> {
     ) -> Result<Self, InputError> {
         let (split, mut file) = (&splits[0], Self::new(splits));
         if split.format == Format::Parquet {
-            let fields = input::parquet_columns(split)?.into_iter();
-            (file.columns, file.types) =
-                fields.map(|it| (Column { name: it.name, kind: it.kind }, it.data_type)).unzip();
+            for field in input::parquet_columns(split)? {
+                file.columns.push(Column { name: field.name, kind: field.kind });
+                file.types.push(field.data_type);
+                file.temporals.push(field.temporals);
+            }
             return Ok(file);
         }
         let records = sample::records(split, &split.format, sample::ROWS_MAX)?;

@@ -21,7 +21,7 @@ use crate::table::{Cell, DECIMAL_DIGITS_MAX, Decoder, Field, Kind, Schema, Type,
 /// The most JSON keys that become columns although no sample has them.
 const LATE_KEYS_MAX: usize = 4_096;
 /// The metadata that describes columns: those of Arrow, pandas and `GeoParquet`.
-const METADATA_KEYS: [&str; 3] = ["ARROW:schema", "pandas", "geo"];
+const METADATA_KEYS: [&str; 3] = [input::arrow_schema::KEY, "pandas", "geo"];
 /// The most digits of a declared decimal, as in Arrow.
 const DECIMAL256_DIGITS_MAX: u32 = 76;
 
@@ -70,7 +70,7 @@ impl ColumnType {
 }
 
 /// The names and types of the output's columns, given the result of [`infer_types`].
-pub(super) fn columns(schema: &Schema, types: &str) -> Result<Vec<(String, Type)>, UserError> {
+pub(super) fn columns(schema: &Schema, types: &str) -> Result<Vec<Field>, UserError> {
     let types: Vec<ColumnType> = serde_json::from_str(types)
         .map_err(|error| UserError::Failed(format!("the column types are invalid: {error}")))?;
     let column = |(field, chosen): (Field, ColumnType)| {
@@ -82,13 +82,13 @@ pub(super) fn columns(schema: &Schema, types: &str) -> Result<Vec<(String, Type)
             ColumnType::Decimal(precision, scale) => Type::Decimal { precision, scale },
             ColumnType::Null | ColumnType::BigInteger | ColumnType::String => Type::Text,
         };
-        (field.name, data_type)
+        Field { data_type, ..field }
     };
     Ok(schema.fields().into_iter().zip(types).map(column).collect())
 }
 
 /// The footer metadata on which all inputs agree, if the output has exactly their columns. Parquet
-/// itself has no time zones, durations or categories: Arrow's readers restore them from there.
+/// itself has no categories or lists of a fixed size: Arrow's readers restore them from there.
 pub(super) fn shared_metadata(
     schema: &Schema,
     splits: &[Split],

@@ -19,8 +19,9 @@ use parquet::schema::types::Type as Node;
 
 use crate::error::UserError;
 use crate::function::{Output, Reducer, Values};
+use crate::input::arrow_schema;
 use crate::table::time::{Moment, parse_time};
-use crate::table::{Cell, DECIMAL_DIGITS_MAX, Kind, Row, Type, json};
+use crate::table::{Cell, DECIMAL_DIGITS_MAX, Field, Kind, Row, Type, json};
 
 /// The encoded rows of one row group. They are held in memory.
 const ROW_GROUP_BYTES: usize = 16 << 20;
@@ -59,9 +60,14 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn new(
-        columns: Vec<(String, Type)>,
-        metadata: BTreeMap<String, String>,
+        fields: Vec<Field>,
+        mut metadata: BTreeMap<String, String>,
     ) -> Result<Self, UserError> {
+        if fields.iter().any(|field| !field.temporals.is_empty()) {
+            let entry = metadata.entry(arrow_schema::KEY.to_owned());
+            entry.or_insert_with(|| arrow_schema::encode(&fields));
+        }
+        let columns: Vec<_> = fields.into_iter().map(|it| (it.name, it.data_type)).collect();
         let root =
             Node::group_type_builder("schema").with_fields(members(&columns).map_err(failed)?);
         let metadata: Vec<_> =

@@ -11,7 +11,7 @@ use crate::error::{SpecError, TaskError};
 use crate::function::InputPlan;
 use crate::progress::Cancel;
 use crate::split::Split;
-use crate::table::{Cell, Column, Dialect, Field, Kind, Row, Scan, Schema, Type};
+use crate::table::{Cell, Column, Dialect, Field, Kind, Row, Scan, Schema, Type, temporal};
 
 /// Appended to a column of the second input whose name is taken.
 const SUFFIX: &str = "_right";
@@ -151,6 +151,15 @@ impl JoinArgs {
         Schema::check_declared(&[&left, &right], plan.types)?;
         let mut schemas = [left, right];
         let keys = self.find_keys(&schemas)?;
+        schemas.iter().try_for_each(|schema| schema.check_units(|_| true))?;
+        for (left, right) in keys[0].iter().zip(&keys[1]) {
+            let (left, right) = (schemas[0].field(*left), schemas[1].field(*right));
+            if ![left.kind, right.kind].contains(&Kind::Null)
+                && !temporal::have_same_units(&left.temporals, &right.temporals)
+            {
+                return Err(temporal::mixed_units(&left.name).into());
+            }
+        }
         let dialect = dialect.unwrap_or(Dialect::Csv(b'\t'));
         let widths = match is_by_text(&schemas, dialect) {
             true => BTreeMap::new(),
@@ -327,7 +336,7 @@ impl JoinPlan {
         let key = |(key, (left, right)): (&Column, (&usize, &usize))| {
             let both = schemas[0].field(*left).unify(&schemas[1].field(*right));
             let data_type = if both.kind == key.kind { both.data_type } else { Type::Inferred };
-            Field { name: key.name.clone(), kind: key.kind, data_type, is_literal: both.is_literal }
+            Field { name: key.name.clone(), kind: key.kind, data_type, ..both }
         };
         let keys = self.keys.iter().zip(left.keys.iter().zip(&right.keys));
         let mut fields: Vec<Field> = keys.map(key).collect();
@@ -341,6 +350,7 @@ impl JoinPlan {
                 kind: Kind::Text,
                 data_type: Type::Text,
                 is_literal: true,
+                ..Field::default()
             }));
         }
         Some(fields)

@@ -90,7 +90,10 @@ pub(super) fn plan_lines(plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), Tas
     }
     match verbatim::classify(plan, &lines)? {
         Lines::Plain => Ok((lines, Args::new())),
-        Lines::Table(splits, table) => Ok((splits, plan_args(&table))),
+        Lines::Table(splits, table) => {
+            table.schema.check_units(|_| true)?;
+            Ok((splits, plan_args(&table)))
+        }
         Lines::Mismatched => {
             let reason = "it is missing, and the files have different headers: add --arg \
                           by=COLUMN, or pass --header none to sort all lines";

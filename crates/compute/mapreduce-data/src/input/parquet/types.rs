@@ -17,7 +17,7 @@ pub(super) fn field(node: &Node) -> Field {
         return Field { name, is_literal: true, ..Field::default() };
     }
     let data_type = of(node, 0).unwrap_or_default();
-    Field { name, kind: json::kind(node), data_type, is_literal: true }
+    Field { name, kind: json::kind(node), data_type, is_literal: true, ..Field::default() }
 }
 
 /// `None` for a value of an unusual shape.

@@ -9,7 +9,7 @@ use crate::sniff::{self, Decimal};
 use crate::split::Format;
 use crate::table::field::Notation;
 use crate::table::scan::{File, Scan};
-use crate::table::{Cell, Field, Kind, Schema, Type, manifest, sample};
+use crate::table::{Cell, Field, Kind, Schema, Temporals, Type, manifest, sample, temporal};
 
 /// The type of a column of text or JSON, given its sampled values.
 pub(super) fn inferred<'a, 'b: 'a>(mut cells: impl Iterator<Item = &'a Cell<'b>>) -> Type {
@@ -87,6 +87,7 @@ impl File<'_> {
 
     /// Takes over the types that the job which wrote the file has recorded, in column order.
     pub(super) fn adopt(&mut self, fields: &[Field]) {
+        self.temporals = fields.iter().map(|field| field.temporals.clone()).collect();
         for (at, (column, field)) in self.columns.iter_mut().zip(fields).enumerate() {
             self.literals.extend(field.is_literal.then_some(at));
             // A job writes no thousands separators where they could be decimal points.
@@ -180,6 +181,7 @@ impl Scan<'_> {
                 schema.cast(column, field.data_type);
             }
             schema.notations.extend(notations(column, sources));
+            add_temporals(schema, column, sources);
             schema.literals.extend(is_partition[column].then_some(column));
             for (file, at) in sources {
                 if !matches!(file.format, Format::Csv(_)) {
@@ -199,6 +201,19 @@ impl Scan<'_> {
             }
         }
     }
+}
+
+/// Gives a column the time zones and durations on which all files with values in it agree.
+fn add_temporals(schema: &mut Schema, column: usize, sources: &[(&File<'_>, usize)]) {
+    let none = Temporals::new();
+    let filled = sources.iter().filter(|(file, at)| file.columns[*at].kind != Kind::Null);
+    let mut each = filled.map(|(file, at)| file.temporals.get(*at).unwrap_or(&none));
+    let Some(first) = each.next() else { return };
+    if each.clone().any(|other| !temporal::have_same_units(first, other)) {
+        schema.mixed_units.insert(column);
+    }
+    let shared = each.fold(first.clone(), |known, other| temporal::shared(&known, other));
+    schema.temporals.extend((!shared.is_empty()).then_some((column, shared)));
 }
 
 /// The notations of a column of the table; none if its files contradict each other.
