@@ -13,8 +13,8 @@ pub use header::{
     lone_titles,
 };
 pub use numbers::{
-    Decimal, decimal, doubt_about_point, has_thousands_points, is_any_number, is_missing,
-    is_number, plain_number,
+    Decimal, Points, decimal, doubt_about_point, is_any_number, is_missing, is_number,
+    plain_number, points,
 };
 
 /// The delimiters that are found without a `sep=` line, from the most common.

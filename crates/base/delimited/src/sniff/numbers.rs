@@ -136,10 +136,45 @@ pub fn doubt_about_point<'a>(cells: impl Iterator<Item = Cow<'a, [u8]>>) -> Opti
     ))
 }
 
+/// What the points in numbers like `45.000` are.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Points {
+    /// Decimal points, unless a number with a comma shows otherwise.
+    Decimal,
+    /// Thousands separators.
+    Thousands,
+    /// Either, so the table is refused with this message.
+    Doubtful(String),
+}
+
+/// Judges the columns of numbers in a table. `delimiter` is `None` if it has only one column.
+///
+/// Where a point separates thousands, spreadsheets write semicolons or tabs, and never commas or
+/// blanks. Programs write tabs too, but their third decimal is not always a zero.
+pub fn points<'a>(
+    columns: &[impl Iterator<Item = &'a [u8]> + Clone],
+    delimiter: Option<u8>,
+) -> Points {
+    let cells = || columns.iter().cloned().flatten();
+    let Some(doubt) = doubt_about_point(cells().map(Cow::Borrowed)) else {
+        return Points::Decimal;
+    };
+    let is_grouped = columns.iter().cloned().any(has_thousands_points);
+    let is_round = |cell: &[u8]| evidence(cell) != Evidence::LikelyPoint || cell.ends_with(b"0");
+    match delimiter {
+        Some(b';') if is_grouped => Points::Thousands,
+        Some(b';') => Points::Doubtful(doubt),
+        _ if is_grouped => Points::Doubtful(doubt),
+        Some(b',' | b' ') => Points::Decimal,
+        _ if cells().all(is_round) => Points::Doubtful(doubt),
+        _ => Points::Decimal,
+    }
+}
+
 /// Whether a column's points separate thousands, because it has cells like both `45.000` and `800`.
 ///
 /// A program that writes three decimals would write `800.000`, and any other would write `45`.
-pub fn has_thousands_points<'a>(column: impl Iterator<Item = &'a [u8]>) -> bool {
+fn has_thousands_points<'a>(column: impl Iterator<Item = &'a [u8]>) -> bool {
     let (mut has_padded, mut has_bare) = (false, false);
     for cell in column {
         let digits = cell.strip_prefix(b"-").unwrap_or(cell);
@@ -228,6 +263,19 @@ mod tests {
         for other in ["45.000 1.200", "1.234 800", "45.000 0", "45.000 800 0.5", "45.000 8 1200"] {
             assert!(!is_grouped(other), "{other}");
         }
+    }
+
+    #[test]
+    fn round_numbers_are_in_doubt_wherever_a_spreadsheet_may_have_written_them() {
+        let is_refused = |cells: &str, delimiter| {
+            matches!(points(&[cells.split(' ').map(str::as_bytes)], delimiter), Points::Doubtful(_))
+        };
+        for delimiter in [None, Some(b'\t'), Some(b'|')] {
+            assert!(is_refused("45.000", delimiter) && is_refused("45.000 1.200", delimiter));
+            assert!(!is_refused("45.000 1.234", delimiter) && !is_refused("45.000 0.5", delimiter));
+        }
+        assert!(!is_refused("45.000", Some(b',')) && !is_refused("45.000", Some(b' ')));
+        assert!(is_refused("45.000 800", Some(b',')) && is_refused("1.234", Some(b';')));
     }
 
     #[test]

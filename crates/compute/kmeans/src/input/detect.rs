@@ -3,7 +3,8 @@
 
 use std::borrow::Cow;
 
-use mapreduce_data::{fields, sniff};
+use mapreduce_data::fields;
+use mapreduce_data::sniff::{self, Points};
 
 use crate::input::cells::{self, Cells, Decimal, integer, is_number};
 use crate::input::columns::{Columns, Header, Reading, aside, check_column, doubt_about_column};
@@ -188,23 +189,17 @@ fn detect_table(
         let cells = take.iter().filter_map(move |&at| row.get(at));
         cells.map(|cell| Cow::Borrowed(&**cell))
     });
-    let has_thousands = |&at: &usize| {
-        sniff::has_thousands_points(points.iter().filter_map(|row| row.get(at)).map(|it| &**it))
+    let column = |&at: &usize| points.iter().filter_map(move |row| row.get(at)).map(|it| &**it);
+    let between = (width > 1).then(|| table.delimiter.unwrap_or(b' '));
+    let found = sniff::points(&Vec::from_iter(take.iter().map(column)), between);
+    let decimal = match (reading.decimal, found) {
+        (Some(decimal), _) => decimal,
+        (None, Points::Thousands) => Decimal::Comma,
+        (None, found) => match (sniff::decimal(taken, table.delimiter)?, found) {
+            (Decimal::Point, Points::Doubtful(what)) => return Err(what.into()),
+            (decimal, _) => decimal,
+        },
     };
-    let decimal = match reading.decimal {
-        Some(decimal) => decimal,
-        None if table.delimiter == Some(b';')
-            && take.iter().any(has_thousands)
-            && sniff::doubt_about_point(taken.clone()).is_some() =>
-        {
-            Decimal::Comma
-        }
-        None => sniff::decimal(taken.clone(), table.delimiter)?,
-    };
-    // Semicolons are typical where a point separates thousands.
-    if reading.decimal.is_none() && decimal == Decimal::Point && table.delimiter == Some(b';') {
-        sniff::doubt_about_point(taken).map_or(Ok(()), Err)?;
-    }
     warn(&columns, table, first, &take, reading, &mut notes);
     let skips_totals = reading.totals == sniff::Totals::Skip;
     let cells = Cells { delimiter: table.delimiter, decimal, width, take, skips_totals };
@@ -577,6 +572,7 @@ mod tests {
         };
         wrong("1,5 2,5\n3,5 4,5", "--decimal");
         wrong("1,234\t5\n2,345\t6", "--decimal");
+        wrong("a\tb\n45.000\t1.200", "--decimal");
         wrong("a,b,name\n1,2,x\n3,4,y", "--drop name");
         wrong("x,y\nz,w\n1,2", "`z` is not a number");
         wrong("size\n1,5\n2,5", "pass --decimal comma");

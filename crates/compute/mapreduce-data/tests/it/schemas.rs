@@ -45,7 +45,9 @@ fn points_between_semicolons_separate_thousands_or_are_refused() {
         ("item;n\na;45.000\nb;1.200\n", None),
         ("item;n\na;45.000\nb;0.5\nc;800\n", Some("845.5")),
         ("item\tn\na\t45.000\nb\t800\n", None),
-        ("item\tn\na\t45.000\nb\t1.200\n", Some("46.2")),
+        ("item\tn\na\t45.000\nb\t1.200\n", None),
+        ("item\tn\na\t45.000\nb\t1.234\n", Some("46.234")),
+        ("item,n\na,45.000\nb,1.200\n", Some("46.2")),
     ] {
         let input = [world.write("a.csv", table)];
         match sum {

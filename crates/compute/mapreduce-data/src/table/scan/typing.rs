@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::error::InputError;
 use crate::input;
-use crate::sniff::{self, Decimal};
+use crate::sniff::{self, Decimal, Points};
 use crate::split::Format;
 use crate::table::field::Notation;
 use crate::table::scan::{File, Scan};
@@ -44,14 +44,10 @@ impl File<'_> {
         };
         let has_text = |at: &usize| self.columns[*at].kind == Kind::Text;
         let numbers = (0..self.columns.len()).filter(|at| self.columns[*at].kind == Kind::Number);
-        let cells = numbers.clone().flat_map(texts).map(Cow::Borrowed);
-        let is_doubtful = chosen.is_none() && sniff::doubt_about_point(cells).is_some();
-        let is_grouped =
-            is_doubtful && numbers.clone().any(|at| sniff::has_thousands_points(texts(at)));
-        // Semicolons are typical where a point separates thousands. Both signs together decide, and
-        // one alone is refused.
-        let has_thousands = is_grouped && delimiter == b';';
-        let is_refused = is_doubtful && is_grouped != (delimiter == b';');
+        let between = (self.columns.len() > 1).then_some(delimiter);
+        let points = sniff::points(&Vec::from_iter(numbers.clone().map(texts)), between);
+        let has_thousands = chosen.is_none() && points == Points::Thousands;
+        let is_refused = chosen.is_none() && matches!(points, Points::Doubtful(_));
         let has_point = |at: &usize| is_refused && texts(*at).any(|text| text.contains(&b'.'));
         self.doubtful = numbers.filter(has_point).collect();
         if chosen.is_none()
