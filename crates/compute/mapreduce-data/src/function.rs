@@ -386,6 +386,12 @@ pub trait Job: Debug + Send + Sync {
         None
     }
 
+    /// Which of how many equal ranges of its split's records a map task takes, if several tasks
+    /// share that split. For streaming jobs.
+    fn row_range(&self, _task: u32) -> Option<(u32, u32)> {
+        None
+    }
+
     /// How the mappers write output files themselves, if they do.
     fn result_format(&self, _task: u32) -> Option<crate::result_files::ResultFormat> {
         None

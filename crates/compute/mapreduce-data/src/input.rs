@@ -24,12 +24,12 @@ pub use mark::input_mark;
 pub use numbers::{NextList, NumberGroup, NumberTable, Table, TableColumn, VisitTexts};
 pub(crate) use packing::unpack;
 pub(crate) use plan::cut_text;
-pub use plan::{Found, absolute_input, find_inputs, len_now};
+pub use plan::{Found, absolute_input, check_input, find_inputs, len_now, plan_files};
 pub(crate) use records::start as record_start;
-pub(crate) use small_files::position_of;
 pub use small_files::{
     Contents, Place, find_record, group_splits, group_splits_into, input_digest, read_columns_like,
 };
+pub(crate) use small_files::{position_of, record_range};
 pub(crate) use source::{local_row_groups, parquet_columns};
 pub use source::{open_range, parquet_metadata, parquet_size};
 
@@ -40,12 +40,14 @@ pub(crate) use parquet::{
 
 use crate::error::{InputError, UserError};
 use crate::split::{Format, InputOptions, Split};
+use crate::table::json;
 
 /// Checks that a record is valid in its format.
 #[inline]
 pub(crate) fn check_record(format: &Format, bytes: &[u8]) -> Result<(), UserError> {
     if *format == Format::JsonLines {
-        let value: Result<serde::de::IgnoredAny, _> = serde_json::from_slice(bytes);
+        let check = |text: &[u8]| serde_json::from_slice::<serde::de::IgnoredAny>(text);
+        let value = check(bytes).or_else(|_| check(&json::with_finite_numbers(bytes)));
         value.map_err(|error| UserError::Failed(format!("the line is not JSON: {error}")))?;
     }
     Ok(())
@@ -72,5 +74,5 @@ pub fn plan_splits(inputs: &[String], options: &InputOptions) -> Result<Vec<Spli
 ///
 /// As for [`plan_splits`].
 pub fn plan_waves(inputs: &[String], options: &InputOptions) -> Result<Vec<Split>, InputError> {
-    plan::plan_in_waves(inputs, options)
+    plan_files(find_inputs(inputs)?, options)
 }

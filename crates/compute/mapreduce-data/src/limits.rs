@@ -7,6 +7,8 @@ pub use io_formats::limits::{
 
 /// The longest record that is read, and the longest key or value that is emitted.
 pub const RECORD_BYTES_MAX: usize = 64 << 20;
+/// The largest file that is read as one record. Base64 adds a third.
+pub(crate) const WHOLE_FILE_BYTES_MAX: u64 = 47 << 20;
 /// The least memory that a task can run in.
 pub const MEMORY_BYTES_MIN: u64 = 4 << 20;
 /// The most reduce partitions of a job.

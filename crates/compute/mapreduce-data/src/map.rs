@@ -1,5 +1,6 @@
 //! The map side: records in, one file of sorted extents out.
 
+use core::ops::Range;
 use std::fs;
 use std::sync::atomic::Ordering;
 
@@ -11,7 +12,7 @@ use crate::input::{self, Block, Reader};
 use crate::limits;
 use crate::progress::{Cancel, Progress};
 use crate::split::{Format, Split};
-use crate::task::{MapOutput, MapTask};
+use crate::task::{MapOutput, MapTask, Rejected};
 
 mod buffer;
 mod collector;
@@ -103,6 +104,7 @@ pub fn run_map_of(
         spills: finished.spills,
         counters: finished.counters,
         skipped: state.skipped,
+        rejected: Rejected::of_attempt(&task.dir)?,
     })
 }
 
@@ -326,11 +328,16 @@ impl Reading<'_> {
         state: &mut State,
     ) -> Result<(), TaskError> {
         let mut reader = Reader::open(self.split)?;
-        count_notes(self.split, &reader, collector);
+        let share = self.task.job.row_range(self.task.task);
+        if share.is_none_or(|(index, _)| index == 0) {
+            count_notes(self.split, &reader, collector);
+        }
+        // A task with a share has only this split. It reads all records, for the digest.
+        let own = share.map_or(Ok(0..u64::MAX), |share| input::record_range(self.split, share))?;
         while let Some(block) = reader.next_block()? {
             self.context.cancel.check()?;
             let emitted = collector.emitted;
-            let records = self.map_block(block, mapper, collector, state);
+            let records = self.map_block(block, &own, mapper, collector, state);
             let records = records.map_err(TaskError::user)?;
             state.after(records, block.bytes.len() as u64, self.progress);
             Progress::add(&self.progress.output_records, collector.emitted - emitted);
@@ -340,10 +347,12 @@ impl Reading<'_> {
         Ok(())
     }
 
-    /// Passes a block's records to the mapper in batches. Returns how many records it has.
+    /// Passes those of a block's records to the mapper whose numbers are in `own`, in batches.
+    /// Returns how many records it has.
     fn map_block(
         self,
         block: Block<'_>,
+        own: &Range<u64>,
         mapper: &mut dyn Mapper,
         collector: &mut Collector<'_>,
         state: &mut State,
@@ -361,6 +370,9 @@ impl Reading<'_> {
         let (mut batch, mut records) = (Vec::with_capacity(BATCH_RECORDS), 0);
         for (at, bytes) in block.records() {
             records += 1;
+            if !own.contains(&(state.records + records - 1)) {
+                continue;
+            }
             let name = input::position_of(number, at);
             if !task.skip.is_empty() && task.skip.contains(&name) {
                 state.skipped.push(name);

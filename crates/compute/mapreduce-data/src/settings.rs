@@ -40,7 +40,7 @@ pub(crate) const RESIDENT: &str = "mapreduce_job_resident";
 pub const LARGE_FILES: &str = "mapreduce_job_large_files";
 /// The prefix of the settings for checkpoints, which are not arguments of a job's own code.
 pub(crate) const CHECKPOINT_PREFIX: &str = "mapreduce_job_checkpoint";
-/// The map tasks of a batch job that share a row group, as JSON: each first task and their number.
+/// The map tasks of a streaming job that share a split, as JSON: each first task and their number.
 pub const ROW_RANGES: &str = "mapreduce_job_row_ranges";
 /// The map tasks that a resumed job has added, as JSON: each one's number, and that of the original
 /// task which its output follows, if there is one.
@@ -51,6 +51,21 @@ pub const RESULT_BYTES_MIN: &str = "mapreduce_job_result_bytes_min";
 pub(crate) const NEXT_GROUPBY: &str = "mapreduce_job_next_groupby";
 /// The schema and other decisions of a table job, as JSON. Set by [`crate::plan_job`].
 pub(crate) const PLAN: &str = "mapreduce_input_plan";
+
+/// The most records that a streaming job's programs may list in [`REJECTED_FILE`].
+pub const SKIP_MAX: &str = "mapreduce_job_skip_max";
+/// A streaming job's table of up to this many bytes is read whole to plan it. Of a larger one, only
+/// the first rows are.
+pub const SCAN_BYTES: &str = "mapreduce_input_scan_bytes";
+/// Part of the error of a task whose rows contradict a plan that was made from the first rows. The
+/// job can succeed with a larger [`SCAN_BYTES`].
+pub const LATE_SURPRISE: &str = "the table's first rows did not show this";
+/// If set, a streaming job's program parses a table's numbers, and may use any column as a key.
+pub(crate) const PARSES_KEYS: &str = "mapreduce_input_parses_keys";
+/// For such a job, how the first rows write fractions, as JSON. Set by [`crate::plan_job`].
+pub const FRACTIONS: &str = "mapreduce_input_fractions";
+/// If set, a batch job's mapper is told the number of each split's first row in its file.
+pub(crate) const NUMBERS_ROWS: &str = "mapreduce_input_numbers_rows";
 
 /// Every setting.
 pub(crate) const ALL: [&str; 14] = [
@@ -74,6 +89,8 @@ pub(crate) const ALL: [&str; 14] = [
 pub const FILES_DIRECTORY: &str = "files";
 /// The file that collects the standard error of streaming programs, inside an attempt's directory.
 pub const STDERR_FILE: &str = "stderr";
+/// The file to which they append the records that they leave out, as JSON, in the same directory.
+pub const REJECTED_FILE: &str = "rejected.jsonl";
 
 /// Which of how many equal ranges of its split's rows a map task takes, given [`ROW_RANGES`].
 #[must_use]

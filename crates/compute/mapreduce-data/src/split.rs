@@ -41,6 +41,8 @@ pub enum Format {
     JsonLines,
     /// Rows, each given as a line of JSON.
     Parquet,
+    /// The whole file as one line of JSON, with its `path` and its `data` in Base64.
+    Files,
 }
 
 /// How CSV is read.

@@ -36,6 +36,7 @@ mod map_only;
 mod program;
 mod report;
 mod resident;
+mod row_numbers;
 mod secondary;
 
 pub use command_line::split as split_command;
@@ -79,6 +80,7 @@ pub(crate) fn resolve(spec: &StreamingSpec) -> Result<Arc<dyn Job>, SpecError> {
     }
     let mut env = spec.env.clone();
     env.remove(settings::PLAN);
+    env.remove(settings::FRACTIONS);
     env.retain(|name, _| !name.starts_with(settings::CHECKPOINT_PREFIX));
     Ok(Arc::new(Streaming {
         input: Arc::new(Input::parse(&spec.env)?),
@@ -187,7 +189,11 @@ impl Job for Streaming {
     }
 
     fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
-        self.input.plan(plan)
+        self.input.plan(plan, &self.env)
+    }
+
+    fn row_range(&self, task: u32) -> Option<(u32, u32)> {
+        settings::row_range(self.env.get(settings::ROW_RANGES).map(String::as_str), task)
     }
 
     fn partitioner(&self) -> Box<dyn Partitioner> {
@@ -339,6 +345,7 @@ impl Mapper for Pipe {
         let Some(row) = row.map_err(UserError::Input)? else {
             return Ok(());
         };
+        self.feed.fractions.check(|at| row.cells[at].borrowed()).map_err(UserError::Input)?;
         let line = dialect.row(schema.names(), &row).map_err(UserError::Input)?;
         self.send(&[&line, b"\n"], pairs)
     }

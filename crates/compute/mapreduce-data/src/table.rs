@@ -17,6 +17,7 @@ mod delimiters;
 mod digits;
 mod field;
 pub(crate) mod formatted;
+mod fractions;
 pub(crate) mod json;
 mod keys;
 mod layout;
@@ -46,6 +47,7 @@ pub(crate) use cell::LONE_EMPTY_TEXTS;
 pub use cell::{Cell, Dialect, Row};
 pub use decoder::Decoder;
 pub use field::Field;
+pub(crate) use fractions::Fractions;
 #[cfg(feature = "parquet")]
 pub(crate) use json::cell as json_cell;
 #[cfg(feature = "parquet")]
@@ -54,9 +56,8 @@ pub(crate) use keys::KeyCheck;
 pub use layout::Layout;
 pub(crate) use manifest::{are_recorded, keep_rows_whole};
 pub(crate) use mapper::{RowMapper, RowOf, RowView, Rows, SingleRow, TableMapper};
-pub(crate) use sample::{
-    first_part, first_record, keep_headers_whole, may_have_header, skip_headers,
-};
+pub use sample::may_have_header;
+pub(crate) use sample::{first_part, first_record, keep_headers_whole, skip_headers};
 pub use scan::{Scan, ScanOptions};
 pub(crate) use temporal::{Temporal, Temporals};
 #[cfg(feature = "parquet")]
@@ -253,7 +254,6 @@ impl Schema {
     }
 
     /// Appends a column for a JSON key that no sample has.
-    #[cfg(feature = "parquet")]
     pub(crate) fn push_key(&mut self, name: String) {
         let kind = Kind::Null;
         self.columns.push(Column { name, kind });

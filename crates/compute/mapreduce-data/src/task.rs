@@ -3,16 +3,17 @@
 use core::fmt::Debug;
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{Read, Seek as _, SeekFrom};
-use std::path::PathBuf;
+use std::io::{ErrorKind, Read, Seek as _, SeekFrom};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::counters::Counters;
 use crate::digest::Digest;
-use crate::error::SourceError;
+use crate::error::{SourceError, TaskError};
 use crate::function::Job;
+use crate::settings;
 use crate::split::Split;
 
 /// The name of a map task's output in its directory.
@@ -76,6 +77,32 @@ pub struct MapOutput {
     pub counters: Counters,
     /// Positions of the records that were left out.
     pub skipped: Vec<u64>,
+    /// The records that the job's program has left out itself.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rejected: Vec<Rejected>,
+}
+
+/// A record on which a program's function has failed, as the program lists it in
+/// [`settings::REJECTED_FILE`].
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Rejected {
+    /// The start of the record, for display.
+    pub record: String,
+    /// The function's error.
+    pub error: String,
+}
+
+impl Rejected {
+    pub(crate) fn of_attempt(dir: &Path) -> Result<Vec<Self>, TaskError> {
+        let path = dir.join(settings::REJECTED_FILE);
+        let failed = |error| TaskError::disk(&path, "read", error);
+        let json = match std::fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            read => read.map_err(failed)?,
+        };
+        let records = serde_json::Deserializer::from_slice(&json).into_iter();
+        records.collect::<Result<_, _>>().map_err(|error| failed(error.into()))
+    }
 }
 
 /// A range of a run file: one map task's output for one partition.

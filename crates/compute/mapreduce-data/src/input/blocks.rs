@@ -158,7 +158,7 @@ impl Reader {
     ///
     /// If it cannot be opened, or is not text.
     pub fn open(split: &Split) -> Result<Self, InputError> {
-        if split.format == Format::Parquet {
+        if matches!(split.format, Format::Parquet | Format::Files) {
             return Ok(Self::over(source::open(split, 0)?, split, 0));
         }
         if split.start > 0 || split.encoding.is_bytes() {
@@ -216,11 +216,14 @@ impl Reader {
     /// Reads a split from its bytes, which begin at `start`.
     pub(crate) fn over(source: Box<dyn Read>, split: &Split, start: u64) -> Self {
         let packed = split.compression != Compression::None;
-        let rows = split.format == Format::Parquet;
+        let rows = matches!(split.format, Format::Parquet | Format::Files);
+        let is_empty = split.len == 0 && split.format != Format::Files;
         let (ends, header) = match &split.format {
             Format::Csv(csv) if csv.multiline => (Ends::Quoted(csv.delimiter), csv.header),
             Format::Csv(csv) => (Ends::Lines, csv.header),
-            Format::Text | Format::JsonLines | Format::Parquet => (Ends::Lines, false),
+            Format::Text | Format::JsonLines | Format::Parquet | Format::Files => {
+                (Ends::Lines, false)
+            }
         };
         Self {
             source,
@@ -234,7 +237,7 @@ impl Reader {
             end: if packed || rows { u64::MAX } else { split.start + split.len },
             unaligned: split.start > 0 && !rows,
             header: header && split.start == 0,
-            state: if split.len == 0 { State::Done } else { State::Reading },
+            state: if is_empty { State::Done } else { State::Reading },
             digest: StreamDigest::new(),
             encoding: split.encoding,
             converted: Vec::new(),

@@ -101,11 +101,28 @@ pub(crate) fn plan(inputs: &[String], options: &InputOptions) -> Result<Vec<Spli
     cut_all(find_inputs(inputs)?, options)
 }
 
-pub(crate) fn plan_in_waves(
-    inputs: &[String],
-    options: &InputOptions,
-) -> Result<Vec<Split>, InputError> {
-    let mut found = find_inputs(inputs)?;
+/// Reads as much of a file as shows whether it is truncated or in another format: all of a
+/// compressed one, the start of other text, and the footer of Parquet.
+///
+/// # Errors
+///
+/// What is wrong with it, or why it cannot be read.
+pub fn check_input(file: &Found, options: &InputOptions) -> Result<(), InputError> {
+    let mut splits = Vec::new();
+    cut(file.clone(), options, u64::MAX, &mut splits)?;
+    for split in splits.iter().filter(|it| !matches!(it.format, Format::Parquet | Format::Files)) {
+        let mut reader = Reader::open(split)?;
+        while !reader.is_cuttable() && reader.next_block()?.is_some() {}
+    }
+    Ok(())
+}
+
+/// As [`crate::plan_waves`], for files that [`find_inputs`] has found.
+///
+/// # Errors
+///
+/// When a file is inaccessible.
+pub fn plan_files(mut found: Vec<Found>, options: &InputOptions) -> Result<Vec<Split>, InputError> {
     order_parts(&mut found);
     let total = found.iter().map(|found| found.len).sum();
     let options = InputOptions {
@@ -371,6 +388,18 @@ fn cut(
         compression,
         encoding: options.encoding,
     };
+    if whole.format == Format::Files {
+        if len > limits::WHOLE_FILE_BYTES_MAX {
+            let reason = format!(
+                "it has {len} bytes, and a whole file may have {}: use a list of paths as the \
+                 input, and open the files in the mapper",
+                limits::WHOLE_FILE_BYTES_MAX
+            );
+            return Err(InputError::Unsupported { location: whole.location, reason });
+        }
+        splits.push(Split { compression: Compression::None, encoding: Encoding::Bytes, ..whole });
+        return Ok(());
+    }
     let count = match compression {
         Compression::None => len.div_ceil(split_bytes).max(1),
         _ => 1,
@@ -494,7 +523,7 @@ mod tests {
             fs::write(part, "x\n").unwrap();
         }
         let inputs = [dir.path().display().to_string()];
-        let splits = plan_in_waves(&inputs, &InputOptions::default()).unwrap();
+        let splits = crate::plan_waves(&inputs, &InputOptions::default()).unwrap();
         let found: Vec<String> = splits.into_iter().map(|split| split.location).collect();
         assert_eq!(found, parts);
     }

@@ -3,6 +3,8 @@
 //! Scheduling, journaling and fetching make a task cost about as much as a megabyte of input, so
 //! thousands of small files share tasks.
 
+use core::ops::Range;
+
 use crate::digest::{Digest, StreamDigest};
 use crate::error::InputError;
 use crate::input::Reader;
@@ -88,6 +90,19 @@ fn read_contents(split: &Split) -> Result<Contents, InputError> {
     }
     contents.digest = reader.digest();
     Ok(contents)
+}
+
+/// The numbers of the records in one of `count` equal ranges of a split. Text is read to count them.
+pub(crate) fn record_range(
+    split: &Split,
+    (index, count): (u32, u32),
+) -> Result<Range<u64>, InputError> {
+    let records = match split.format {
+        Format::Parquet => super::parquet_size(split)?.0,
+        _ => read_contents(split)?.records,
+    };
+    let start = |index: u32| records.saturating_mul(index.into()) / u64::from(count);
+    Ok(start(index)..start(index + 1))
 }
 
 /// The contents of a split, for a job that may have read only these columns of Parquet files. Their

@@ -5,6 +5,9 @@ use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom};
 use std::ops::Range;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+
 use crate::error::InputError;
 use crate::input::packing::unpack;
 use crate::input::plan::is_url;
@@ -16,6 +19,12 @@ pub(crate) fn open(split: &Split, start: u64) -> Result<Box<dyn Read>, InputErro
     let location = &split.location;
     if split.format == Format::Parquet {
         return open_rows(split);
+    }
+    if split.format == Format::Files {
+        let (mut file, mut data) = (open_stored(split, 0)?.take(split.file_len), Vec::new());
+        file.read_to_end(&mut data).map_err(|error| InputError::io(location, error))?;
+        let (path, data) = (serde_json::json!(location), BASE64_STANDARD.encode(data));
+        return Ok(Box::new(io::Cursor::new(format!("{{\"path\":{path},\"data\":\"{data}\"}}\n"))));
     }
     unpack(split.compression, open_stored(split, start)?)
         .map_err(|error| InputError::io(location, error))

@@ -15,16 +15,20 @@ use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{
     Emit, InputPlan, Job, Mapper, Output, Partitioner, Record, Reducer, TaskContext, Values,
 };
+use crate::progress::Cancel;
 use crate::result_files::{self, ResultFormat};
+use crate::settings::LATE_SURPRISE;
 use crate::spec::{Args, StreamingSpec, plan_args, read_plan};
 use crate::split::{Format, Split};
 use crate::streaming::command_line;
 use crate::streaming::frames::{Framed, Target};
+use crate::streaming::input::{plan_fractions, read_fractions, with_fractions};
 use crate::streaming::program::Program;
 use crate::streaming::resident::Pool;
+use crate::streaming::row_numbers::RowNumbers;
 use crate::table::{
-    Decoder, Field, Kind, RowMapper, RowOf, RowView, Rows, Scan, ScanOptions, Schema, TableMapper,
-    refine,
+    Decoder, Field, Fractions, Kind, RowMapper, RowOf, RowView, Rows, Scan, ScanOptions, Schema,
+    TableMapper, refine,
 };
 use crate::{input, settings};
 
@@ -40,12 +44,15 @@ pub(super) fn resolve(spec: &StreamingSpec, tables: &str) -> Result<Arc<dyn Job>
     };
     let mut env = spec.env.clone();
     env.remove(settings::PLAN);
+    env.remove(settings::FRACTIONS);
     env.retain(|name, _| !name.starts_with(settings::CHECKPOINT_PREFIX));
     Ok(Arc::new(BatchJob {
         map: command_line::split(&spec.map)?,
         reduce: command_line::split(reduce)?,
         pool: env.contains_key(settings::RESIDENT).then(Arc::default),
         result_format: result_files::bytes_min(&env)?.map(|_| ResultFormat::Parquet),
+        row_numbers: env.contains_key(settings::NUMBERS_ROWS).then(Arc::default),
+        fractions: read_fractions(&spec.env)?.into(),
         env,
         names: tables.split('\n').map(|it| if it == "*" { Vec::new() } else { list(it) }).collect(),
         tables: read_plan::<Vec<Table>>(&spec.env)?.unwrap_or_default().into(),
@@ -64,6 +71,9 @@ struct BatchJob {
     names: Vec<Vec<String>>,
     /// One for all inputs, or one for each. Empty until the job is planned.
     tables: Arc<[Table]>,
+    /// One for each table, if the job checks them.
+    fractions: Arc<[Fractions]>,
+    row_numbers: Option<Arc<RowNumbers>>,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -139,14 +149,16 @@ impl Job for BatchJob {
         split: &Split,
         context: &TaskContext,
     ) -> Result<Box<dyn Mapper>, TaskError> {
+        // A mapper that numbers or skips rows must decode them itself.
+        let needs_rows = self.row_numbers.is_some() || self.env.contains_key(settings::SKIP_MAX);
         let mut mapper = BatchMapper {
             program: self.start(&self.map, context).map_err(TaskError::user)?,
             tables: Arc::clone(&self.tables),
-            row_number: self.env.get(ROW_NUMBER).cloned(),
-            range: settings::row_range(
-                self.env.get(settings::ROW_RANGES).map(String::as_str),
-                context.task,
-            ),
+            row_number: self.env.get(ROW_NUMBER).filter(|_| !needs_rows).cloned(),
+            range: self.row_range(context.task),
+            fractions: Arc::clone(&self.fractions),
+            row_numbers: self.row_numbers.clone(),
+            cancel: context.cancel.clone(),
             names: Vec::new(),
             texts: Vec::new(),
         };
@@ -160,6 +172,10 @@ impl Job for BatchJob {
 
     fn partitioner(&self) -> Box<dyn Partitioner> {
         Box::new(ByNumber)
+    }
+
+    fn row_range(&self, task: u32) -> Option<(u32, u32)> {
+        settings::row_range(self.env.get(settings::ROW_RANGES).map(String::as_str), task)
     }
 
     fn result_format(&self, _: u32) -> Option<ResultFormat> {
@@ -180,20 +196,24 @@ impl Job for BatchJob {
             let text = format!("the job has {tables} tables, but {inputs} inputs with files");
             return Err(SpecError::Task(text).into());
         }
-        let (mut tables, mut all) = (Vec::new(), Vec::new());
+        let (mut tables, mut fractions, mut all) = (Vec::new(), Vec::new(), Vec::new());
         for (splits, names) in inputs.into_iter().zip(&self.names) {
-            let (schema, splits) = self.scan(plan, splits, names)?;
+            let (mut schema, splits) = self.scan(plan, splits, names)?;
             let chosen: Result<Vec<usize>, _> =
                 names.iter().map(|name| schema.find(name)).collect();
             let chosen = Some(chosen.map_err(SpecError::Task)?).filter(|it| !it.is_empty());
-            let mut table = Table { schema, chosen, refined: BTreeMap::new() };
-            table.refined = refine::columns(&table.schema, &table.columns(), &splits, plan.cancel)?;
+            let is_whole = refine::is_read_whole(&splits, &self.env)?;
+            let refined =
+                refine::columns(&mut schema, chosen.as_deref(), &splits, is_whole, plan.cancel)?;
+            let table = Table { schema, chosen, refined };
+            let columns = table.columns();
+            fractions.extend(plan_fractions(&table.schema, columns, &splits, plan, &self.env)?);
             tables.push(table);
             all.extend(splits);
         }
         let schemas: Vec<&Schema> = tables.iter().map(|table| &table.schema).collect();
         Schema::check_declared(&schemas, plan.types)?;
-        Ok((all, plan_args(&tables)))
+        Ok((all, with_fractions(plan_args(&tables), &fractions)))
     }
 }
 
@@ -262,6 +282,9 @@ struct BatchMapper {
     row_number: Option<String>,
     /// See [`settings::row_range`].
     range: Option<(u32, u32)>,
+    fractions: Arc<[Fractions]>,
+    row_numbers: Option<Arc<RowNumbers>>,
+    cancel: Cancel,
     /// The columns of the current split that are sent to the program.
     names: Vec<String>,
     /// One for each split of text so far. Their notes are counted at the end.
@@ -338,20 +361,31 @@ impl Mapper for BatchMapper {
         if !in_place.is_empty() {
             self.names.clear();
         }
+        let schema = Arc::new(table.schema.clone());
+        let first_row = |it: &Arc<RowNumbers>| it.first(&schema, split, self.range, &self.cancel);
         let description = serde_json::json!({
             "table": number,
             "location": split.location,
             "columns": table.fields(),
             "parquet": stored,
             "in_place": in_place,
-            "range": self.range,
+            // The engine divides text itself.
+            "range": self.range.filter(|_| is_parquet),
+            "first_row": self.row_numbers.as_ref().map(first_row).transpose()?,
             "partitions": input::partitions(&split.location),
         });
         self.program.get().push(0, description.to_string().as_bytes());
         if !is_parquet {
             let (columns, is_whole) = (table.columns(), table.chosen.is_none());
             let untyped = |field: Field| (field.kind == Kind::Null).then_some(field.name);
+            let is_csv = matches!(split.format, Format::Csv(_));
             let rows = QuotedRows {
+                fractions: self
+                    .fractions
+                    .get(number)
+                    .filter(|_| is_csv)
+                    .cloned()
+                    .unwrap_or_default(),
                 columns: columns.clone(),
                 untyped: table.fields().into_iter().map(untyped).collect(),
                 is_json: split.format == Format::JsonLines,
@@ -359,7 +393,7 @@ impl Mapper for BatchMapper {
                 bytes: Vec::new(),
                 count: 0,
             };
-            let decoder = Decoder::open(Arc::new(table.schema.clone()), split)?;
+            let decoder = Decoder::open(schema, split)?;
             self.texts.push(TableMapper::new(rows, decoder, |at| columns.contains(&at)));
         }
         Ok(true)
@@ -377,6 +411,7 @@ struct QuotedRows {
     columns: Vec<usize>,
     /// For each column, its name if only nulls were sampled. The program reads it as text.
     untyped: Vec<Option<String>>,
+    fractions: Fractions,
     is_json: bool,
     /// Whether the program expects every value of a row.
     is_whole: bool,
@@ -390,9 +425,10 @@ impl RowMapper for QuotedRows {
             && let Some((name, _)) = row.decoded().and_then(|row| row.extra.first())
         {
             return Err(UserError::Input(format!(
-                "the key `{name}` is not in the first rows of any file: name the columns to read"
+                "the row has the key `{name}`, and {LATE_SURPRISE}"
             )));
         }
+        self.fractions.check(|at| row.get(at).cell(Kind::Text)).map_err(UserError::Input)?;
         for (at, column) in self.columns.iter().enumerate() {
             self.bytes.extend((at > 0).then_some(b','));
             let cell = row.get(*column).cell(Kind::Text);
@@ -404,8 +440,7 @@ impl RowMapper for QuotedRows {
                 && matches!(refine::kind(&cell, self.is_json), Kind::Number | Kind::Boolean)
             {
                 return Err(UserError::Input(format!(
-                    "the column `{name}` is null in all sampled rows, so its type is unknown: \
-                     declare it with --schema (in Python, schema=)"
+                    "the column `{name}` has other values than null, and {LATE_SURPRISE}"
                 )));
             }
             // Quoting each run between quotes doubles those.

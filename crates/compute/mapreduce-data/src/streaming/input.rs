@@ -9,7 +9,7 @@ use crate::settings;
 use crate::sniff::Totals;
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::{Format, Split};
-use crate::table::{self, Decoder, Dialect, Header, Scan, ScanOptions, Schema};
+use crate::table::{self, Decoder, Dialect, Fractions, Header, Scan, ScanOptions, Schema, refine};
 
 /// A file of this size would usually be split, so users are told why it was not.
 const NOTABLE_BYTES: u64 = 1 << 20;
@@ -22,6 +22,7 @@ pub(super) struct Input {
     null: Option<String>,
     delimiter: Option<u8>,
     schema: Option<Arc<Schema>>,
+    fractions: Fractions,
 }
 
 /// The input of one mapper.
@@ -34,6 +35,7 @@ pub(super) struct Feed {
     /// Whether a large file was kept in one split because of its header.
     pub(super) is_unsplit: bool,
     pub(super) rows: Option<(Decoder, Dialect, Arc<Schema>)>,
+    pub(super) fractions: Fractions,
 }
 
 impl Input {
@@ -44,10 +46,15 @@ impl Input {
             null: env.get(settings::NULL).cloned(),
             delimiter: delimiter(env)?,
             schema: read_plan(env)?.map(Arc::new),
+            fractions: read_fractions(env)?.pop().unwrap_or_default(),
         })
     }
 
-    pub(super) fn plan(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
+    pub(super) fn plan(
+        &self,
+        plan: &InputPlan<'_>,
+        env: &Args,
+    ) -> Result<(Vec<Split>, Args), TaskError> {
         if self.rows.is_some() {
             let options = ScanOptions {
                 null: self.null.clone(),
@@ -58,7 +65,9 @@ impl Input {
             scan.assume_header();
             let (schema, splits) = scan.finish()?;
             Schema::check_declared(&[&schema], plan.types)?;
-            return Ok((splits, plan_args(&schema)));
+            let all = 0..schema.columns().len();
+            let fractions = plan_fractions(&schema, all, &splits, plan, env)?;
+            return Ok((splits, with_fractions(plan_args(&schema), &Vec::from_iter(fractions))));
         }
         if !plan.types.is_empty() || plan.decimal.is_some() {
             let text = "--schema and --decimal are for tables: add --rows csv, tsv or jsonl";
@@ -88,6 +97,9 @@ impl Input {
             feed.columns = named.header(schema.names());
             feed.is_repeated = self.header == Header::Repeat && dialect != Dialect::Json;
             feed.rows = Some((Decoder::open(Arc::clone(&schema), split)?, dialect, schema));
+            if matches!(split.format, Format::Csv(_)) {
+                feed.fractions = self.fractions.clone();
+            }
         } else if matches!(split.format, Format::Csv(csv) if csv.header) {
             feed.columns = table::first_record(split)?.map(|(_, record)| record);
             feed.is_repeated = self.header == Header::Repeat;
@@ -103,6 +115,34 @@ impl Input {
         }
         Ok(feed)
     }
+}
+
+/// The check of a table's fractions, if the job [needs one](settings::PARSES_KEYS).
+pub(super) fn plan_fractions(
+    schema: &Schema,
+    chosen: impl IntoIterator<Item = usize>,
+    splits: &[Split],
+    plan: &InputPlan<'_>,
+    env: &Args,
+) -> Result<Option<Fractions>, TaskError> {
+    let is_whole = refine::is_read_whole(splits, env)?;
+    let planned = || Fractions::plan(schema, chosen, splits, is_whole, plan.cancel);
+    env.contains_key(settings::PARSES_KEYS).then(planned).transpose()
+}
+
+/// Adds the checks of a job's tables to its arguments.
+pub(super) fn with_fractions(mut args: Args, tables: &[Fractions]) -> Args {
+    if !tables.is_empty() {
+        args.insert(settings::FRACTIONS.to_owned(), serde_json::json!(tables).to_string());
+    }
+    args
+}
+
+/// The value of [`settings::FRACTIONS`].
+pub(super) fn read_fractions(env: &Args) -> Result<Vec<Fractions>, SpecError> {
+    let json = env.get(settings::FRACTIONS).map_or("[]", String::as_str);
+    let invalid = |error| SpecError::Task(format!("{}: {error}", settings::FRACTIONS));
+    serde_json::from_str(json).map_err(invalid)
 }
 
 /// The value of [`settings::DELIMITER`].

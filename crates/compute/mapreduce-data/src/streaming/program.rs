@@ -23,6 +23,7 @@ use crate::streaming::activity::Activity;
 use crate::streaming::command_line;
 use crate::streaming::report::{Errors, Report};
 
+const SHELL: &str = "/bin/sh";
 /// Larger pipes mean fewer context switches; the system may refuse the size.
 const PIPE_BYTES: usize = 1 << 20;
 const READ_BYTES: usize = 64 << 10;
@@ -58,6 +59,8 @@ pub(crate) struct Program {
     child: Child,
     /// Until then, its process ID is not reused, and still names its group.
     is_reaped: bool,
+    /// See [`watch_group`]. Until it is reaped, the group's ID is not reused either.
+    watchdog: Option<Child>,
     stdin: Option<ChildStdin>,
     stdout: Option<ChildStdout>,
     stderr: Option<ChildStderr>,
@@ -134,7 +137,8 @@ impl Program {
             start().map_err(|source| UserError::Start { command: command.clone(), source })?;
         let calls_functions =
             env.contains_key(settings::BATCHES) && env.contains_key(settings::RESIDENT);
-        Ok(Self {
+        let mut program = Self {
+            watchdog: None,
             activity: calls_functions.then(|| Activity::of_group(child.id())),
             command,
             child,
@@ -151,7 +155,10 @@ impl Program {
             output_bytes: 0,
             reports: 0,
             status: (String::new(), Instant::now()),
-        })
+        };
+        program.watchdog = watch_group(&program.child)
+            .map_err(|source| UserError::Start { command: SHELL.to_owned(), source })?;
+        Ok(program)
     }
 
     /// Sends the buffered input, and reads output meanwhile.
@@ -404,13 +411,32 @@ impl Drop for Program {
         self.errors.finish(&mut |_| {});
         let _unsaved = self.save_errors();
         // Also if the program has exited: its children may not have. An error means that all have.
-        if !self.is_reaped {
+        if !self.is_reaped || self.watchdog.is_some() {
             let group = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
             if let Some(group) = group {
                 let _gone = kill_process_group(group, Signal::KILL);
             }
-            let _gone = self.child.wait();
+            for child in [&mut self.child].into_iter().chain(&mut self.watchdog) {
+                let _gone = child.wait();
+            }
         }
+    }
+}
+
+/// Adds a process to a program's group that kills the group when this process dies, even of
+/// `SIGKILL`: its input then closes. `None` on a system without a shell.
+fn watch_group(leader: &Child) -> io::Result<Option<Child>> {
+    let started = Command::new(SHELL)
+        .args(["-c", "trap '' HUP INT TERM; read line; kill -s KILL 0"])
+        .env_clear()
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .process_group(leader.id().cast_signed())
+        .spawn();
+    match started {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        started => started.map(Some),
     }
 }
 

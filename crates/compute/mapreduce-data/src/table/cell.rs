@@ -70,7 +70,7 @@ impl<'a> Cell<'a> {
     }
 
     /// The same value without a copy of its text.
-    pub(super) fn borrowed(&self) -> Cell<'_> {
+    pub(crate) fn borrowed(&self) -> Cell<'_> {
         Cell { text: Cow::Borrowed(&self.text), ..*self }
     }
 

@@ -97,7 +97,7 @@ impl Decoder {
                     header: first.map(|(position, _)| position),
                 }
             }
-            Format::JsonLines | Format::Parquet => {
+            Format::JsonLines | Format::Parquet | Format::Files => {
                 Layout::Json { index, is_parquet: split.format == Format::Parquet }
             }
             Format::Text if *schema == Schema::of_lines() => Layout::Lines,
@@ -186,6 +186,15 @@ impl Decoder {
         matches!(self.layout, Layout::Csv { header: Some(header), .. } if position <= header)
     }
 
+    /// Whether a record is a row, and not a header, a blank line or a total that is left out.
+    #[inline]
+    pub(crate) fn is_row(&self, position: u64, record: &[u8]) -> bool {
+        self.fields().is_none_or(|(delimiter, _)| {
+            let is_blank = !record.contains(&delimiter) && record.trim_ascii().is_empty();
+            !(is_blank || self.is_header(position) || self.is_skipped(record, delimiter))
+        })
+    }
+
     /// Whether a CSV record may have a literal value that looks like a null.
     #[inline]
     pub(super) fn may_have_literals(&self, record: &[u8]) -> bool {
@@ -240,8 +249,7 @@ impl Decoder {
         }
         match &self.layout {
             Layout::Csv { delimiter, targets, .. } => {
-                let is_blank = !record.contains(delimiter) && record.trim_ascii().is_empty();
-                if is_blank || self.is_header(position) || self.is_skipped(record, *delimiter) {
+                if !self.is_row(position, record) {
                     return Ok(None);
                 }
                 self.observe(position, record);

@@ -73,10 +73,29 @@ pub(crate) fn elements(text: &[u8]) -> Option<Vec<Cell<'_>>> {
 /// The first JSON value and the text after it, without surrounding whitespace.
 fn split_value(text: &[u8]) -> Option<(&[u8], &[u8])> {
     let text = text.trim_ascii_start();
-    let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
-    values.next()?.ok()?;
-    let (value, rest) = text.split_at_checked(values.byte_offset())?;
+    let value_len = |text: &[u8]| {
+        let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
+        values.next()?.ok().map(|_| values.byte_offset())
+    };
+    let len = value_len(text).or_else(|| value_len(&with_finite_numbers(text)))?;
+    let (value, rest) = text.split_at_checked(len)?;
     Some((value, rest.trim_ascii_start()))
+}
+
+/// Replaces `NaN` and `Infinity`, which Python writes and the parser refuses, with numbers of the
+/// same length. In a string, that changes neither its validity nor its end.
+#[cold]
+pub(crate) fn with_finite_numbers(text: &[u8]) -> Vec<u8> {
+    let mut finite = text.to_vec();
+    for (word, number) in [("NaN", "0.0"), ("Infinity", "0.000000")] {
+        for at in memchr::memmem::find_iter(text, word) {
+            let is_apart = |byte: Option<&u8>| !byte.is_some_and(u8::is_ascii_alphanumeric);
+            if is_apart(text[..at].last()) && is_apart(text.get(at + word.len())) {
+                finite[at..at + word.len()].copy_from_slice(number.as_bytes());
+            }
+        }
+    }
+    finite
 }
 
 fn string(literal: &[u8]) -> Option<Cow<'_, str>> {
@@ -141,6 +160,21 @@ mod tests {
             }
         }
         assert!(taken > 500, "{taken}");
+    }
+
+    #[test]
+    fn nan_and_infinity_are_numbers_at_any_depth() {
+        let found = members(br#"{"a":NaN,"b":-Infinity,"c":[Infinity,"NaN"]}"#).unwrap();
+        let found: Vec<_> = found.iter().map(|(_, cell)| (cell.kind(), cell.text())).collect();
+        let expected: [(Kind, &[u8]); 3] = [
+            (Kind::Number, b"NaN"),
+            (Kind::Number, b"-Infinity"),
+            (Kind::Nested, br#"[Infinity,"NaN"]"#),
+        ];
+        assert_eq!(found, expected);
+        for other in [r#"{"a":1NaN}"#, r#"{"a":NaN1}"#, r#"{"a":nan}"#] {
+            assert!(members(other.as_bytes()).is_none(), "{other}");
+        }
     }
 
     #[test]

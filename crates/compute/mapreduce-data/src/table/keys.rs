@@ -19,7 +19,7 @@ use crate::split::{Format, Split};
 use crate::table::{Cell, Decoder, Kind, Row, Schema, Type, Value, sample};
 
 /// The largest table that planning reads whole, which takes about 20 ms.
-const SMALL_BYTES_MAX: u64 = 1 << 20;
+pub(super) const SMALL_BYTES_MAX: u64 = 1 << 20;
 /// How many bytes of records planning reads from a small table, which may be compressed, and from a
 /// large one.
 const READ_BYTES_MAX: [usize; 2] = [4 << 20, 64 << 10];
@@ -124,7 +124,7 @@ const fn is_numeric(kind: Kind) -> bool {
 }
 
 /// The number of digits after the point of a number in plain notation.
-fn decimals(text: &[u8]) -> Option<usize> {
+pub(super) fn decimals(text: &[u8]) -> Option<usize> {
     let point = text.iter().position(|byte| *byte == b'.')?;
     let (whole, fraction) =
         (text[..point].strip_prefix(b"-").unwrap_or(&text[..point]), &text[point + 1..]);

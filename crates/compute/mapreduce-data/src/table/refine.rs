@@ -7,14 +7,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::error::TaskError;
+use crate::error::{SpecError, TaskError};
 use crate::input::Reader;
 use crate::progress::Cancel;
+use crate::settings;
+use crate::spec::Args;
 use crate::split::{Format, Split};
-use crate::table::{Cell, Decoder, Field, Kind, Schema, Type, json, sample};
+use crate::table::keys::SMALL_BYTES_MAX;
+use crate::table::{Cell, Decoder, Field, Kind, Row, Schema, Type, json, sample};
 
 /// How much of a table is searched for values of these columns.
 const SEARCH_BYTES_MAX: usize = 32 << 20;
+/// The most JSON keys that become columns although no sample has them.
+pub(crate) const LATE_KEYS_MAX: usize = 4_096;
 /// An object with more keys than this is a dictionary rather than a record, and stays text.
 const MEMBERS_MAX: usize = 256;
 /// A value that is nested more deeply than this stays text.
@@ -25,45 +30,99 @@ pub(crate) fn kind(cell: &Cell<'_>, is_json: bool) -> Kind {
     if is_json { json::suggested_kind(cell) } else { sample::suggested_kind(cell) }
 }
 
-/// The chosen columns of which the table's values tell more than its schema does, by index.
-pub(crate) fn columns(
+/// Whether planning reads all rows of a streaming job's table: see [`settings::SCAN_BYTES`].
+pub(crate) fn is_read_whole(splits: &[Split], env: &Args) -> Result<bool, SpecError> {
+    let limit = env.get(settings::SCAN_BYTES).map_or(Ok(SMALL_BYTES_MAX), |text| text.parse());
+    let limit =
+        limit.map_err(|error| SpecError::Task(format!("{}: {error}", settings::SCAN_BYTES)));
+    let files = sample::files(splits).filter(|file| is_untyped(&file[0]));
+    Ok(files.map(|file| file[0].file_len).sum::<u64>() <= limit?)
+}
+
+const fn is_untyped(split: &Split) -> bool {
+    matches!(split.format, Format::Csv(_) | Format::JsonLines)
+}
+
+/// Passes each row of CSV and JSON Lines to `take`, with its split and size, until that returns
+/// false.
+pub(super) fn visit(
     schema: &Schema,
-    chosen: &[usize],
     splits: &[Split],
     cancel: &Cancel,
-) -> Result<BTreeMap<usize, Field>, TaskError> {
-    let is_open = |at: &&usize| {
-        schema.is_inferred(**at) && matches!(schema.columns[**at].kind, Kind::Null | Kind::Nested)
-    };
-    let mut samples: Vec<Sample> =
-        chosen.iter().filter(is_open).map(|at| Sample::new(*at)).collect();
-    let (shared, mut budget) = (Arc::new(schema.clone()), SEARCH_BYTES_MAX);
-    let is_done = |samples: &[Sample], budget: usize| {
-        budget == 0 || samples.iter().all(|sample| sample.values >= sample::ROWS_MAX)
-    };
-    for split in splits.iter().filter(|split| split.format != Format::Parquet) {
-        if is_done(&samples, budget) {
-            break;
-        }
+    mut take: impl FnMut(&Row<'_>, (&Split, usize)) -> Result<bool, SpecError>,
+) -> Result<(), TaskError> {
+    let shared = Arc::new(schema.clone());
+    for split in splits.iter().filter(|split| is_untyped(split)) {
         let decoder = Decoder::open(Arc::clone(&shared), split)?;
         let mut reader = Reader::open(split)?;
-        while !is_done(&samples, budget)
-            && let Some(block) = reader.next_block()?
-        {
+        while let Some(block) = reader.next_block()? {
             cancel.check()?;
             for (position, record) in block.records() {
-                // Blocks depend on the splits, and so on the number of workers. Records do not.
-                if is_done(&samples, budget) {
-                    break;
-                }
-                budget = budget.saturating_sub(record.len() + 1);
                 // The map task reports a bad row, with its line.
-                let Ok(Some(row)) = decoder.decode(position, record) else { continue };
-                for sample in &mut samples {
-                    sample.add(&row.cells[sample.column], split.format == Format::JsonLines);
+                if let Ok(Some(row)) = decoder.decode(position, record)
+                    && !take(&row, (split, record.len() + 1))?
+                {
+                    return Ok(());
                 }
             }
         }
+    }
+    Ok(())
+}
+
+/// The columns of which the table's values tell more than its schema does, by index. `chosen` is
+/// `None` for all columns.
+///
+/// With `is_whole`, all rows are read. A column of integers then becomes one of doubles if it has a
+/// fraction, and a JSON key that no sample has is added to the schema.
+pub(crate) fn columns(
+    schema: &mut Schema,
+    chosen: Option<&[usize]>,
+    splits: &[Split],
+    is_whole: bool,
+    cancel: &Cancel,
+) -> Result<BTreeMap<usize, Field>, TaskError> {
+    let is_open = |at: &usize| {
+        let is_untyped = matches!(schema.columns[*at].kind, Kind::Null | Kind::Nested);
+        chosen.is_none_or(|chosen| chosen.contains(at))
+            && ((schema.is_inferred(*at) && is_untyped) || (is_whole && schema.may_have_codes(*at)))
+    };
+    let known = schema.columns.len();
+    let mut samples: Vec<Sample> = (0..known).filter(is_open).map(Sample::new).collect();
+    let takes_keys = is_whole && chosen.is_none();
+    let (mut late, mut budget) = (BTreeMap::<String, Sample>::new(), SEARCH_BYTES_MAX);
+    let is_needed = |split: &Split| takes_keys && split.format == Format::JsonLines;
+    if !samples.is_empty() || splits.iter().any(is_needed) {
+        visit(schema, splits, cancel, |row, (split, bytes)| {
+            for sample in &mut samples {
+                let cell = &row.cells[sample.column];
+                sample.add(cell, split.format == Format::JsonLines);
+                if schema.is_code(sample.column, cell) && cell.kind() == Kind::Text {
+                    sample.shape = Shape::Mixed;
+                }
+            }
+            for (name, cell) in row.extra.iter().filter(|_| takes_keys) {
+                let next = Sample::new(known + late.len());
+                late.entry(name.to_string()).or_insert(next).add(cell, true);
+            }
+            if late.len() > LATE_KEYS_MAX {
+                return Err(SpecError::Task(format!(
+                    "more than {LATE_KEYS_MAX} JSON keys occur only after the first rows: name \
+                     the columns to read"
+                )));
+            }
+            // Blocks depend on the splits, and so on the number of workers. Rows do not.
+            budget = budget.saturating_sub(bytes);
+            Ok(is_whole || (budget > 0 && samples.iter().any(|it| it.values < sample::ROWS_MAX)))
+        })?;
+    }
+    // Text among numbers is a bad row, and no reason for another type.
+    samples.retain(|it| !schema.may_have_codes(it.column) || matches!(it.shape, Shape::Double));
+    let mut late = Vec::from_iter(late);
+    late.sort_by_key(|(_, sample)| sample.column);
+    for (name, sample) in late {
+        schema.push_key(name);
+        samples.push(sample);
     }
     let field = |sample: Sample| {
         let data_type = sample.shape.into_type().unwrap_or(Type::Text);

@@ -228,7 +228,7 @@ pub(crate) fn skip_headers(splits: &[Split]) -> Result<Vec<Split>, InputError> {
         let csv = match split.format {
             Format::Csv(csv) => csv,
             Format::Text => CsvOptions { multiline: false, ..CsvOptions::default() },
-            Format::JsonLines | Format::Parquet => {
+            Format::JsonLines | Format::Parquet | Format::Files => {
                 out.extend_from_slice(file);
                 continue;
             }
@@ -248,7 +248,11 @@ pub(crate) fn skip_headers(splits: &[Split]) -> Result<Vec<Split>, InputError> {
 }
 
 /// Whether a file starts with what may be a header and would be read as a record.
-pub(crate) fn may_have_header(split: &Split) -> Result<bool, InputError> {
+///
+/// # Errors
+///
+/// When it cannot be read.
+pub fn may_have_header(split: &Split) -> Result<bool, InputError> {
     let fallback = match split.format {
         Format::Csv(csv) if !csv.header => Some(csv.delimiter),
         Format::Text => None,

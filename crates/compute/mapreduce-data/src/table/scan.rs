@@ -450,6 +450,12 @@ impl<'a> File<'a> {
             }
             return Ok(file);
         }
+        if split.format == Format::Files {
+            let column = |name: &str| Column { name: name.to_owned(), kind: Kind::Text };
+            file.columns = vec![column("path"), column("data")];
+            file.types = vec![Type::Text, Type::Binary];
+            return Ok(file);
+        }
         let records = sample::records(split, &split.format, sample::ROWS_MAX)?;
         for (position, record) in &records {
             split.encoding.or_utf8().check(record).map_err(|(at, error)| {

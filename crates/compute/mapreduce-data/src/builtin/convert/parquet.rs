@@ -16,10 +16,9 @@ use crate::input::{self, Reader};
 use crate::progress::Cancel;
 use crate::split::{Format, Split};
 use crate::table::number::Number;
+use crate::table::refine::LATE_KEYS_MAX;
 use crate::table::{Cell, DECIMAL_DIGITS_MAX, Decoder, Field, Kind, Schema, Type, suggested_kind};
 
-/// The most JSON keys that become columns although no sample has them.
-const LATE_KEYS_MAX: usize = 4_096;
 /// The metadata that describes columns: those of Arrow, pandas and `GeoParquet`.
 const METADATA_KEYS: [&str; 3] = [input::arrow_schema::KEY, "pandas", "geo"];
 /// The most digits of a declared decimal, as in Arrow.
