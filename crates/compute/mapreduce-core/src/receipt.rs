@@ -51,8 +51,16 @@ pub struct Receipt {
     pub audits: Vec<AuditNote>,
     /// Records that were skipped.
     pub skipped: u64,
+    /// Damaged files that no map has read. The coordinator counts them when it plans the job.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub skipped_files: u64,
     /// Executions that failed or were lost.
     pub failures: u64,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+const fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 /// The totals of a verified receipt.
@@ -170,6 +178,7 @@ impl Job {
             counters: BTreeMap::new(),
             audits: self.audits.clone(),
             skipped: 0,
+            skipped_files: 0,
             failures: self.tasks.failures,
         };
         for task in self.tasks.maps.iter().chain(&self.tasks.reduces) {

@@ -83,7 +83,8 @@ pub struct MapDone {
     pub marks: Vec<u32>,
     /// Its output for each reduce.
     pub extents: Vec<Tally>,
-    /// Records that were left out because the job allows it.
+    /// Records that were left out because the job allows it, by position. That is `u64::MAX` for
+    /// one that the job's own program has left out.
     pub skipped: Vec<u64>,
     /// The user's and the engine's counters.
     pub counters: BTreeMap<String, i64>,

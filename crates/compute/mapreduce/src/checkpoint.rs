@@ -50,6 +50,9 @@ pub(crate) const TOKEN: &str = "mapreduce_job_checkpoint_token";
 pub(crate) const DISABLED: &str = "mapreduce_job_checkpoint_disabled";
 /// Job setting: the checkpoints outlast the job's success.
 pub(crate) const KEEP: &str = "mapreduce_job_checkpoint_keep";
+/// Job setting: a digest of the types to which the mappers cast their results. It is in no key,
+/// because a result that was stored without it can still be cast by the reduce tasks.
+pub(crate) const RESULT_TYPES: &str = "mapreduce_job_checkpoint_result_types";
 /// Job setting: this batch job's output is what its mappers return.
 pub(crate) const NO_REDUCER: &str = "mapreduce_job_no_reducer";
 

@@ -66,7 +66,7 @@ pub(crate) enum OnFullDisk {
 /// `ready` is called with its address as soon as it listens; it accepts work when the store is open.
 pub(crate) async fn run(
     config: CoordinatorConfig,
-    port: Option<Port>,
+    console: Option<(Port, listen::Secret)>,
     on_full_disk: OnFullDisk,
     ready: impl FnOnce(SocketAddr),
     stop: impl Future<Output = ()>,
@@ -84,12 +84,13 @@ pub(crate) async fn run(
         }
     };
     let scratch = scratch(&config.store);
-    let pages = http::Pages {
+    let pages = |secret| http::Pages {
+        secret,
         leading: leading_changes.clone(),
         access: config.listener.clone(),
         scratch: scratch.clone(),
     };
-    let _serving = port.map(|port| port.spawn(Arc::new(pages)));
+    let _serving = console.map(|(port, secret)| port.spawn(Arc::new(pages(secret))));
     let service = service::Service::new(leading_changes, standby, scratch.clone());
     let server = CoordinatorServer::new(service)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)

@@ -176,6 +176,7 @@ fn request() -> JobRequest {
         overwrite: false,
         reduces: 2,
         prefers_one_file: false,
+        skip_files_max: None,
         options: TaskOptions {
             memory_bytes: 1 << 24,
             output: OutputOptions { separator: b'\t', durability: Durability::Synced },

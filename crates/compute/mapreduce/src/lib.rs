@@ -14,6 +14,7 @@
 mod checkpoint;
 pub mod cli;
 pub mod client;
+mod concatenation;
 mod coordinator;
 mod dial;
 mod error;
@@ -25,6 +26,7 @@ mod http;
 mod limits;
 mod marks;
 mod side_files;
+mod skipped;
 mod spec;
 mod timeline;
 mod transfer;

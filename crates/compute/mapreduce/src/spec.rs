@@ -1,6 +1,7 @@
 //! A job as it is submitted, stored and sent to workers.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mapreduce_core::{Config, Outcome, Plan, View};
@@ -8,6 +9,8 @@ use mapreduce_data::{
     Digest, FunctionSpec, InputOptions, OutputOptions, ShuffleCompression, Split,
 };
 use serde::{Deserialize, Serialize};
+
+use crate::skipped::Skipped;
 
 mod reads;
 
@@ -34,10 +37,12 @@ pub struct JobRequest {
     pub overwrite: bool,
     /// The number of reduce tasks.
     pub reduces: u32,
-    /// Whether a table with a header is written by one reduce task instead, so that every output
-    /// file has that header.
+    /// Whether a table with a header is written as one file, so that no file lacks that header.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub prefers_one_file: bool,
+    /// The most damaged input files that are left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skip_files_max: Option<NonZeroU32>,
     /// The task options.
     pub options: TaskOptions,
     /// Timeouts and failure budgets.
@@ -70,6 +75,12 @@ pub(crate) struct JobSpec {
     pub(crate) plan: Plan,
     /// The submission time, in milliseconds since 1970.
     pub(crate) submitted_ms: u64,
+    /// The damaged files that no map reads.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) skipped_files: Vec<Skipped>,
+    /// Whether the files of the reduce tasks are [published as one](crate::concatenation).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) concatenates: bool,
 }
 
 /// What a worker needs to execute an attempt, besides the assignment.
@@ -118,6 +129,9 @@ pub struct Summary {
     pub id: String,
     /// A display name.
     pub name: String,
+    /// Whether that is the mapper's command line, because the user has chosen no name.
+    #[serde(default)]
+    pub is_command: bool,
     /// Its lifecycle state.
     pub state: State,
     /// The submission time, in milliseconds since 1970.
@@ -158,6 +172,10 @@ impl JobSpec {
         Summary {
             id: self.id.clone(),
             name: self.request.name.clone(),
+            is_command: matches!(
+                &self.request.function,
+                FunctionSpec::Streaming(spec) if spec.map == self.request.name
+            ),
             state,
             submitted_ms: self.submitted_ms,
             output: self.request.output.clone(),

@@ -13,7 +13,7 @@ use stdx::error::describe;
 
 use crate::coordinator::publish::{self, Input, Inputs, Manifest, OutputFile};
 use crate::error::{Context as _, Error};
-use crate::{file_lists, formats};
+use crate::{concatenation, file_lists, formats};
 
 /// The result of verifying an output.
 #[derive(Clone, Debug)]
@@ -26,6 +26,7 @@ pub(crate) struct Verified {
     pub(crate) files: usize,
     output: String,
     sources: Vec<String>,
+    skipped: Vec<String>,
     maps: Vec<Input>,
     columns: Option<Vec<String>>,
 }
@@ -66,7 +67,8 @@ impl Verified {
     /// The files with data that the job's inputs name now, and that it did not read.
     fn new_files(&self) -> Result<BTreeSet<String>, InputError> {
         let splits = self.maps.iter().flat_map(|map| map.split.splits());
-        let read: BTreeSet<&str> = splits.map(|split| split.location.as_str()).collect();
+        let read = splits.map(|split| &split.location).chain(&self.skipped);
+        let read: BTreeSet<&str> = read.map(String::as_str).collect();
         // The output may be in an input directory.
         let output =
             std::fs::canonicalize(&self.output).unwrap_or_else(|_| self.output.clone().into());
@@ -221,18 +223,7 @@ pub(crate) fn verify(output: &str) -> Result<Verified, Error> {
             "{output}/{other} does not belong to this job: the manifest does not list it"
         )));
     }
-    let differ = || Error::new("the manifest and the receipt name different files");
-    let mut rest = manifest.files.as_slice();
-    for done in receipt.reduces.iter().map(|reduce| &reduce.done) {
-        let listed = rest.iter().take_while(|file| file_lists::is_in(file, done)).count();
-        let count = if file_lists::is_list(done) { listed } else { 1 };
-        let (own, others) = rest.split_at_checked(count).ok_or_else(differ)?;
-        check_files(storage, own, done)?;
-        rest = others;
-    }
-    if !rest.is_empty() {
-        return Err(differ());
-    }
+    check_output(storage, &manifest, &receipt)?;
     let inputs: Inputs = read_json(storage, publish::INPUTS)?;
     if !(1..=formats::INPUTS).contains(&inputs.format) {
         let (name, format) = (publish::INPUTS, inputs.format);
@@ -248,12 +239,34 @@ pub(crate) fn verify(output: &str) -> Result<Verified, Error> {
     Ok(Verified {
         output: storage.location().to_owned(),
         sources: inputs.sources,
+        skipped: inputs.skipped,
         maps: inputs.maps,
         columns: inputs.columns,
         job: manifest.job,
         verdict,
         files: manifest.files.len(),
     })
+}
+
+/// Checks that the manifest's files hold what the reduce tasks wrote.
+fn check_output(
+    storage: &dyn Storage,
+    manifest: &Manifest,
+    receipt: &Receipt,
+) -> Result<(), Error> {
+    if manifest.files == [concatenation::entry(&manifest.job, receipt)] {
+        return check_file(storage, &manifest.files[0]).map(drop);
+    }
+    let differ = || Error::new("the manifest and the receipt name different files");
+    let mut rest = manifest.files.as_slice();
+    for done in receipt.reduces.iter().map(|reduce| &reduce.done) {
+        let listed = rest.iter().take_while(|file| file_lists::is_in(file, done)).count();
+        let count = if file_lists::is_list(done) { listed } else { 1 };
+        let (own, others) = rest.split_at_checked(count).ok_or_else(differ)?;
+        check_files(storage, own, done)?;
+        rest = others;
+    }
+    if rest.is_empty() { Ok(()) } else { Err(differ()) }
 }
 
 /// Checks the files of one reduce task: a single one, unless it has listed them.

@@ -44,21 +44,27 @@ function timeline({ millis, marks, legend, rows }) {
   ];
 }
 
+const details = ({ command, output, error }) => [
+  element("p", { className: "muted" }, `${command ? `${command}; ` : ""}output in ${output}`),
+  error ? element("pre", { className: "bad", tabIndex: 0 }, error) : "",
+];
+
 // The timeline of a job that has ended does not change, so it is fetched once.
 let drawn = null;
 
 async function showJob(job) {
   byId("job").hidden = !job;
   if (!job) return;
-  const input = job.input_bytes == null ? "" : `${size(job.input_bytes)} of input; `;
+  const input = job.input_bytes == null ? "" : `, ${size(job.input_bytes)} of input`;
   show("job-facts",
-    element("h2", {}, job.name, element("small", {}, `job ${job.id}, ${job.state}`)),
-    element("p", { className: "muted" }, `${input}output in ${job.output}`),
-    job.error ? element("pre", { className: "bad", tabIndex: 0 }, job.error) : "");
+    element("h2", {}, job.name, element("small", {}, `job ${job.id}, ${job.state}${input}`)));
   const wanted = `${job.id} ${job.state} ${innerWidth}`;
   if (drawn == wanted && job.state != "running") return;
-  const error = await showQuery("timeline", "timeline", timeline, { job: job.id });
-  drawn = !error || error.status == 404 ? wanted : null;
+  const parameters = { job: job.id, secret: new URLSearchParams(location.search).get("secret") ?? "" };
+  const isNew = drawn != wanted;
+  const refusal = isNew ? await showQuery("job-details", "job", details, parameters) : null;
+  const error = await showQuery("timeline", "timeline", timeline, parameters);
+  drawn = (!error || error.status == 404) && (!refusal || refusal.status == 403) ? wanted : null;
 }
 
 poll(async (state) => {

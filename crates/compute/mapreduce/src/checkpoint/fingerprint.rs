@@ -4,7 +4,7 @@ use mapreduce_data::{Digest, FunctionSpec, StreamingSpec, settings};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::checkpoint::{DISABLED, KEEP, PROGRAMS, RESUME, TRUST};
+use crate::checkpoint::{DISABLED, KEEP, PROGRAMS, RESULT_TYPES, RESUME, TRUST};
 use crate::error::{Context as _, Error};
 use crate::side_files::LargeFile;
 use crate::spec::JobRequest;
@@ -14,7 +14,10 @@ use crate::wire::v1::SideFile;
 /// They stand for the commands and for that side file, which differ from run to run.
 const STATED: &str = "mapreduce_job_fingerprint";
 /// The settings that change how a task is computed, but not whether its result is right.
-const TUNING: [&str; 5] = [
+const TUNING: [&str; 8] = [
+    settings::FRACTIONS,
+    settings::SCAN_BYTES,
+    settings::SKIP_MAX,
     "mapreduce_input_row_number",
     "mapreduce_job_divides_row_groups",
     "mapreduce_job_reports_rows",
@@ -51,7 +54,8 @@ impl Fingerprint {
         | FunctionSpec::Builtin { args: env, .. }
         | FunctionSpec::Native { args: env, .. }) = function;
         // `PROGRAMS` covers the large files.
-        let ignored = [STATED, PROGRAMS, RESUME, TRUST, KEEP, DISABLED, settings::LARGE_FILES];
+        let ignored =
+            [STATED, PROGRAMS, RESUME, TRUST, KEEP, DISABLED, RESULT_TYPES, settings::LARGE_FILES];
         let env = env.iter().filter(|(name, _)| !ignored.contains(&name.as_str()));
         let (tuning, env): (Vec<_>, Vec<_>) =
             env.partition(|(name, _)| TUNING.contains(&name.as_str()));

@@ -1,5 +1,6 @@
 //! Command-line arguments that describe a job.
 
+use std::num::NonZeroU32;
 use std::path::Path;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use clap::{Args, ValueEnum};
 use mapreduce_core::Config;
 use mapreduce_data::{
     CsvOptions, Durability, Encoding, Format, FunctionSpec, InputOptions, OutputOptions, Registry,
-    ShuffleCompression, storage,
+    ShuffleCompression, settings, storage,
 };
 use stdx::ByteSize;
 
@@ -99,9 +100,14 @@ pub(crate) struct Step {
 /// How failures are handled.
 #[derive(Args, Clone, Debug)]
 struct LimitArgs {
-    /// Skip up to N records that cannot be decoded, or on which a built-in or Rust job fails twice
+    /// Skip up to N records that cannot be decoded, or on which a built-in, Rust or Python mapper
+    /// fails twice. The output lists them in `_kontiki/skipped.jsonl`
     #[arg(long, default_value_t = 0, value_name = "N")]
     skip_bad_records: u32,
+    /// Skip up to N input files that are truncated or in another format, and list them there too.
+    /// Compressed files are read once more to find them
+    #[arg(long, default_value_t = 0, value_name = "N")]
+    skip_bad_files: u32,
     /// Fail the job after N user-code errors in one task
     #[arg(long, default_value_t = 4, value_name = "N")]
     max_failures: u32,
@@ -143,6 +149,8 @@ enum FormatName {
     Jsonl,
     /// Rows of a Parquet file, each as JSON.
     Parquet,
+    /// Whole files, each as a row with its `path` and its `data`.
+    Files,
 }
 
 impl JobArgs {
@@ -170,6 +178,7 @@ impl JobArgs {
                 resolved.context(format!("cannot run step {number} (`{}`)", request.name))?;
                 self.narrow(&mut previous.request, &request.function);
                 request.inputs = vec![previous.request.output.clone()];
+                request.skip_files_max = None;
                 (request.input.format, request.input.encoding) = (None, Encoding::Bytes);
             }
             if number < steps.len() {
@@ -235,7 +244,13 @@ impl JobArgs {
         registry: &Registry,
         slots: u32,
     ) -> Result<JobRequest, Error> {
-        let function = step.function(registry)?;
+        let mut function = step.function(registry)?;
+        if self.limits.skip_bad_records > 0 && matches!(function, FunctionSpec::Streaming(_)) {
+            // A row that contradicts a plan from the first rows would be skipped as a bad one.
+            function = function
+                .with_setting(settings::SKIP_MAX, &self.limits.skip_bad_records.to_string())
+                .with_setting(settings::SCAN_BYTES, &u64::MAX.to_string());
+        }
         let output = located(&self.output)?;
         let input: Result<Vec<String>, Error> =
             self.input.iter().map(|i| locate_input(i)).collect();
@@ -244,6 +259,7 @@ impl JobArgs {
             FormatName::Csv => Format::Csv(CsvOptions::default()),
             FormatName::Jsonl => Format::JsonLines,
             FormatName::Parquet => Format::Parquet,
+            FormatName::Files => Format::Files,
         });
         let separator = match self.separator.as_bytes() {
             b"tab" => b'\t',
@@ -267,6 +283,7 @@ impl JobArgs {
             overwrite: self.overwrite,
             reduces: step.reduces.unwrap_or(slots),
             prefers_one_file: step.reduces.is_none(),
+            skip_files_max: NonZeroU32::new(self.limits.skip_bad_files),
             options: TaskOptions {
                 memory_bytes: self.memory.get(),
                 output: OutputOptions { separator, durability },

@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use launch::{Credentials, Fleet, LaunchArgs, Workers};
 use mapreduce_core::{Failure, JobError, Outcome};
-use mapreduce_data::FunctionSpec;
-use mapreduce_data::storage;
+use mapreduce_data::{FunctionSpec, settings, storage};
 use tokio::sync::{Notify, watch};
 
 use crate::cli::children::{self, Supervised};
@@ -201,7 +200,7 @@ type Claim = (Arc<dyn storage::Storage>, String);
 fn abandon((storage, id): &Claim) {
     // If the claim cannot be read, `abandon` reports that.
     let claimant = publish::claimant(&**storage).unwrap_or_default();
-    let id = claimant.as_ref().filter(|it| it.starts_with(&rerun_id(id))).unwrap_or(id);
+    let id = claimant.as_ref().filter(|it| it.starts_with(id)).unwrap_or(id);
     let abandoned = publish::abandon(&**storage, id);
     match abandoned.and_then(|()| publish::is_unfinished(&**storage, id)) {
         Ok(false) => {}
@@ -362,7 +361,7 @@ async fn run_steps<'s>(
     let mut rest = steps.iter().peekable();
     loop {
         let step @ Step { request, .. } = rest.next().expect("there is a step");
-        let job = submission::submit(client, request, step).await?;
+        let mut job = submission::submit(client, request, step).await?;
         on_accepted();
         let mut status = follow(client, &job).await?;
         while let Some(error) = status.summary.error.clone()
@@ -374,11 +373,27 @@ async fn run_steps<'s>(
             );
             status = follow(client, &job).await?;
         }
+        let mut function = request.function.clone();
+        let everything = u64::MAX.to_string();
+        if status.summary.error.as_ref().is_some_and(|it| it.contains(settings::LATE_SURPRISE))
+            && function.setting(settings::SCAN_BYTES) != Some(&everything)
+        {
+            note!(
+                "note: starting afresh after reading the whole table, because later rows differ \
+                 from its first ones (see --schema)"
+            );
+            function = function.with_setting(settings::SCAN_BYTES, &everything);
+            // Not a `rerun_id`: that job's tasks would count as this one's own.
+            let (id, function) = (Some(format!("{job}w")), function.clone());
+            let widened = JobRequest { id, function, ..request.clone() };
+            job = submission::submit(client, &widened, step).await?;
+            status = follow(client, &job).await?;
+        }
         if let State::Ended(Outcome::Failed(JobError::Publish { message })) = &status.summary.state
             && message == widening::SCHEMAS_DIFFER
         {
             note!("note: {message}: casting their files to one");
-            let function = request.function.with_setting(checkpoint::CONTINUES, &job);
+            let function = function.with_setting(checkpoint::CONTINUES, &job);
             let cast = JobRequest { id: Some(rerun_id(&job)), function, ..request.clone() };
             let job = submission::submit(client, &cast, step).await?;
             status = follow(client, &job).await?;
@@ -431,7 +446,9 @@ fn conclude(status: &Status, request: &JobRequest, took: Duration) -> Result<Exi
                     Some(_) => "fix the record, or skip up to N bad records with \
                                 --skip-bad-records N"
                         .to_owned(),
-                    None => "fix the file, or remove it from --input".to_owned(),
+                    None => "fix the file, or remove it from --input; --skip-bad-files N skips \
+                             up to N truncated files"
+                        .to_owned(),
                 },
                 JobError::TaskFailed { .. } if has_bare_pipe(&request.function) => {
                     "commands do not run in a shell: write a pipeline as \"sh -c 'a | b'\""

@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use kv::service::{ServiceArgs, ServiceListener};
 use kv::store::Location;
-use listen::{Demand, Reach, Tls};
+use listen::{Demand, Reach, Secret, Tls};
 use monitor::Port;
 use tokio::sync::oneshot;
 
@@ -20,6 +20,8 @@ use crate::worker::{self, WorkerConfig};
 
 /// The prefix of the line that a coordinator prints once it listens.
 pub(crate) const READY: &str = "ready";
+/// The file with the secret of a job's console, beside the job's certificate.
+const SECRET_FILE: &str = "console-secret";
 
 /// Arguments of `coordinator`.
 #[derive(Args, Clone, Debug)]
@@ -140,7 +142,12 @@ pub(crate) async fn coordinator(
     };
     let port = bind_http(args.http_listen.as_deref(), &config.listener)?;
     restrict_to_owner(&mut config.listener, args.as_child.as_deref())?;
-    let url = port.as_ref().map(Port::url);
+    // A coordinator that `run` restarts keeps the address that the user has opened.
+    let stored = args.as_child.as_ref().map(|private| private.join(SECRET_FILE));
+    let secret = || stored.map_or_else(Secret::generate, |file| Secret::read_or_create(&file));
+    let console = port.map(|port| secret().map(|secret| (port, secret))).transpose();
+    let console = console.context("cannot create the console's secret")?;
+    let url = console.as_ref().map(|(port, it)| format!("{}?secret={}", port.url(), it.as_str()));
     let ready = |address| {
         announce(&format!("{READY} {address}"));
         if let Some(url) = url {
@@ -151,7 +158,7 @@ pub(crate) async fn coordinator(
         true => coordinator::OnFullDisk::Fail,
         false => coordinator::OnFullDisk::Wait,
     };
-    coordinator::run(config, port, on_full_disk, ready, stop).await?;
+    coordinator::run(config, console, on_full_disk, ready, stop).await?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{HumanBytes, HumanCount};
-use mapreduce_core::{Outcome, Receipt, Stage, check_receipt};
+use mapreduce_core::{Outcome, Stage, check_receipt};
 use mapreduce_data::storage;
 
 use crate::cli::To;
 use crate::coordinator::{history, publish};
 use crate::error::Error;
 use crate::spec::{State, Status};
-use crate::{checkpoint, file_lists, verify};
+use crate::{checkpoint, verify};
 
 /// Arguments of `status`.
 #[derive(Args, Clone, Debug)]
@@ -178,10 +178,7 @@ fn list_inputs(what: &str, lines: &[String]) {
 }
 
 /// The number of a job's output files, unless its manifest cannot be read.
-fn count_files(receipt: &Receipt, output: &str) -> Option<u64> {
-    if !receipt.reduces.iter().any(|it| file_lists::is_list(&it.done)) {
-        return Some(receipt.plan.reduces.into());
-    }
+fn count_files(output: &str) -> Option<u64> {
     let manifest = publish::read_json(&*storage::open(output).ok()?, publish::MANIFEST).ok()??;
     let publish::Manifest { files, .. } = manifest;
     Some(files.len() as u64)
@@ -206,7 +203,7 @@ pub(crate) fn conclusion(status: &Status, output: &str, took: Duration) {
         };
         line("input", &verdict.input, format!(", {}", counted(receipt.plan.maps.into(), "map")));
         line("shuffled", &verdict.shuffled, String::new());
-        let files = count_files(&receipt, output);
+        let files = count_files(output);
         let files = files.map_or_else(|| "files".to_owned(), |count| counted(count, "file"));
         let reduces = format!(", {files} in {output}");
         line("output", &verdict.output, reduces);
@@ -232,6 +229,14 @@ pub(crate) fn conclusion(status: &Status, output: &str, took: Duration) {
             reused(Stage::Reduce).map(|it| format!(" and {it} of {} reduce tasks", plan.reduces));
         let reduces = reduces.unwrap_or_default();
         note!("note: resumed an unfinished job: reused {maps} of {} map tasks{reduces}", plan.maps);
+    }
+    if receipt.skipped + receipt.skipped_files > 0 {
+        note!(
+            "note: skipping {} and {}: {output}/{} lists them with their errors",
+            counted(receipt.skipped, "bad record"),
+            counted(receipt.skipped_files, "bad file"),
+            crate::skipped::FILE
+        );
     }
     // The job may have read its table otherwise than the user meant.
     for (name, value) in &receipt.counters {

@@ -56,8 +56,8 @@ pub(super) struct StepArgs {
     /// delimiter=CHAR
     #[arg(long = "arg", value_name = "NAME=VALUE")]
     arguments: Vec<String>,
-    /// Number of reduce tasks and output files; 0 runs a map-only job [default: 1 for CSV output
-    /// with a header, otherwise one per slot; for `submit`, one per CPU of this machine]
+    /// Number of reduce tasks and output files; 0 runs a map-only job [default: one per slot; for
+    /// `submit`, one per CPU of this machine. CSV output with a header is then still one file]
     #[arg(long, short, value_name = "N")]
     pub(super) reduces: Option<u32>,
     /// Secondary sort: order each key's values by their first tab-separated field

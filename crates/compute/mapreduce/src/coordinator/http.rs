@@ -1,8 +1,12 @@
 //! The coordinator's HTTP port: metrics, health checks, and the console with jobs and timelines.
+//!
+//! Every user of a machine can reach a loopback port. A job's command, paths and errors are
+//! therefore shown only to a client that has the secret in the console's URL, or is authenticated.
 
 use std::path::PathBuf;
 
 use kv::service::ServiceListener;
+use listen::{Reach, Secret};
 use mapreduce_core::{Outcome, StageView};
 use mapreduce_data::storage;
 use monitor::{Console, Exposition, Problem, Refusal, Reply, Request, Service, label, reply};
@@ -13,7 +17,7 @@ use crate::coordinator::driver::{Input, Overview};
 use crate::coordinator::history;
 use crate::error::Error;
 use crate::http::authorize;
-use crate::spec::{State, Status};
+use crate::spec::{State, Status, Summary};
 use crate::timeline;
 
 const CONSOLE: Console = Console::new(
@@ -28,6 +32,7 @@ const JOBS_SHOWN_MAX: usize = 100;
 const STATES: [&str; 4] = ["queued", "running", "succeeded", "failed"];
 const NOT_LEADING: &str =
     "this coordinator is not the leader: it is starting, on standby, or out of disk space";
+const NEEDS_SECRET: &str = "a job's command, output and error need the address that the coordinator printed, with its secret";
 
 /// The sources of the coordinator's pages.
 #[derive(Debug)]
@@ -35,6 +40,7 @@ pub(super) struct Pages {
     /// The event loop, while this coordinator leads.
     pub(super) leading: watch::Receiver<Option<mpsc::Sender<Input>>>,
     pub(super) access: ServiceListener,
+    pub(super) secret: Secret,
     /// The directory for histories before they are uploaded to an object store.
     pub(super) scratch: PathBuf,
 }
@@ -50,11 +56,34 @@ impl Pages {
         Some(overview)
     }
 
-    async fn timeline(&self, id: &str) -> Result<Value, Refusal> {
-        let overview = self.overview().await;
+    /// Whether an admitted client may see commands, paths and errors.
+    fn shows_details(&self, request: &Request) -> bool {
+        let ServiceListener { users, reach, .. } = &self.access;
+        let has_policy = users.is_some() || *reach == Reach::Anybody;
+        has_policy
+            || request.peer().identity.is_some()
+            || self.secret.matches(request.parameter("secret").as_bytes())
+    }
+
+    /// All jobs, and the index of the one that a request names.
+    async fn find(&self, request: &Request) -> Result<(Vec<Status>, usize), Refusal> {
+        let (overview, id) = (self.overview().await, request.parameter("job"));
         let jobs = (overview.ok_or_else(|| Refusal::unavailable(NOT_LEADING))?).jobs;
         let at = jobs.iter().position(|job| job.summary.id == id);
-        let at = at.ok_or_else(|| Refusal::not_found("there is no such job"))?;
+        Ok((jobs, at.ok_or_else(|| Refusal::not_found("there is no such job"))?))
+    }
+
+    async fn details(&self, request: &Request) -> Result<Value, Refusal> {
+        if !self.shows_details(request) {
+            return Err(Refusal::forbidden(NEEDS_SECRET));
+        }
+        let (jobs, at) = self.find(request).await?;
+        let Summary { name, is_command, output, error, .. } = &jobs[at].summary;
+        Ok(json!({"command": is_command.then_some(name), "output": output, "error": error}))
+    }
+
+    async fn timeline(&self, request: &Request) -> Result<Value, Refusal> {
+        let ((jobs, at), shows_details) = (self.find(request).await?, self.shows_details(request));
         let summary = jobs[at].summary.clone();
         if matches!(summary.state, State::Queued) {
             return Err(Refusal::not_found("the job has not started"));
@@ -70,10 +99,13 @@ impl Pages {
                 None => history::find(&*storage, &scratch)?,
             };
             let is_running = matches!(summary.state, State::Running);
-            Ok::<_, Error>(timeline::to_json(&entries, is_running))
+            Ok::<_, Error>(timeline::to_json(&entries, is_running, shows_details))
         });
         let drawn = drawn.await.map_err(Refusal::unavailable)?;
-        drawn.map_err(|error| Refusal::not_found(error.line()))
+        drawn.map_err(|error| match shows_details {
+            true => Refusal::not_found(error.line()),
+            false => Refusal::not_found("the job's history cannot be read"),
+        })
     }
 }
 
@@ -102,7 +134,8 @@ impl Service for Pages {
             self.authorize(request).await?;
             match name {
                 "state" => Ok(state(self.overview().await)),
-                "timeline" => self.timeline(&request.parameter("job")).await,
+                "timeline" => self.timeline(request).await,
+                "job" => self.details(request).await,
                 _ => Err(Refusal::not_found("there is no such page")),
             }
         })
@@ -163,11 +196,9 @@ fn describe(job: &Status) -> Value {
     let (summary, view) = (&job.summary, job.view.as_ref());
     json!({
         "id": summary.id,
-        "name": summary.name,
+        "name": if summary.is_command { "streaming job" } else { &summary.name },
         "state": state_name(job),
         "submitted_ms": summary.submitted_ms,
-        "output": summary.output,
-        "error": summary.error,
         "seconds": view.map(|_| job.elapsed.as_secs_f64()),
         "input_bytes": view.map(|_| job.input_bytes),
         "maps": view.map(|it| stage(&it.maps)),

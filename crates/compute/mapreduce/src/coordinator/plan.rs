@@ -6,17 +6,18 @@ use std::path::Path;
 use mapreduce_core::Plan;
 use mapreduce_data::storage::{self, Storage};
 use mapreduce_data::{
-    Cancel, FunctionSpec, InputOptions, Registry, Split, group_splits, group_splits_into,
-    limits as data_limits, plan_inputs, plan_waves, prepare, settings,
+    Cancel, FunctionSpec, InputError, InputOptions, Registry, Split, group_splits,
+    group_splits_into, limits as data_limits, plan_files, plan_inputs, prepare, settings,
 };
 use serde_json::json;
 
 use crate::checkpoint::{Change, Fingerprint, Layout};
 use crate::coordinator::{publish, row_ranges};
 use crate::error::{Context as _, Error};
+use crate::skipped::{self, Skipped};
 use crate::spec::{JobRequest, JobSpec, MapInput, new_id, wall_ms};
 use crate::wire::v1::SideFile;
-use crate::{checkpoint, formats, marks, side_files};
+use crate::{checkpoint, concatenation, formats, marks, side_files};
 
 /// Job setting: the mapper may be slow, so its tasks should be many. The value is the least input of
 /// one, in bytes.
@@ -53,9 +54,10 @@ pub(crate) fn plan(
     // Resolve the job's code first, so that an unknown job touches nothing.
     let function = request.function.resolve(registry);
     function.context(format!("cannot run the job `{}`", request.function.label()))?;
-    let (splits, options) = find_inputs(&request)?;
+    let (splits, options, skipped_files) = find_inputs(&request)?;
     refuse_own_output(&*storage, &splits)?;
-    let (mut function, splits) = plan_function(&mut request, registry, &splits, &options)?;
+    let (mut function, splits, is_one_file) =
+        plan_function(&mut request, registry, &splits, &options)?;
     let tasks = map_tasks(&function, splits.clone(), &options)?;
     let is_map_only = request.reduces == 0 || function.is_convert();
     request.reduces = match function.setting(checkpoint::NO_REDUCER) {
@@ -86,30 +88,51 @@ pub(crate) fn plan(
     }
     let maps = u32::try_from(layout.tasks.len()).context("too many splits")?;
     // The output is touched last, when nothing about the job itself can fail any more.
+    request.function = claim(&*storage, (&id, request.overwrite), kept.as_ref(), function, files)?;
+    let splits = marks::add(layout.tasks.into_iter().map(|task| task.input).collect());
+    let plan = Plan { maps, reduces: request.reduces, seed: stdx::random_id() };
+    let (format, concatenates) = (formats::JOB, is_one_file && plan.reduces > 1);
+    Ok(JobSpec {
+        format,
+        id,
+        request,
+        splits,
+        plan,
+        submitted_ms: wall_ms(),
+        skipped_files,
+        concatenates,
+    })
+}
+
+/// Claims a job's output, and stores its plan and side files there. Returns its final function.
+fn claim(
+    storage: &dyn Storage,
+    (id, overwrite): (&str, bool),
+    kept: Option<&checkpoint::Plan>,
+    function: FunctionSpec,
+    files: &[SideFile],
+) -> Result<FunctionSpec, Error> {
     let continues = |work: &checkpoint::Plan| {
         work.token != id && matches!(work.change, None | Some(Change::Reducer))
     };
-    if kept.as_ref().is_some_and(continues) {
-        publish::succeed_run(&*storage)?;
+    if kept.is_some_and(continues) {
+        publish::succeed_run(storage)?;
     }
-    publish::prepare(&*storage, &id, request.overwrite)?;
+    publish::prepare(storage, id, overwrite)?;
     let stage = || {
-        if let Some(work) = &kept {
+        if let Some(work) = kept {
             if work.token == id {
-                checkpoint::clear(&*storage)?;
+                checkpoint::clear(storage)?;
             }
-            work.save(&*storage, &function)?;
+            work.save(storage, &function)?;
         }
-        side_files::stage(&*storage, function, files)
+        side_files::stage(storage, function, files)
     };
-    request.function = stage().inspect_err(|_| {
-        if let Err(error) = publish::abandon(&*storage, &id) {
+    stage().inspect_err(|_| {
+        if let Err(error) = publish::abandon(storage, id) {
             tracing::warn!("cannot release the output: {}", error.line());
         }
-    })?;
-    let splits = marks::add(layout.tasks.into_iter().map(|task| task.input).collect());
-    let plan = Plan { maps, reduces: request.reduces, seed: stdx::random_id() };
-    Ok(JobSpec { format: formats::JOB, id, request, splits, plan, submitted_ms: wall_ms() })
+    })
 }
 
 /// The plan of a job with checkpoints, given the one that it would have without an earlier job.
@@ -161,23 +184,29 @@ fn with_layout(mut function: FunctionSpec, layout: &Layout, is_map_only: bool) -
     function
 }
 
-/// Lets the job inspect its inputs, and settles the request's number of reduce tasks.
+/// Lets the job inspect its inputs, and settles the request's number of reduce tasks. Also returns
+/// whether the output must be one file.
 fn plan_function(
     request: &mut JobRequest,
     registry: &Registry,
     splits: &[Split],
     options: &InputOptions,
-) -> Result<(FunctionSpec, Vec<Split>), Error> {
+) -> Result<(FunctionSpec, Vec<Split>, bool), Error> {
     const FAILED: &str = "cannot plan the job";
     let cancel = Cancel::new();
     let (function, splits) =
         plan_inputs(&request.function, registry, splits, options, &cancel).context(FAILED)?;
     let layout = function.resolve(registry).context(FAILED)?.output_layout();
-    if request.prefers_one_file && layout.is_some_and(|layout| layout.has_header) {
+    let is_one_file = request.prefers_one_file && layout.is_some_and(|layout| layout.has_header);
+    let bytes: u64 = splits.iter().filter(|it| it.start == 0).map(|it| it.file_len).sum();
+    // In an object store, the coordinator would have to download and upload the whole output.
+    if is_one_file
+        && (bytes < concatenation::INPUT_BYTES_MIN || storage::is_remote(&request.output))
+    {
         request.reduces = 1;
     }
     let function = prepare(&function, registry, &splits, request.reduces.max(1), &cancel);
-    Ok((function.context(FAILED)?, splits))
+    Ok((function.context(FAILED)?, splits, is_one_file))
 }
 
 /// Whether the map tasks of a planned job can write output files themselves.
@@ -198,7 +227,7 @@ fn map_tasks(
         true => group_splits_into(splits, options, options.splits_min),
         false => group_splits(splits, options),
     };
-    let groups = row_ranges::divide(groups, options, function.setting(row_ranges::ALLOWED));
+    let groups = row_ranges::divide(groups, options, function);
     let groups = groups.context("cannot plan the job")?;
     let splits: Result<Vec<MapInput>, _> = groups.into_iter().map(MapInput::try_from).collect();
     splits.context("cannot assign the inputs to map tasks")
@@ -242,30 +271,28 @@ fn check_limits(request: &JobRequest) -> Result<(), Error> {
     Ok(())
 }
 
-/// The job's splits, and the options with which they were cut.
-fn find_inputs(request: &JobRequest) -> Result<(Vec<Split>, InputOptions), Error> {
+/// The job's splits, the options with which they were cut, and the files that it leaves out.
+fn find_inputs(request: &JobRequest) -> Result<(Vec<Split>, InputOptions, Vec<Skipped>), Error> {
     let mut options = request.input.clone();
     let least = request.function.setting(TASK_BYTES_MIN).map(str::parse::<u64>).transpose();
     let least = least.context(format!("{TASK_BYTES_MIN} is not a number"))?;
-    let mut plan = || {
-        if let Some(least) = least {
-            let files = mapreduce_data::find_inputs(&request.inputs)?;
-            let total: u64 = files.iter().map(|file| file.len).sum();
-            let tasks = TASKS_PER_SLOT.saturating_mul(options.splits_min.max(1) as u64);
-            let tasks = tasks.max((total / TASK_BYTES).min(TASKS_MAX));
-            options.split_bytes = options.split_bytes.min(least.max(total.div_ceil(tasks)));
-        }
-        plan_waves(&request.inputs, &options)
-    };
-    let splits = plan().map_err(|error| {
+    let unusable = |error: InputError| {
         let advice = error.advice();
         let error = Error::new("cannot use the inputs").because(error);
         match advice {
             Some(advice) => error.hint(advice),
             None => error,
         }
-    })?;
-    Ok((splits, options))
+    };
+    let mut files = mapreduce_data::find_inputs(&request.inputs).map_err(unusable)?;
+    let skipped = skipped::remove_damaged(&mut files, &options, request.skip_files_max)?;
+    if let Some(least) = least {
+        let total: u64 = files.iter().map(|file| file.len).sum();
+        let tasks = TASKS_PER_SLOT.saturating_mul(options.splits_min.max(1) as u64);
+        let tasks = tasks.max((total / TASK_BYTES).min(TASKS_MAX));
+        options.split_bytes = options.split_bytes.min(least.max(total.div_ceil(tasks)));
+    }
+    Ok((plan_files(files, &options).map_err(unusable)?, options, skipped))
 }
 
 /// Refuses an input that is inside the output, which overwriting would delete.

@@ -26,13 +26,14 @@ use std::time::Instant;
 use mapreduce_core::{AttemptId, MapDone, Receipt, ReduceDone, Tally, TaskId, TaskReceipt};
 use mapreduce_data::storage::{Created, Move, Storage, StorageError};
 use mapreduce_data::table::{Field, Layout};
-use mapreduce_data::{Format, FunctionSpec};
+use mapreduce_data::{Durability, Format, FunctionSpec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Context as _, Error};
+use crate::skipped::{self, Skipped};
 use crate::spec::MapInput;
-use crate::{checkpoint, file_lists, formats, limits};
+use crate::{checkpoint, concatenation, file_lists, formats, limits};
 
 /// The folder for everything that isn't output.
 pub(crate) const META: &str = "_kontiki";
@@ -98,8 +99,24 @@ pub(crate) struct Inputs {
     /// The job's `--input` arguments; empty if it did not record them.
     #[serde(default)]
     pub(crate) sources: Vec<String>,
+    /// The damaged files that it has left out.
+    #[serde(default)]
+    pub(crate) skipped: Vec<String>,
     /// The input of each map, in order.
     pub(crate) maps: Vec<Input>,
+}
+
+/// What is published besides a job's receipt.
+#[derive(Debug, Default)]
+pub(crate) struct Planned {
+    /// See [`Inputs`].
+    pub(crate) sources: Vec<String>,
+    pub(crate) splits: Vec<MapInput>,
+    pub(crate) columns: Option<Vec<String>>,
+    pub(crate) table: Option<(Layout, Vec<Field>)>,
+    pub(crate) skipped_files: Vec<Skipped>,
+    /// Set if the output is the [`concatenation`] of the reduce tasks' files.
+    pub(crate) concatenated: Option<Durability>,
 }
 
 /// What one map read.
@@ -356,7 +373,7 @@ fn clear(storage: &dyn Storage) -> Result<(), Error> {
     storage.remove(&[MANIFEST])?;
     let files: Vec<&str> = files.iter().map(String::as_str).collect();
     storage.remove(&files)?;
-    storage.remove(&[RECEIPT, INPUTS])?;
+    storage.remove(&[RECEIPT, INPUTS, skipped::FILE])?;
     Ok(release(storage)?)
 }
 
@@ -365,16 +382,15 @@ fn clear(storage: &dyn Storage) -> Result<(), Error> {
 pub(crate) fn publish(
     storage: &dyn Storage,
     job: &str,
-    (sources, splits): (Vec<String>, Vec<MapInput>),
-    columns: Option<Vec<String>>,
-    table: Option<&(Layout, Vec<Field>)>,
+    planned: &Planned,
     mut receipt: Receipt,
 ) -> Result<(), Error> {
-    let inputs = inputs_of(job, (sources, splits), columns, &mut receipt);
+    receipt.skipped_files = planned.skipped_files.len() as u64;
+    let inputs = inputs_of(job, planned, &mut receipt);
     let receipt = &receipt;
     let since = Instant::now();
     loop {
-        match publish_once(storage, job, &inputs, table, receipt) {
+        match publish_once(storage, job, &inputs, planned, receipt) {
             Err(error) if is_passing(&error) && since.elapsed() < limits::PUBLISH_TIMEOUT => {
                 tracing::warn!("publishing failed; retrying: {}", error.line());
                 sleep(limits::PUBLISH_PAUSE);
@@ -394,19 +410,26 @@ fn publish_once(
     storage: &dyn Storage,
     job: &str,
     inputs: &Inputs,
-    table: Option<&(Layout, Vec<Field>)>,
+    planned: &Planned,
     receipt: &Receipt,
 ) -> Result<(), Error> {
     let location = storage.location();
-    let (table, columns) = table.cloned().unzip();
+    let has_claim = || claimant(storage).map(|claimant| claimant.as_deref() == Some(job));
+    let (table, columns) = planned.table.clone().unzip();
     let mut manifest =
         Manifest { table, columns: columns.unwrap_or_default(), ..manifest_of(job, receipt) };
     if receipt.reduces.iter().any(|reduce| file_lists::is_list(&reduce.done)) {
         manifest.files = file_lists::collect(storage, job, receipt, manifest.files)?;
     }
+    if let Some(durability) = planned.concatenated {
+        manifest.files = vec![concatenation::entry(job, receipt)];
+        if has_claim()? && publisher(storage)?.as_deref() != Some(job) {
+            concatenation::write(storage, job, receipt, durability)?;
+        }
+    }
     // Without the claim there is nothing to commit: an earlier call did it, or another job took
     // over the output.
-    if claimant(storage)?.as_deref() == Some(job) {
+    if has_claim()? {
         let json = serde_json::to_vec_pretty(&manifest).context("cannot write the manifest")?;
         commit(storage, job, &json)?;
     }
@@ -434,6 +457,10 @@ fn publish_once(
     let stale: Vec<&str> = stale.filter(|name| is_output(name) && !own.contains(name)).collect();
     storage.remove(&stale)?;
     storage.place(&moves)?;
+    // The workers' entries are removed with the claim.
+    if has_claim()? {
+        skipped::write_list(storage, job, &planned.skipped_files, receipt)?;
+    }
     let json = serde_json::to_vec_pretty(receipt).context("cannot write the receipt")?;
     storage.replace(RECEIPT, &json)?;
     let json = write_inputs(inputs).context("cannot write the list of inputs")?;
@@ -474,15 +501,10 @@ fn commit(storage: &dyn Storage, job: &str, manifest: &[u8]) -> Result<(), Stora
 }
 
 /// Builds the list of inputs, and moves the files' checksums from the receipt to their names.
-fn inputs_of(
-    job: &str,
-    (sources, splits): (Vec<String>, Vec<MapInput>),
-    columns: Option<Vec<String>>,
-    receipt: &mut Receipt,
-) -> Inputs {
-    let mut files = splits.iter().flat_map(MapInput::splits);
-    let columns = columns.filter(|_| files.any(|split| split.format == Format::Parquet));
-    let maps = splits.into_iter().zip(&mut receipt.maps);
+fn inputs_of(job: &str, planned: &Planned, receipt: &mut Receipt) -> Inputs {
+    let mut files = planned.splits.iter().flat_map(MapInput::splits);
+    let columns = planned.columns.clone().filter(|_| files.any(|it| it.format == Format::Parquet));
+    let maps = planned.splits.iter().cloned().zip(&mut receipt.maps);
     let input = |(split, map): (MapInput, &mut TaskReceipt<MapDone>)| Input {
         split: split.with_marks(Vec::new()),
         read: map.done.input,
@@ -492,7 +514,8 @@ fn inputs_of(
         format: formats::INPUTS,
         job: job.to_owned(),
         columns,
-        sources,
+        sources: planned.sources.clone(),
+        skipped: planned.skipped_files.iter().filter_map(|entry| entry.file.clone()).collect(),
         maps: maps.map(input).collect(),
     }
 }
@@ -508,6 +531,10 @@ fn write_inputs(inputs: &Inputs) -> serde_json::Result<Vec<u8>> {
     }
     text.extend_from_slice(b"\"sources\":");
     serde_json::to_writer(&mut text, &inputs.sources)?;
+    if !inputs.skipped.is_empty() {
+        text.extend_from_slice(b",\"skipped\":");
+        serde_json::to_writer(&mut text, &inputs.skipped)?;
+    }
     text.extend_from_slice(b",\"maps\":[");
     for (at, map) in inputs.maps.iter().enumerate() {
         text.extend_from_slice(if at == 0 { b"\n" } else { b",\n" });

@@ -127,22 +127,30 @@ impl Running {
 
     pub(crate) fn publish(&self, inputs: mpsc::Sender<Input>, receipt: Receipt) {
         let job = self.spec.id.clone();
-        let read = (self.spec.request.inputs.clone(), self.spec.splits.clone());
+        let JobSpec { request, splits, skipped_files, concatenates, .. } = &self.spec;
         // Only built-in jobs read by column, so a native job need not be resolved.
         let functions = self.spec.request.function.resolve(&mapreduce_data::Registry::new());
         let functions = functions.ok();
         let columns = functions.as_ref().and_then(|job| job.columns_read());
         let table = functions
             .and_then(|job| Some((job.output_layout()?, job.output_fields().unwrap_or_default())));
+        let planned = publish::Planned {
+            sources: request.inputs.clone(),
+            splits: splits.clone(),
+            columns,
+            table,
+            skipped_files: skipped_files.clone(),
+            concatenated: concatenates.then_some(request.options.output.durability),
+        };
         let storage = Arc::clone(&self.storage);
-        let function = self.spec.request.function.clone();
+        let (function, skip_max) = (request.function.clone(), request.config.skip_max);
         tokio::task::spawn_blocking(move || {
             if let Err(error) = mapreduce_core::check_receipt(&receipt) {
                 tracing::error!(error, "the receipt is inconsistent");
             }
-            let result = widening::check(&*storage, &job, &function, &receipt).and_then(|()| {
-                publish::publish(&*storage, &job, read, columns, table.as_ref(), receipt)
-            });
+            let result = crate::skipped::check_count(&receipt, skip_max)
+                .and_then(|()| widening::check(&*storage, &job, &function, &receipt))
+                .and_then(|()| publish::publish(&*storage, &job, &planned, receipt));
             let _gone = inputs.blocking_send(Input::Published { job, result });
         });
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use mapreduce_core::How;
 use serde_json::{Value, json};
 
 use crate::coordinator::history::Entry;
@@ -9,9 +10,10 @@ use crate::spec::wall_ms;
 use crate::timeline::picture::{Kind, names, sorted_rows, words};
 use crate::timeline::{Bar, axis, bars};
 
-/// The rows and bars of a history, with times in milliseconds since its start.
+/// The rows and bars of a history, with times in milliseconds since its start. Errors
+/// quote commands and data, so they are left out unless `shows_errors`.
 #[expect(clippy::cast_precision_loss, reason = "pixels")]
-pub(crate) fn to_json(entries: &[Entry], is_running: bool) -> Value {
+pub(crate) fn to_json(entries: &[Entry], is_running: bool, shows_errors: bool) -> Value {
     let start = entries.first().map_or(0, |entry| entry.at);
     let end = match entries.last() {
         Some(_) if is_running => wall_ms(),
@@ -31,7 +33,10 @@ pub(crate) fn to_json(entries: &[Entry], is_running: bool) -> Value {
             "task": bar.task.to_string(),
             "colour": kind(bar).colour(),
             "is_running": is_open(bar),
-            "text": words(bar, if is_running { "running" } else { "unfinished" }),
+            "text": match bar.how {
+                Some(How::Failed(_)) if !shows_errors => format!("{} {}: failed", bar.task, bar.attempt),
+                _ => words(bar, if is_running { "running" } else { "unfinished" }),
+            },
         })
     };
     let rows = sorted_rows(&bars, &names).into_iter().map(|(worker, row)| {

@@ -6,15 +6,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use mapreduce_core::{Assignment, Consumed, Digest, Failure, MapDone, ReduceDone, Report, Tally};
-use mapreduce_data::storage;
+use mapreduce_data::storage::{self, StorageError};
 use mapreduce_data::{
     Cancel, Durability, FunctionSpec, Job, MapOutput, MapTask, Progress, ReduceOutput, ReduceTask,
-    SourceError, SpecError, TaskError, UserError, find_record, run_map_of, run_reduce, settings,
+    Rejected, SourceError, SpecError, TaskError, UserError, find_record, run_map_of, run_reduce,
+    settings,
 };
 use stdx::error::describe;
 
 use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
+use crate::skipped::{self, Skipped};
 use crate::spec::{Details, MapInput};
 use crate::worker::checkpoint as stored;
 use crate::worker::fetch::Extents;
@@ -132,11 +134,21 @@ fn user_failure(record: Option<u64>, source: &UserError, work: &Work) -> Failure
         Some(record) => find_record(splits, record).ok().flatten(),
         None => None,
     };
-    let place = place.map(|place| place.to_string()).or_else(|| {
-        let split = splits.get(work.progress.split())?;
-        Some(split.location.clone())
-    });
+    let file = splits.get(work.progress.split()).map(|split| split.location.clone());
     let said = describe(source);
+    if let Some(position) = record {
+        let entry = Skipped {
+            file: place.as_ref().map(|place| place.location.clone()).or_else(|| file.clone()),
+            line: place.as_ref().map(|place| place.line),
+            record: None,
+            error: said.clone(),
+        };
+        let name = skipped::of_record(&work.job_id, work.assignment.task, position);
+        if let Err(error) = note_skipped(work, &name, &[entry]) {
+            tracing::warn!(%error, "cannot store the error of a record");
+        }
+    }
+    let place = place.map(|place| place.to_string()).or(file);
     let is_input = matches!(source, UserError::Input(_));
     let message = match (place, is_builtin(work) && !is_input) {
         (Some(place), false) => format!("{place}: {said}"),
@@ -147,6 +159,10 @@ fn user_failure(record: Option<u64>, source: &UserError, work: &Work) -> Failure
         (None, true) => format!("{} failed: {said}", work.details.function.label()),
     };
     Failure::User { record, message, certain: is_input || is_builtin(work) }
+}
+
+fn note_skipped(work: &Work, name: &str, entries: &[Skipped]) -> Result<(), StorageError> {
+    skipped::note(&*storage::open(&work.details.output)?, &work.job_id, name, entries)
 }
 
 fn map(work: &Work) -> Result<(Report, Option<Output>), TaskError> {
@@ -175,9 +191,21 @@ fn map(work: &Work) -> Result<(Report, Option<Output>), TaskError> {
         output
     })?;
     let mut done = map_done(&output);
+    if !output.rejected.is_empty() {
+        let entry = |Rejected { record, error }| Skipped {
+            file: more.is_empty().then(|| split.location.clone()),
+            line: None,
+            record: Some(record),
+            error,
+        };
+        let entries: Vec<Skipped> = output.rejected.into_iter().map(entry).collect();
+        let name = skipped::of_attempt(&work.job_id, work.assignment.task, work.assignment.attempt);
+        note_skipped(work, &name, &entries)?;
+        done.skipped.extend(entries.iter().map(|_| skipped::REJECTED));
+    }
     let ranges = work.details.function.setting(settings::ROW_RANGES);
     if let Some((index, count)) = settings::row_range(ranges, task.task) {
-        // The digest covers the whole row group, and the counts only this task's part of it.
+        // The digest covers the whole split, and the counts only this task's part of it.
         let share = |all: u64| {
             let upto = |index: u32| all.saturating_mul(index.into()) / u64::from(count);
             upto(index + 1) - upto(index)

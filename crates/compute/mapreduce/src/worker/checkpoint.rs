@@ -13,8 +13,8 @@ use mapreduce_core::{Stage, TaskId};
 use mapreduce_data::storage::{self, Created, Storage};
 use mapreduce_data::{
     Contents, Counters, Digest, Durability, Format, MAP_OUTPUT_FILE, MapOutput, MapTask,
-    ReduceOutput, ReduceTask, Split, TaskError, input_digest, open_range, read_columns_like,
-    settings,
+    ReduceOutput, ReduceTask, SpecError, Split, TaskError, input_digest, open_range,
+    read_columns_like, settings,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -49,6 +49,9 @@ pub(super) fn map(
     let originals =
         function.setting(settings::MAP_ONLY).or_else(|| function.setting(settings::MAPS));
     let rank = settings::rank(function.setting(settings::RANKS), task.task);
+    let skip_max = function.setting(settings::SKIP_MAX).unwrap_or("0").parse::<usize>();
+    let skip_max =
+        skip_max.map_err(|error| SpecError::Task(format!("{}: {error}", settings::SKIP_MAX)))?;
     let place = json!([splits, range, originals, rank]);
     let checkpoint = Checkpoint {
         storage: &*storage::open(&work.details.output)?,
@@ -56,7 +59,9 @@ pub(super) fn map(
         name: record_path(work, token, task.task, checkpoint::MAP_KEY, &place),
         file: &file,
         input: &|| headers(splits),
-        is_current: &|stored| has_input_of(task, splits, stored),
+        is_current: &|stored: &MapOutput| {
+            Ok(stored.rejected.len() <= skip_max && has_input_of(task, splits, stored)?)
+        },
     };
     let (mut output, origin) = checkpoint.reuse_or(run)?;
     origin.count(Stage::Map, &mut output.counters);
@@ -161,6 +166,9 @@ struct Record<T> {
     /// The other files that its programs have read.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     opened: BTreeSet<OpenedFile>,
+    /// See [`checkpoint::RESULT_TYPES`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    types: Option<String>,
     output: T,
 }
 
@@ -225,6 +233,9 @@ impl<T: DeserializeOwned + Serialize> Checkpoint<'_, T> {
             Err(error) if error.is_io() => return Err(error).context("cannot read its record"),
             Err(_) => return Ok(Found::Stale),
         };
+        if record.types.is_some() && record.types != self.types() {
+            return Ok(Found::Stale);
+        }
         // A job and its continuation have one view of the input, as its attempts do.
         let job = &self.work.job_id;
         let is_own = *job == record.job || *job == rerun_id(&record.job);
@@ -277,8 +288,8 @@ impl<T: DeserializeOwned + Serialize> Checkpoint<'_, T> {
         }
         self.storage.deliver(&file, self.file, progress, cancel)?;
         let opened = OpenedFile::of_attempt(&self.work.dir)?;
-        let record =
-            Record { job: job_id.clone(), file, digest, input, result_files, opened, output };
+        let (job, types) = (job_id.clone(), self.types());
+        let record = Record { job, file, digest, input, result_files, opened, types, output };
         let json = serde_json::to_vec(&record).context("cannot write its record")?;
         // If the job has ended, no other process will remove these files.
         let has_claim = || publish::claimant(self.storage).map(|it| it.as_ref() == Some(job_id));
@@ -295,6 +306,10 @@ impl<T: DeserializeOwned + Serialize> Checkpoint<'_, T> {
             self.storage.remove(&[&self.name, &record.file])?;
         }
         Ok(Found::Nothing)
+    }
+
+    fn types(&self) -> Option<String> {
+        self.work.details.function.setting(checkpoint::RESULT_TYPES).map(str::to_owned)
     }
 
     /// Gives the attempt's result a second name in the output directory.

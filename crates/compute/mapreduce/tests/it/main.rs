@@ -8,6 +8,7 @@
 
 mod b1;
 mod cluster;
+mod defaults;
 mod errors;
 mod faults;
 mod lab;

@@ -100,6 +100,9 @@ fn bad_records_are_skipped_and_counted() {
     let skip = [&poison[..], &["--skip-bad-records", "1", "--overwrite"]].concat();
     let summary = succeeded(&lab.run("words", &skip));
     assert!(summary.contains("1 record skipped"), "{summary}");
+    let list = fs::read_to_string(lab.output().join("_kontiki/skipped.jsonl")).unwrap();
+    assert!(list.contains(r#"pg-bad.txt","line":2,"error":"#), "{list}");
+    assert_eq!(list.lines().count(), 1);
     let expected: Vec<String> = lab.expected_words();
     let expected: Vec<String> =
         expected.into_iter().filter(|line| !line.starts_with("poison")).collect();

@@ -26,6 +26,7 @@ fn receipt(file: &str) -> Receipt {
         counters: BTreeMap::new(),
         audits: Vec::new(),
         skipped: 0,
+        skipped_files: 0,
         failures: 0,
     }
 }
@@ -56,7 +57,7 @@ impl Lab {
     }
 
     fn publish(&self, job: &str, file: &str) -> Result<(), Error> {
-        publish(&*self.storage, job, (Vec::new(), Vec::new()), None, None, receipt(file))
+        publish(&*self.storage, job, &Planned::default(), receipt(file))
     }
 
     fn prepare(&self, job: &str, overwrite: bool) -> Result<(), Error> {
