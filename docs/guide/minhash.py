@@ -1,8 +1,9 @@
 """Removes near-duplicate documents with MinHash. Usage: minhash.py INPUT OUTPUT
 
-The input is a table with a unique integer `id` and a `text`.
+The input is a table with a column `text`. Documents are known by their file and row.
 """
 
+import functools
 import os
 import sys
 import zlib
@@ -18,6 +19,7 @@ import kontiki
 SHINGLE_WORDS, BANDS, ROWS = 5, 14, 8
 BUCKETS = pa.schema({"bucket": pa.uint64(), "id": pa.int64()})
 PAIRS = pa.schema({"id": pa.int64(), "first": pa.int64()})
+ROW = "minhash_row"
 
 
 class Buckets:
@@ -52,6 +54,17 @@ class Buckets:
         return pa.table({"bucket": buckets, "id": np.repeat(ids, BANDS)}, BUCKETS)
 
 
+class NumberedBuckets:
+    """Gives the documents ids in input order, from the id of each file's first row."""
+
+    def __init__(self, firsts: dict[str, int]) -> None:
+        self.firsts, self.buckets = firsts, Buckets()
+
+    def __call__(self, path: str, documents: pa.Table) -> pa.Table:
+        ids = pc.add(documents[ROW], self.firsts[path])
+        return self.buckets(documents.append_column("id", ids))
+
+
 def pairs(buckets: pa.Table) -> pa.Table:
     """Pairs each document with the first one in its bucket."""
     keys, ids = (column.to_numpy() for column in buckets.sort_by("id").columns)
@@ -59,13 +72,6 @@ def pairs(buckets: pa.Table) -> pa.Table:
     found = np.column_stack([ids, ids[first][group]])
     found = np.unique(found[found[:, 0] != found[:, 1]], axis=0)
     return pa.table({"id": found[:, 0], "first": found[:, 1]}, PAIRS)
-
-
-def check_unique(documents: pa.Table) -> None:
-    """Deleting by an id that two documents share would delete both."""
-    counts = documents.group_by("id").aggregate([([], "count_all")])
-    if repeated := counts.filter(pc.field("count_all") > 1)["id"][:1].to_pylist():
-        raise ValueError(f"the ids are not unique: several documents have {repeated[0]}")
 
 
 def duplicates(found: kontiki.Result) -> list[int]:
@@ -86,24 +92,28 @@ def duplicates(found: kontiki.Result) -> list[int]:
 
 
 def deduplicate(source: Any, output: Any, **options: Any) -> kontiki.Result:
-    kontiki.mapreduce(None, check_unique, input=source, columns="id", partition_by="id", **options)
+    options |= {"input": source, "with_path": True}
+    files = kontiki.mapreduce(lambda path, _: {"path": [path]}, columns="text", **options)
+    paths = dict.fromkeys(row["path"] for row in files.rows())
+    firsts = {path: number << 40 for number, path in enumerate(paths)}
     found = kontiki.mapreduce(
-        Buckets,
+        functools.partial(NumberedBuckets, firsts),
         pairs,
-        input=source,
         output=f"{os.fspath(output)}-pairs",
         overwrite=True,
-        columns=["id", "text"],
+        columns="text",
+        row_number=ROW,
         partition_by="bucket",
         batch_rows=1_000,
         **options,
     )
     dropped = np.array(duplicates(found), np.int64)
 
-    def keep(documents: pa.Table) -> pa.Table:
-        return documents.filter(~np.isin(documents["id"].to_numpy(), dropped))
+    def keep(path: str, documents: pa.Table) -> pa.Table:
+        ids = documents[ROW].to_numpy() + firsts[path]
+        return documents.filter(~np.isin(ids, dropped)).drop_columns(ROW)
 
-    return kontiki.mapreduce(keep, input=source, output=output, batches=True, **options)
+    return kontiki.mapreduce(keep, output=output, row_number=ROW, **options)
 
 
 if __name__ == "__main__":

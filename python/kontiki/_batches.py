@@ -7,6 +7,7 @@ Arrays cross to and from NumPy as buffers, because PyArrow's own conversions imp
 import base64
 import contextlib
 import fcntl
+import functools
 import hashlib
 import itertools
 import json
@@ -19,7 +20,7 @@ import sys
 import tempfile
 import time
 import uuid
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, NamedTuple
 
@@ -69,6 +70,10 @@ HASHED_BYTES = 1 << 20
 FAN_OUT = 16
 # A result with so many times fewer rows than its batch costs little to sort.
 SMALL_RESULT = 16
+# In an error, this makes the engine read the whole table, and run the job again with its types.
+LATE_SURPRISE = "the table's first rows did not show this"
+# Earlier versions cannot read a Parquet file with a null in place of a list of a fixed size.
+READS_NULL_VECTORS = int(pa.__version__.split(".")[0]) >= 26
 
 _UNITS = {3: "ms", 6: "us", 9: "ns"}
 _VIEWS = {pa.string_view(): pa.large_string(), pa.binary_view(): pa.large_binary()}
@@ -163,7 +168,9 @@ def _parse(texts: Any, target: pa.DataType) -> Any:
     import pyarrow.compute as pc
 
     if pa.types.is_nested(target):
-        exact = json.JSONDecoder(parse_float=_Number, parse_int=_Number).decode
+        exact = json.JSONDecoder(
+            parse_float=_Number, parse_int=_Number, parse_constant=_Number
+        ).decode
         return _from_json([text and exact(text) for text in texts.to_pylist()], target)
     if target in (pa.binary(), pa.uuid()):
         decode: Any = base64.b64decode if target == pa.binary() else lambda it: uuid.UUID(it).bytes
@@ -203,6 +210,17 @@ def _from_json(values: list[Any], target: pa.DataType) -> pa.Array:
         keys = _from_json(inner, target.key_type)
         return pa.MapArray.from_arrays(offsets, keys, items, mask=mask)
     return pa.ListArray.from_arrays(offsets, _from_json(inner, target.value_type), mask=mask)
+
+
+def _may_widen(texts: Any, target: pa.DataType) -> bool:
+    """Whether text that does not fit a guessed type may fit that of the whole table."""
+    if texts is None or target != pa.int64():
+        return bool(pa.types.is_nested(target))
+    try:
+        _parse(texts, pa.float64())
+    except (ValueError, pa.ArrowNotImplementedError):
+        return False
+    return True
 
 
 def _spilled(data: bytes) -> str | None:
@@ -300,7 +318,7 @@ class SharedRowGroup:
 class Source:
     """Decodes the frames of one input file to the columns of its table."""
 
-    def __init__(self, description: dict[str, Any]) -> None:
+    def __init__(self, description: dict[str, Any], row_number: str | None) -> None:
         self.table: int = description["table"]
         self.location: str = description["location"]
         self.partitions = dict(description["partitions"])
@@ -316,6 +334,19 @@ class Source:
         self.schema = pa.schema(
             (it["name"], _arrow_type(it["type"], it["kind"])) for it in description["columns"]
         )
+        # The name of the column that numbers the file's rows, and its next value.
+        self.row_number = row_number
+        self.first_row = self.next_row = description["first_row"]
+        if row_number in self.planned:
+            raise ValueError(f"the input has a column {row_number!r}: choose another row_number=")
+
+    def numbered(self, table: pa.Table) -> pa.Table:
+        if self.row_number is None:
+            return table
+        numbers = np.arange(self.next_row, self.next_row + len(table), dtype=np.int64)
+        self.next_row += len(table)
+        column = pa.Array.from_buffers(pa.int64(), len(table), [None, pa.py_buffer(numbers)])
+        return table.append_column(self.row_number, column)
 
     def row_group(self, rows: int, data: bytes, spare: Path) -> RowGroup:
         """The next frame for DuckDB, which may take a file at the path `spare`."""
@@ -340,7 +371,7 @@ class Source:
             return tables
         index, count = self.range
         start, end = rows * index // count, rows * (index + 1) // count
-        if shared.can_continue((self.location, self.table, _identity(data)), start):
+        if shared.can_continue((self.location, self.table, self.first_row, _identity(data)), start):
             if path := _spilled(data):
                 os.unlink(path)
         else:
@@ -425,12 +456,15 @@ class Source:
             try:
                 arrays.append(self.column(field, columns.get(field.name), rows))
             except (ValueError, pa.ArrowNotImplementedError, pa.ArrowTypeError) as error:
+                is_late = not self.is_parquet and _may_widen(columns.get(field.name), field.type)
+                late = f", and {LATE_SURPRISE}" if is_late else ""
                 raise ValueError(
                     f"{self.location}: the column {field.name!r} is not of the type {field.type}"
-                    f" ({error}): declare its type with schema=, or the text of a missing value"
-                    " in CSV with null="
+                    f" ({error}){late}: declare its type with schema=, or the text of a missing"
+                    " value in CSV with null="
                 ) from None
-        return schemas.described(pa.Table.from_arrays(arrays, self.schema.names), self.metadata)
+        table = self.numbered(pa.Table.from_arrays(arrays, self.schema.names))
+        return schemas.described(table, self.metadata)
 
     def column(self, field: pa.Field, values: Any, rows: int) -> Any:
         if values is None:
@@ -612,6 +646,11 @@ def _list_of_rows(name: str, arrays: list[Any]) -> pa.Array:
 def _storable(table: pa.Table) -> pa.Table:
     """Parquet has durations, but not the intervals as which DuckDB returns them."""
     for at, field in enumerate(table.schema):
+        is_vector = pa.types.is_fixed_size_list(field.type)
+        if is_vector and table[at].null_count and not READS_NULL_VECTORS:
+            table = table.set_column(
+                at, field.name, table[at].cast(pa.list_(field.type.value_type))
+            )
         if not pa.types.is_interval(field.type):
             continue
         values = table[at].to_pylist()
@@ -749,12 +788,26 @@ class Results:
 
     def __init__(self, task: "Task", directory: Path, target: int) -> None:
         self.task, self.number = task, ROWS * task.reduces + target
-        self.path = directory / "result"
+        self.path, self.shared = directory / "result", directory.parent
         self.agreement = schemas.Agreement()
         self.schema = self.agreement.schema
         self.held: list[pa.Table] = []
         self.combined = self.size = self.rows = 0
         self.writer: pq.ParquetWriter | None = None
+
+    def check_earlier(self) -> None:
+        """Fails if this worker's finished tasks conflict, which would fail the job at its end."""
+        agreement = schemas.Agreement()
+        for path in sorted(self.shared.glob("*.schema")):
+            schema, evidence = json.loads(path.read_bytes())
+            agreement.merge(_read_schema(schema), evidence)
+
+    def share(self) -> None:
+        """Leaves this task's schema for `check_earlier`."""
+        text = json.dumps([_schema_text(self.agreement.schema), self.agreement.evidence()])
+        draft = self.path.with_name("schema")
+        draft.write_text(text)
+        draft.replace(self.shared / f"{hashlib.sha256(text.encode()).hexdigest()}.schema")
 
     def add(self, table: pa.Table) -> None:
         self.agreement.add(table)
@@ -828,7 +881,7 @@ def _read_results(frames: Frames, stride: int) -> Iterator[tuple[int, pa.Table |
 class Task:
     """Runs a slot's map or reduce tasks, one after another."""
 
-    def __init__(self, job: dict[str, Any], out: IO[bytes]) -> None:
+    def __init__(self, job: dict[str, Any], out: IO[bytes], rejections: pipes.Rejections) -> None:
         self.mappers, self.reducer, self.declared = pickle.loads(job["functions"])
         self.names: list[str] = job["tables"]
         self.keys: list[list[str]] = job["partition_by"]
@@ -837,7 +890,8 @@ class Task:
         self.has_path: bool = job["with_path"]
         self.keeps_names: bool = job["keep_names"]
         self.is_duckdb: bool = job["batches"] == "duckdb"
-        self.out, self.shared = out, SharedRowGroup()
+        self.row_number: str | None = job["row_number"]
+        self.out, self.shared, self.rejections = out, SharedRowGroup(), rejections
         self.maps, self.reduces = (
             int(os.environ[f"mapreduce_job_{it}"]) for it in ("maps", "reduces")
         )
@@ -874,18 +928,40 @@ class Task:
         """The batch's file and rows, and the mapper's result."""
         done = 0
         for file, rows, batch in self.batches(frames):
-            mapper = pipes.built(self.mappers[file.table])
-            if mapper is None:
-                result = _to_table(batch)
-            else:
-                with self.pace.call(rows):
-                    result = _call(mapper, *[file.location] * self.has_path, batch)
+            call = functools.partial(self.called, pipes.built(self.mappers[file.table]), file)
+            results = self.or_rejected(call, rows, batch)
             done += rows
             # The engine shows this count, since it sends rows long before they are mapped.
             pipes.report(f"mapped {done} rows")
-            yield file, rows, result
+            for result in results:
+                yield file, rows, result
+
+    def called(self, mapper: Any, file: Source, rows: int, batch: Any) -> pa.Table | None:
+        argument = self.argument(batch) if isinstance(batch, pa.Table) else batch
+        if mapper is None:
+            return _to_table(argument)
+        with self.pace.call(rows):
+            return _call(mapper, *[file.location] * self.has_path, argument)
+
+    def or_rejected(
+        self, call: Callable[[int, Any], pa.Table | None], rows: int, batch: Any
+    ) -> list[pa.Table | None]:
+        """The results for a batch. If the job may skip rows, halving it finds those that fail."""
+        if not (self.rejections.allowed and rows):
+            return [call(rows, batch)]
+        with contextlib.suppress(Exception):
+            return [call(rows, batch)]
+        if half := rows // 2:
+            first = self.or_rejected(call, half, batch[:half])
+            return first + self.or_rejected(call, rows - half, batch[half:])
+        try:
+            return [call(rows, batch)]
+        except Exception as error:
+            self.rejections.add(batch.to_pylist()[0], error)
+            return [None]
 
     def map_to_output(self, frames: Frames, results: Results) -> None:
+        results.check_earlier()
         last, inputs = None, 0
         for file, _, result in self.mapped(frames):
             if self.keeps_names and file is not last:
@@ -897,6 +973,7 @@ class Task:
             if result is not None:
                 results.add(self.finished(result))
         results.end_run()
+        results.share()
         agreement = results.agreement
         evidence = {schemas.EVIDENCE.encode(): agreement.evidence().encode()}
         schema = agreement.schema.with_metadata(agreement.metadata | evidence)
@@ -930,12 +1007,12 @@ class Task:
         with tempfile.TemporaryDirectory(dir=".") as directory:
             for file, pieces in self.grouped(frames, Path(os.path.relpath(directory))):
                 if len(file.schema):
-                    with self.opened(pieces or [file.schema.empty_table()]) as batch:
+                    with self.opened(pieces or [file.numbered(file.schema.empty_table())]) as batch:
                         yield file, sum(piece.num_rows for piece in pieces), batch
 
     def grouped(self, frames: Frames, spares: Path) -> Iterator[tuple[Source, list[Any]]]:
         """The pieces of each batch. They are of several files, unless their names matter."""
-        file = Source(json.loads(next(frames)[1]))
+        file = Source(json.loads(next(frames)[1]), self.row_number)
         if self.is_duckdb and "decimal256(" in str(file.schema.types):
             raise TypeError("DuckDB rounds decimals over 38 digits: use batches=True")
         held: list[Any] = []
@@ -945,7 +1022,7 @@ class Task:
                 if self.has_path or self.keeps_names:
                     yield file, held
                     held, size, count = [], 0, 0
-                file = Source(json.loads(data))
+                file = Source(json.loads(data), self.row_number)
                 continue
             for rest in self.pieces(file, rows, data, spares / f"{serial}.parquet"):
                 while rest is not None:
@@ -967,7 +1044,8 @@ class Task:
     def pieces(self, file: Source, rows: int, data: bytes, spare: Path) -> Iterator[Any]:
         """The rows of a frame, in pieces of no more bytes than a batch."""
         is_undivided = self.pace.rows == sys.maxsize and not file.range
-        if self.is_duckdb and file.is_as_planned and is_undivided:
+        needs_table = self.row_number is not None or self.rejections.allowed
+        if self.is_duckdb and file.is_as_planned and is_undivided and not needs_table:
             yield file.row_group(rows, data, spare)
             return
         for table in file.decode(rows, data, self.batch_bytes, self.shared):
@@ -975,9 +1053,9 @@ class Task:
 
     @contextlib.contextmanager
     def opened(self, pieces: list[Any]) -> Iterator[Any]:
-        """Tables or row groups as one batch."""
+        """Tables as one table, or row groups as one relation."""
         if not isinstance(pieces[0], RowGroup):
-            yield self.argument(pa.concat_tables(pieces))
+            yield pa.concat_tables(pieces)
             return
         import duckdb
 
@@ -1088,7 +1166,9 @@ class Task:
             if number == ROWS:
                 results = itertools.chain([part], (it for _, it in parts))
                 break
-            agreement.merge(part.schema, part.schema.metadata[schemas.EVIDENCE.encode()])
+            # A task that was kept from an earlier job may not have had the declared types.
+            evidence = part.schema.metadata[schemas.EVIDENCE.encode()]
+            agreement.merge(*schemas.declare_agreed(part.schema, evidence, self.declared or ()))
         location: bytes | None = None
 
         def input_of(result: Any) -> bytes | None:

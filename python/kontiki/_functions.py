@@ -4,16 +4,14 @@ import ast
 import contextlib
 import dis
 import functools
-import glob
 import hashlib
 import importlib
 import io
-import itertools
 import os
 import random
 import re
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from importlib.machinery import EXTENSION_SUFFIXES
 from importlib.util import find_spec
 from pathlib import Path, PurePath
@@ -35,12 +33,11 @@ _INCIDENTAL = ("__firstlineno__", "__doc__")
 _METHODS = ("method", "builtin_function_or_method", "cython_function_or_method")
 # The modules whose functions are methods of one global generator.
 _RANDOM = ("random", "numpy.random")
-# The names of data files, also within SQL.
-_DATA_FILE = re.compile(
-    r"[^'\"\n]+\.(parquet|arrow|feather|csv|tsv|jsonl?|gz|zst|(duck)?db|sqlite3?|h5|onnx|safetensors)\b"
-)
-# Longer strings are data, and so are more names than this.
-_NAME_LENGTH_MAX, _NAMES_MAX = 4_096, 1_000
+# A path within SQL or a command line, and what ends the fixed part of a pattern or template.
+_QUOTED_PATH = re.compile(r"""(?<=['"])[/~][^'"]*|(?<=[ =])/[^\s'"]+""")
+_VARIABLE = re.compile(r"[*?\[{%\n\0]")
+# Longer strings are data, and so are more strings than this that are no absolute paths.
+_NAME_LENGTH_MAX, _NAMES_MAX = 4_096, 10_000
 
 
 def _is_copied(function: Any) -> bool:
@@ -104,8 +101,14 @@ class _Mentions(NamedTuple):
     """The modules, and the strings that may be paths, to which some functions refer."""
 
     modules: set[str]
-    files: set[str]
-    directories: set[str]
+    texts: set[str]
+
+    def add(self, value: Any) -> None:
+        text = os.fspath(value) if isinstance(value, PurePath) else value
+        if type(text) is str and len(text) <= _NAME_LENGTH_MAX:
+            room = _NAMES_MAX * (2 if text.startswith("/") else 1)
+            if len(self.texts) < room:
+                self.texts.add(text)
 
 
 class _Describer(_Pickler):
@@ -115,22 +118,13 @@ class _Describer(_Pickler):
         super().__init__(file)
         self.mentions, self.modules = mentions, mentions.modules
 
-    def mention(self, text: str) -> None:
-        _, files, directories = self.mentions
-        if len(text) > _NAME_LENGTH_MAX or len(files) + len(directories) >= _NAMES_MAX:
-            return
-        if "." in text:
-            files.update(found[0] for found in _DATA_FILE.finditer(text))
-        if text.startswith("/"):
-            directories.add(text)
-
     def persistent_id(self, value: Any) -> Any:
         if type(value) is str:
-            self.mention(value)
+            self.mentions.add(value)
             # The pickle would otherwise tell which equal strings are one object.
             return value.encode(errors="surrogatepass")
         if isinstance(value, PurePath):
-            self.mention(os.fspath(value))
+            self.mentions.add(value)
         if type(value) in (set, frozenset):
             # Their order depends on the process's hash seed.
             return type(value).__name__, sorted(_describe(it, self.mentions) for it in value)
@@ -166,12 +160,22 @@ def _describe(value: Any, mentions: _Mentions) -> bytes:
     return file.getvalue()
 
 
-def _imports(source: bytes) -> Iterator[str]:
+def _add_source(source: bytes, mentions: _Mentions) -> None:
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Import):
-            yield from (alias.name for alias in node.names)
+            mentions.modules.update(alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
-            yield node.module
+            mentions.modules.add(node.module)
+        elif isinstance(node, ast.Constant):
+            mentions.add(node.value)
+
+
+def _globals_of(paths: dict[str, str]) -> Iterator[Any]:
+    """The global variables of the loaded modules with these files."""
+    for module in list(sys.modules.values()):
+        variables = getattr(module, "__dict__", {})
+        if isinstance(path := variables.get("__file__"), str) and path in paths:
+            yield from (value for name, value in variables.items() if not name.startswith("__"))
 
 
 def _module_files(name: str) -> tuple[list[Path], bool]:
@@ -197,8 +201,8 @@ class Fingerprint(NamedTuple):
     digest: str | None
     # The digest of each of the user's modules, by path.
     modules: dict[str, str]
-    # The existing data files that the functions name.
-    files: list[str]
+    # The starts of the paths that the functions may open.
+    paths: list[str]
 
 
 def fingerprint(value: Any) -> Fingerprint:
@@ -207,7 +211,7 @@ def fingerprint(value: Any) -> Fingerprint:
     The user's modules count by their contents, with all that they import in turn, and installed
     ones by the time of their installation.
     """
-    mentions = _Mentions(set(), set(), set())
+    mentions = _Mentions(set(), set())
     own: dict[str, str] = {}
     installed: dict[str, int] = {}
     seen = set()
@@ -225,27 +229,42 @@ def fingerprint(value: Any) -> Fingerprint:
                     installed[os.fspath(path)] = path.is_file() and path.stat().st_mtime_ns
                     continue
                 own[os.fspath(path)] = digest(os.fspath(path))
-                mentions.modules.update(_imports(path.read_bytes()) if path.suffix == ".py" else ())
+                if path.suffix == ".py":
+                    _add_source(path.read_bytes(), mentions)
     except (ImportError, OSError, RecursionError, SyntaxError, ValueError):
         return Fingerprint(None, own, [])
     described.update(repr(sorted((own | installed).items())).encode())
-    return Fingerprint(described.hexdigest(), own, _named_files(mentions))
+    for variable in _globals_of(own):
+        mentions.add(variable)
+    return Fingerprint(described.hexdigest(), own, _prefixes(mentions.texts, own))
 
 
-def _named_files(mentions: _Mentions) -> list[str]:
-    """The files with a mentioned name or pattern, here or in a mentioned directory."""
-    directories = [os.getcwd(), *(it for it in mentions.directories if os.path.isdir(it))]
-    paths = {
-        os.path.join(directory, name)
-        for directory in directories
-        for mentioned in mentions.files
-        # The second form is what follows the directory in an f-string.
-        for name in (mentioned, mentioned.lstrip("/"))
-    }
-    found = (
-        it for path in sorted(paths) for it in ([path] if "*" not in path else glob.iglob(path))
-    )
-    return list(itertools.islice(filter(os.path.isfile, found), _NAMES_MAX))
+def _prefixes(texts: set[str], modules: Iterable[str]) -> list[str]:
+    """The starts of the absolute paths that functions can build from these strings."""
+    texts |= {os.environ[it] for it in texts if it.isidentifier() and it in os.environ}
+    texts |= {found for it in texts for found in _QUOTED_PATH.findall(it)}
+    starts = {_VARIABLE.split(it)[0] for it in texts} - {"", "/"}
+    absolute = {it for it in map(os.path.expanduser, starts) if it.startswith("/")}
+    # A project's own directory has much else, so only the names that are mentioned count in it.
+    own = [os.getcwd(), getattr(sys.modules["__main__"], "__file__", None) or ".", *modules]
+    projects = {os.fspath(it) for path in own for it in Path(os.path.abspath(path), "_").parents}
+    found = {it for it in absolute if os.path.normpath(it) not in projects}
+    names = {it.removeprefix("./").lstrip("/") for it in starts} - {"", ".", ".."}
+    bases = {os.path.normpath(it) for it in absolute - found} | set(map(os.path.dirname, own[2:]))
+    for base in filter(os.path.isdir, {os.getcwd(), *bases}):
+        with contextlib.suppress(PermissionError):
+            entries = os.listdir(base)
+            for name in names:
+                first = name.partition("/")[0]
+                # A name like `table-` is completed at run time.
+                is_start = first.endswith(("-", "_", "."))
+                if first in entries or (is_start and any(it.startswith(first) for it in entries)):
+                    found.add(os.path.join(base, name))
+    paths = {os.path.normpath(it) for it in found} - projects
+    prefixes = {os.path.join(it, "") if os.path.isdir(it) else it for it in paths}
+    # inotify reports a file in its own directory, and not in that of a link to it.
+    prefixes |= {os.path.realpath(it) for it in prefixes if os.path.isfile(it)}
+    return sorted(it for it in prefixes if os.path.isdir(os.path.dirname(it)))
 
 
 def loaded_modules() -> dict[str, str]:

@@ -2,6 +2,7 @@
 
 import contextlib
 import fcntl
+import glob
 import itertools
 import json
 import os
@@ -45,6 +46,8 @@ _NOTABLE = re.compile(r"note: (resum|starting afresh|skipping|.*\(see --(decimal
 # is one on records that can resume.
 _TASK_BYTES_MIN = 1 << 20
 _SLOW_TASK_BYTES_MIN = 4 << 10
+# For a slow job, it costs little to read so much text first, and so to know all its types.
+_SLOW_SCAN_BYTES = 256 << 20
 # Each task of a batch job with a reducer adds to the shuffle, so those are larger.
 _SHUFFLED_TASK_BYTES_MIN = 64 << 20
 # A map task reads whole row groups, so small ones let all workers share a frame.
@@ -168,6 +171,8 @@ def mapreduce(
     output_schema: Mapping[str, str] | ArrowSchema | None = None,
     null: str | None = None,
     typed: bool | None = None,
+    whole_files: bool = False,
+    row_number: str | None = None,
     with_path: bool = False,
     keep_names: bool = False,
     files: Location | Sequence[Location] = (),
@@ -218,8 +223,11 @@ def mapreduce(
         null: The text that means a missing value in CSV, such as "NA".
         typed: Whether dates, times, bytes and NaN in rows are Python's instead of strings. By
             default as for `rows`.
+        whole_files: A record is the bytes of a file. A batch has the columns `path` and `data`.
+        row_number: The name of a column to add to each batch, with the number of each row in its
+            file, from 0. It implies `batches`.
         with_path: Call `mapper(path, record)` or `mapper(path, batch)`. For records, this starts
-            one process for each file, unless the mapper is a class.
+            one process for each file, unless the mapper is a class or takes whole files.
         keep_names: In a batch job without a reducer, write a file for each input file, and name it
             after that: `mr-out-07-NAME.parquet`.
         files: Modules, data files and folders of any size, for the functions' working directory.
@@ -253,7 +261,11 @@ def mapreduce(
         raise ValueError("on= needs an output that the workers can reach")
     tables = list(input) if isinstance(input, Mapping) else []
     batches = batches or bool(tables) or columns is not None or partition_by is not None
-    batches = batches or batch_rows is not None
+    batches = batches or batch_rows is not None or row_number is not None
+    if row_number is not None and any(it.startswith("--skip-bad-records") for it in options):
+        raise ValueError("row_number cannot be used with --skip-bad-records")
+    if whole_files and (rows or schema or null is not None):
+        raise ValueError("rows, schema and null are not for whole files")
     if batch_rows is not None and batch_rows < 1:
         raise ValueError("batch_rows must be at least 1")
     if batches and (combiner or sort_by or rows):
@@ -284,7 +296,7 @@ def mapreduce(
     is_chained = any(isinstance(one, Result) for one in inputs)
     is_table = is_chained or has_frames or bool(schema) or null is not None
     if rows is None:
-        rows = is_table and not batches
+        rows = is_table and not batches and not whole_files
     if output is None:
         temporary = tempfile.TemporaryDirectory(prefix="kontiki-")
         result = Result(Path(temporary.name, "output"))
@@ -309,6 +321,7 @@ def mapreduce(
         "rows": rows,
         "chained": is_chained,
         "typed": is_table if typed is None else typed,
+        "whole_files": whole_files,
         "with_path": with_path,
         "links": {path: f"kontiki_file_{number}" for number, path in enumerate(inner)},
     }
@@ -341,9 +354,12 @@ def mapreduce(
             and "--audit=0" in options
             and "--no-checkpoints" not in options,
             "keep_names": keep_names,
+            "row_number": row_number,
         }
         for names in _names_by_table(columns, tables):
             arguments.append(f"--batches={','.join(map(_quoted, names)) or '*'}")
+        if row_number is not None:
+            arguments.append("--env=mapreduce_input_numbers_rows=true")
         if batches == "duckdb" and batch_rows is None:
             arguments.append("--env=mapreduce_input_row_number=file_row_number")
         arguments.append(f"--env=mapreduce_job_{'one_schema' if reducer else 'no_reducer'}=true")
@@ -352,15 +368,21 @@ def mapreduce(
     if is_slow or reducer is None:
         least = _SLOW_TASK_BYTES_MIN if is_slow else _TASK_BYTES_MIN
         arguments.append(f"--env=mapreduce_job_task_bytes_min={least}")
-        if batches:
-            pace = "slow" if is_slow else "fast"
-            arguments.append(f"--env=mapreduce_job_divides_row_groups={pace}")
     elif batches and output is not None:
         arguments.append(f"--env=mapreduce_job_task_bytes_min={_SHUFFLED_TASK_BYTES_MIN}")
+    if is_slow or reducer is None or not batches:
+        pace = "slow" if is_slow or not batches else "fast"
+        arguments.append(f"--env=mapreduce_job_divides_row_groups={pace}")
+    if is_slow and batches:
+        arguments.append(f"--env=mapreduce_input_scan_bytes={_SLOW_SCAN_BYTES}")
+    if reducer and (rows or batches):
+        arguments.append("--env=mapreduce_input_parses_keys=true")
+    # A whole file comes with its path. Otherwise that is in the environment of the process.
+    is_one_file = with_path and not whole_files
     switches = {
         # Globals that outlast a task could make a rerun differ, or carry over to the next file.
-        "resident": batches or has_class or not (reducer or with_path),
-        "reports_rows": batches or not with_path,
+        "resident": batches or has_class or not (reducer or is_one_file),
+        "reports_rows": batches or not is_one_file,
     }
     arguments += [f"--env=mapreduce_job_{name}=true" for name in switches if switches[name]]
     tuning = {name: job.get(name) for name in _TUNING}
@@ -370,10 +392,13 @@ def mapreduce(
     if not batches:
         stages: Any = (mapper, combiner, sort_by), (reducer, combiner)
     else:
-        stages = (mappers, None if reducer else output_schema), (reducer, output_schema)
+        stages = (mappers,), (reducer, output_schema)
+        if output_schema and reducer is None:
+            types = fingerprint(output_schema).digest
+            arguments.append(f"--env=mapreduce_job_checkpoint_result_types={types}")
     found = [fingerprint(stage if output is not None else None) for stage in stages]
     job["modules"] = loaded_modules() | found[0].modules | found[1].modules
-    job["named_files"] = {"map": found[0].files, "reduce": found[1].files}
+    job["mentioned_paths"] = {"map": found[0].paths, "reduce": found[1].paths}
     if resume is None:
         has_command = any(isinstance(it, list) for it in [*mappers, reducer])
         is_elsewhere = python != sys.executable or on == "kubernetes"
@@ -389,6 +414,7 @@ def mapreduce(
     for flag, value in [
         ("--output", result.location),
         ("--name", getattr(mapper, "__name__", "python")),
+        ("--format", "files" if whole_files else None),
         ("--rows", "jsonl" if rows else None),
         ("--schema", _declarations(schema) if schema else None),
         ("--arg", None if null is None else f"null={null}"),
@@ -401,15 +427,17 @@ def mapreduce(
     ]:
         if value is not None:
             arguments.append(f"{flag}={value}")
-    arguments += ["--overwrite"] * overwrite + ["--reuse-mapper"] * (not with_path)
+    arguments += ["--overwrite"] * overwrite + ["--reuse-mapper"] * (not is_one_file)
     arguments += ["--resume"] * bool(resume) + ["--trust-tasks"] * (resume == "keep")
     arguments += ["--keep-tasks"] * keep_tasks
     arguments += ["--count-keys"] * (reducer is not None and sort_by is None and not batches)
     with tempfile.TemporaryDirectory(prefix="kontiki-") as directory:
+        job["engine_paths"] = _patterns(result.location)
         for number, one in enumerate(inputs):
             location = _location(one, Path(directory, f"frame-{number}.parquet"))
             arguments.append(f"--input={location}")
-        modules = [_TASK, "kontiki_pipes.py", "kontiki_watch.py"]
+            job["engine_paths"] += _patterns(location)
+        modules = [_TASK, "kontiki_opens.py", "kontiki_pipes.py", "kontiki_watch.py"]
         modules += ["kontiki_batches.py", "kontiki_schemas.py"] if batches else []
         for name in modules:
             source = Path(__file__).with_name(name.removeprefix("kontiki"))
@@ -422,6 +450,14 @@ def mapreduce(
         _wait_for_output(result.location)
         _run([*arguments, *options], verbose, keeps_output=output is not None)
     return result
+
+
+def _patterns(location: str) -> list[str]:
+    """The patterns of the local files that a location names."""
+    path = os.path.abspath(location)
+    forms = {glob.escape(path), glob.escape(os.path.realpath(path))}
+    forms = forms if os.path.exists(path) else {path, path.replace("**/", "")}
+    return sorted(form + inner for form in forms for inner in ("", "/*"))
 
 
 def _files_within(folders: list[Path]) -> dict[str, Path]:

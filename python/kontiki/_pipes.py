@@ -1,4 +1,4 @@
-"""What the programs of all jobs share: frames, reports, and the tasks of a resident process.
+"""What the programs of all jobs share: frames, reports, errors, and a resident process's tasks.
 
 It is shipped with every job. `docs/internals/mapreduce-data.md` describes the frames.
 """
@@ -9,6 +9,7 @@ import json
 import os
 import struct
 import sys
+import traceback
 from collections.abc import Callable, Iterator
 from typing import IO, Any
 
@@ -19,6 +20,10 @@ HEADER = struct.Struct("<QQ")
 TASK_BOUNDARY = 2**64 - 1
 # The usual limit on a frame's content. The engine takes at most 64 MiB.
 FRAME_BYTES = 4 << 20
+# In an attempt's directory: a JSON line for each record that was left out.
+REJECTED = "rejected.jsonl"
+
+_OWN_MODULES = ("kontiki_", "kontiki._", "__main__")
 
 
 def read_frames(source: IO[bytes]) -> Frames:
@@ -89,6 +94,43 @@ class OutputFile(io.RawIOBase):
 
 def report(status: str) -> None:
     os.write(2, f"reporter:status:{status}\n".encode())
+
+
+def explained(error: BaseException) -> traceback.TracebackException:
+    """An error with only the user's frames."""
+    modules = (it for name, it in list(sys.modules.items()) if name.startswith(_OWN_MODULES))
+    own = {getattr(it, "__file__", None) for it in modules}
+    first = traceback.TracebackException.from_exception(error)
+    link: traceback.TracebackException | None = first
+    while link is not None:
+        link.stack[:] = [frame for frame in link.stack if frame.filename not in own]
+        link = link.__cause__ or link.__context__
+    return first
+
+
+class Rejections:
+    """The records of a task on which the mapper has failed twice, if the job may skip some."""
+
+    def __init__(self) -> None:
+        self.allowed = int(os.environ.get("mapreduce_job_skip_max", 0))  # noqa: SIM112
+        self.lines: list[str] = []
+
+    def add(self, record: Any, error: Exception) -> None:
+        if len(self.lines) >= self.allowed:
+            raise RuntimeError(
+                f"more than {self.allowed} bad records, of which the last was {record!r:.500}:"
+                " allow more with --skip-bad-records"
+            ) from error
+        text = "".join(explained(error).format()).strip()[-2_000:]
+        # The engine's JSON has no lone surrogates.
+        text = text.encode(errors="backslashreplace").decode()
+        self.lines.append(json.dumps({"record": f"{record!r:.500}", "error": text}) + "\n")
+
+    def end_task(self, attempt: str) -> None:
+        if self.lines:
+            with open(os.path.join(attempt, REJECTED), "a") as file:
+                file.writelines(self.lines)
+        self.lines.clear()
 
 
 def is_class(function: Any) -> bool:

@@ -195,6 +195,19 @@ def declare(table: pa.Table, declared: Iterable[pa.Field]) -> pa.Table:
     return table
 
 
+def declare_agreed(
+    schema: pa.Schema, evidence: str | bytes, declared: Iterable[pa.Field]
+) -> tuple[pa.Schema, str]:
+    """A task's agreement as it would be had its results been given to `declare`."""
+    has_rows, guessed = json.loads(evidence)
+    for field in declared:
+        if field.name in schema.names:
+            schema = schema.set(schema.names.index(field.name), pa.field(field.name, field.type))
+        else:
+            schema, guessed = schema.append(pa.field(field.name, field.type)), [*guessed, True]
+    return schema, json.dumps([has_rows, guessed])
+
+
 def concat(tables: list[pa.Table]) -> pa.Table:
     """One table, in the schema that all agree on."""
     agreement = Agreement()

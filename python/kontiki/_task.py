@@ -56,7 +56,6 @@ CHECKED_PAIRS = 100
 LIST_BYTES_MAX = 1 << 20
 VALUES_BYTES_MAX = 32 << 20
 
-_OWN_MODULES = ("kontiki_", "kontiki._")
 _CONTROL = re.compile(rb"[\x00-\x0b]")
 _CONTROL_BYTES = bytes(range(0x0C))
 _ESCAPED = re.compile(rb"\x0b(.)")
@@ -284,6 +283,8 @@ def row_decoder(
     parse_float = _exact_number if exact and not columns else None
     converters = _converters(((column["name"], column["type"]) for column in columns), typed)
     decimals = {column["name"] for column in columns if column["type"]["name"] == "decimal"}
+    guessed = [it["name"] for it in columns if it["type"]["name"] in ("inferred", "number")]
+    numeric = [it["name"] for it in columns if it["kind"] == "number" and it["name"] in guessed]
 
     def decode(lines: bytes) -> list[Any]:
         array = b"[%b]" % lines.removesuffix(b"\n").replace(b"\n", b",")
@@ -293,21 +294,30 @@ def row_decoder(
         for name, convert in converters.items():
             for row, source in zip(rows, texts if name in decimals else rows, strict=True):
                 row[name] = convert(source.get(name))
+        for name in numeric if typed and (b'"NaN"' in lines or b'Infinity"' in lines) else ():
+            for row in rows:
+                if row.get(name) in ("NaN", "Infinity", "-Infinity"):
+                    row[name] = float(row[name])
         return rows
 
     return decode
 
 
+def _on_file(mapper: Callable[..., Any], has_path: bool, file: dict[str, str]) -> Any:
+    return mapper(*[file["path"]] * has_path, a2b_base64(file["data"]))
+
+
 class Task:
     """A job's functions, and the pairs that a mapper has not written yet."""
 
-    def __init__(self, job: dict[str, Any], out: BinaryIO) -> None:
+    def __init__(self, job: dict[str, Any], out: BinaryIO, rejections: pipes.Rejections) -> None:
         self.mapper, self.reducer, self.combiner, self.sort_by = pickle.loads(job["functions"])
         self.has_path: bool = job["with_path"]
         self.has_rows: bool = job["rows"]
         self.is_chained: bool = job.get("chained", False)
         self.is_typed: bool = job.get("typed", False)
-        self.out = out
+        self.has_files: bool = job["whole_files"]
+        self.out, self.rejections = out, rejections
         # The records or keys that were read, and those among them that have not been started.
         self.read: tuple[int, Iterator[Any]] = (0, iter(()))
         self.groups: defaultdict[Any, list[Any]] = defaultdict(list)
@@ -318,8 +328,12 @@ class Task:
         self.is_counting = self.sort_by is None
         self.mapper, self.combiner = pipes.built(self.mapper), pipes.built(self.combiner)
         mapper = self.mapper
-        if self.has_path:
+        if self.has_files:
+            mapper = partial(_on_file, mapper, self.has_path)
+        elif self.has_path:
             mapper = partial(mapper, os.environ.get("mapreduce_map_input_file"))  # noqa: SIM112
+        if self.rejections.allowed:
+            mapper = partial(self.or_rejected, mapper)
         batches = iter(lambda: source.read(BATCH_BYTES) + source.readline(), b"")
         columns = []
         if path := os.environ.get("mapreduce_map_input_schema"):  # noqa: SIM112
@@ -327,7 +341,7 @@ class Task:
                 columns = json.load(file)
         decode = row_decoder(columns, self.is_typed)
         for number, batch in enumerate(batches, 1):
-            if self.has_rows:
+            if self.has_rows or self.has_files:
                 records = decode(batch)
                 for row in records if self.is_chained else ():
                     if "key" in row and "value" in row:
@@ -350,6 +364,16 @@ class Task:
                 self.shrink()
         self.combine(2)
         self.flush()
+
+    def or_rejected(self, mapper: Callable[[Any], Any], record: Any) -> list[Any]:
+        """All results for a record, or none if the mapper fails on it twice."""
+        with contextlib.suppress(Exception):
+            return list(_yielded(mapper(record), "mapper"))
+        try:
+            return list(_yielded(mapper(record), "mapper"))
+        except Exception as error:
+            self.rejections.add(record, error)
+            return []
 
     def track(self, records: list[Any]) -> Iterator[Any]:
         """Lets `report` see the position in the records, at no cost per record."""
@@ -501,23 +525,29 @@ class Task:
 
 
 def _run(job: dict[str, Any], stage: str, source: BinaryIO, out: BinaryIO) -> None:
-    watch = Watch(job, stage)
+    watch, rejections = Watch(job, stage), pipes.Rejections()
+
+    def end_task(attempt: str) -> None:
+        watch.end_task(attempt)
+        rejections.end_task(attempt)
+
     if "partition_by" in job:
-        batches = importlib.import_module("kontiki_batches").Task(job, out)
+        batches = importlib.import_module("kontiki_batches").Task(job, out, rejections)
         watch.check_modules()
-        getattr(batches, stage)(pipes.tasks(source, out, watch.end_task))
+        getattr(batches, stage)(pipes.tasks(source, out, end_task))
         return
     is_resident = "mapreduce_job_resident" in os.environ
-    task = Task(job, io.BufferedWriter(pipes.OutputFile(out), BATCH_BYTES) if is_resident else out)
+    lines = io.BufferedWriter(pipes.OutputFile(out), BATCH_BYTES) if is_resident else out
+    task = Task(job, lines, rejections)
     watch.check_modules()
     status = "mapped {} rows" if stage == "map" else "reduced {} keys"
     threading.Thread(target=task.report, args=[status], daemon=True).start()
     run = task.map if stage == "map" else task.reduce
     if not is_resident:
         run(source)
-        watch.end_task(os.path.dirname(watch.directory))
+        end_task(os.path.dirname(watch.directory))
         return
-    for _, frames in pipes.tasks(source, out, watch.end_task):
+    for _, frames in pipes.tasks(source, out, end_task):
         run(io.BufferedReader(pipes.InputFile(frames), BATCH_BYTES))
         task.read = (0, iter(()))
         task.out.flush()
@@ -526,13 +556,7 @@ def _run(job: dict[str, Any], stage: str, source: BinaryIO, out: BinaryIO) -> No
 def _explain(error: Exception) -> None:
     """Prints an error with the user's frames, and the record on which the mapper has failed."""
     frames = list(traceback.walk_tb(error.__traceback__))
-    modules = (it for name, it in list(sys.modules.items()) if name.startswith(_OWN_MODULES))
-    own = {__file__, *(it.__file__ for it in modules)}
-    explained = traceback.TracebackException.from_exception(error)
-    link: traceback.TracebackException | None = explained
-    while link is not None:
-        link.stack[:] = [frame for frame in link.stack if frame.filename not in own]
-        link = link.__cause__ or link.__context__
+    explained = pipes.explained(error)
     sys.stderr.writelines(explained.format())
     ours = (frame.f_locals for frame, _ in frames if frame.f_code.co_filename == __file__)
     records = [names["record"] for names in ours if "record" in names]

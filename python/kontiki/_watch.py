@@ -5,6 +5,7 @@ and tells the engine which files the result depends on.
 """
 
 import contextlib
+import fnmatch
 import hashlib
 import json
 import os
@@ -12,13 +13,20 @@ import site
 import stat
 import sys
 import sysconfig
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING or __package__:
+    from ._opens import Opens, still_open
+else:
+    from kontiki_opens import Opens, still_open
 
 # In an attempt's directory: a JSON line with the path, size and time of each file that was read.
 OPENED = "opened.jsonl"
 
 _SYSTEM = ("/proc/", "/sys/", "/dev/fd/", "/dev/std")
 _WRITES = os.O_WRONLY | os.O_RDWR
+# The size and time of a file whose version is unknown. No resumed job finds that unchanged.
+_UNKNOWN = (0, 0)
 
 
 def installed_directories() -> tuple[str, ...]:
@@ -51,10 +59,15 @@ class Watch:
             # The second parent is the worker's directory for this job.
             own = os.path.join(os.path.dirname(os.path.dirname(self.directory)), "")
             self.ignored = (*_SYSTEM, own, *installed_directories())
-            # A library that is written in C++ or Rust opens files without telling Python.
-            for path in job["named_files"][stage]:
-                self.note(path)
+            # The engine reads these itself, and knows which tasks they belong to.
+            self.patterns = ["*/_kontiki/*", *job["engine_paths"]]
+            prefixes = job["mentioned_paths"][stage]
+            self.opens = Opens(prefixes, self.is_engines) if prefixes else None
             sys.addaudithook(self.observe)
+
+    def is_engines(self, path: str) -> bool:
+        is_match = any(fnmatch.fnmatchcase(path, it) for it in self.patterns)
+        return is_match or is_installed(path, self.ignored)
 
     def observe(self, event: str, arguments: tuple[Any, ...]) -> None:
         if event == "open" and not isinstance(arguments[0], int):
@@ -63,15 +76,28 @@ class Watch:
                 self.written.add(path)
             elif "__pycache__" not in path:
                 self.note(path)
+        elif event == "sqlite3.connect" and isinstance(arguments[0], str | os.PathLike):
+            self.note(
+                os.path.abspath(os.fsdecode(arguments[0]).removeprefix("file:").split("?")[0])
+            )
 
-    def note(self, path: str) -> None:
+    def note(self, path: str, opened_after_ns: int | None = None) -> None:
         if path in self.read or is_installed(path, self.ignored):
             return
         # The function itself gets the error of a file that cannot be opened.
         with contextlib.suppress(OSError, ValueError):
             found = os.stat(path)
             if stat.S_ISREG(found.st_mode):
-                self.read[path] = found.st_size, found.st_mtime_ns
+                is_newer = opened_after_ns is not None and found.st_ctime_ns >= opened_after_ns
+                self.read[path] = _UNKNOWN if is_newer else (found.st_size, found.st_mtime_ns)
+
+    def note_native_reads(self) -> None:
+        paths, since = self.opens.take() if self.opens else ([], None)
+        held = (it for it in still_open() if it.startswith("/") and not self.is_engines(it))
+        for path in [*paths, *held]:
+            self.note(path, since)
+        if self.opens and not self.opens.is_complete:
+            self.read["/"] = _UNKNOWN
 
     def check_modules(self) -> None:
         """Refuses a module that other tasks of the job may have loaded in another version."""
@@ -96,6 +122,8 @@ class Watch:
                 f"a function wrote {lost[0]!r} into its working directory, which ends with the job:"
                 " write to an absolute path, or use tempfile for scratch files"
             )
+        if self.has_output:
+            self.note_native_reads()
         # What the functions have written themselves, or deleted, is their own state.
         needed = [it for it in self.read if it not in self.written and os.path.exists(it)]
         if needed:

@@ -182,7 +182,7 @@ class Tables(Case):
 
     def test_mistakes_are_named(self) -> None:
         late = self.dir / "late.csv"
-        late.write_text("n\n" + "1\n" * 1_100 + "1.5\n")
+        late.write_text("n\n" + "1\n" * 1_100 + "many\n")
         table = pa.table({"n": [1]})
         cases: list[tuple[dict[str, Any], str]] = [
             (dict(input=table, columns=["m"]), "there is no column `m`"),

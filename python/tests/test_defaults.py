@@ -2,7 +2,10 @@
 
 import dataclasses
 import datetime
+import gzip
 import json
+import math
+import os
 import random
 import re
 import runpy
@@ -11,20 +14,24 @@ import sys
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import numpy as np
 import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
-from test_batches import ROOT, setUpModule
+from test_batches import ROOT, setUpModule, typed_table
 from test_long_jobs import ONCE, Job
 
 import kontiki
+from kontiki._batches import _storable
 
 __all__ = ["setUpModule"]
 
 # A job without a reducer and one with a reducer run their mappers in different ways.
 REDUCERS: list[Any] = [None, lambda key, values: []]
+# A small table is then planned from its first rows, as a large one is.
+LARGE = ["--env=mapreduce_input_scan_bytes=0", "--max-failures=1"]
 
 
 class Results(Job):
@@ -121,12 +128,163 @@ class Results(Job):
             self.assertEqual(re.findall('File ".*, in (.*)', str(caught.exception)), ["inverse"])
             self.assertIn("The mapper's record was {'n': 0}", str(caught.exception))
 
-    def test_minhash_refuses_ids_that_repeat(self) -> None:
-        for name in "ab":
-            self.parquet(name, id=[0], text=[f"{name} b c d e f"])
+    def test_minhash_needs_no_unique_integer_ids(self) -> None:
+        for name, texts in {"a": "xx", "b": "yz"}.items():
+            self.parquet(name, id=["doc-0", "doc-1"], text=[f"{it} " * 9 for it in texts])
         guide = runpy.run_path(str(ROOT / "docs/guide/minhash.py"))
-        with self.assertRaisesRegex(kontiki.KontikiError, "the ids are not unique"):
-            guide["deduplicate"](self.dir / "in", self.dir / "out", workers=1, options=ONCE)
+        found = guide["deduplicate"](self.dir / "in", self.dir / "out", workers=1).to_arrow()
+        self.assertEqual(found.column_names, ["id", "text"])
+        self.assertEqual([text[0] for text in found["text"].to_pylist()], ["x", "y", "z"])
+
+    def test_table_jobs_keep_time_zones_and_durations(self) -> None:
+        zoned, took = pa.timestamp("us", "Europe/Oslo"), pa.duration("ms")
+        table = typed_table().drop_columns("class")[:1]
+        table = table.append_column("stops", pa.array([[1]], pa.list_(zoned)))
+        table = table.append_column("uuid", pa.array([bytes(16)], pa.uuid()))
+        pq.write_table(table, self.dir / "a.parquet")
+
+        def run(*words: str) -> pa.Table:
+            self.command("run", *words, "--arg=output=parquet", "-w1", "-oout", "--overwrite")
+            return pq.read_table(self.dir / "out/mr-out-0.parquet")
+
+        found = run("sort", "--arg=by=id", "-ia.parquet")
+        self.assertEqual((found.schema.types, found), (table.schema.types, table))
+        found = run("groupby", "--arg=by=local", "--arg=agg=count,sum(took)", "-ia.parquet")
+        self.assertEqual(found.schema.types, [zoned, pa.int64(), took])
+        other = table.select(["id"]).append_column("took", pa.array([7], pa.duration("s")))
+        pq.write_table(other, self.dir / "b.parquet")
+        found = run("join", "--arg=key=id", "-ia.parquet", "-ib.parquet")
+        types = [found[name].type for name in ("local", "took", "took_right")]
+        self.assertEqual(types, [zoned, took, pa.duration("s")])
+        for job in (["join", "--arg=key=took"], ["convert"]):
+            with self.assertRaises(subprocess.CalledProcessError) as caught:
+                run(*job, "-ia.parquet", "-ib.parquet")
+            self.assertIn(b"durations in different units", caught.exception.stderr)
+
+    def test_keys_that_differ_in_a_final_zero_are_never_merged(self) -> None:
+        path = self.dir / "versions.csv"
+        path.write_text("version,n\n3.1,1\n" + "3.9,1\n" * 1_100 + "3.10,1\n")
+
+        def count(**arguments: Any) -> Any:
+            result = kontiki.mapreduce(
+                lambda row: [(row["version"], 1)],
+                lambda key, ones: [(key, sum(ones))],
+                input=path,
+                rows=True,
+                workers=1,
+                **arguments,
+            )
+            return dict(result.items())
+
+        refusal = "has both `3.1` and `3.10`.* schema="
+        with self.assertRaisesRegex(kontiki.KontikiError, refusal):
+            count(options=LARGE)
+        for options in ([], LARGE):
+            with self.assertRaisesRegex(kontiki.KontikiError, refusal):
+                self.job(None, lambda it: it, input=path, partition_by="version", options=options)
+        self.assertEqual(count(schema={"version": "text"}), {"3.1": 1, "3.10": 1, "3.9": 1_100})
+
+    def test_late_types_and_keys_widen_the_table_and_nan_is_a_number(self) -> None:
+        rows: list[Any] = [{"fare": 3, "loss": 0.5}] * 1_100
+        for last, options in [
+            ({"fare": 3.5, "loss": math.inf, "doi": "10.1/x", "steps": [-math.inf]}, []),
+            ({"fare": 3.5, "loss": 1}, LARGE),
+            ({"fare": 3, "loss": 1, "doi": 7}, LARGE),
+        ]:
+            found = self.job(None, input=self.jsonl([*rows, last]), workers=1, options=options)
+            self.assertEqual(found[1_100:].to_pylist(), [last])
+        path = self.jsonl([{"loss": 1}, {"loss": math.nan}])
+        result = kontiki.mapreduce(
+            lambda row: [("nan", math.isnan(row["loss"]))], input=path, rows=True, typed=True
+        )
+        self.assertEqual([is_nan for _, is_nan in result.items()], [False, True])
+
+    def test_bad_records_are_left_out_listed_and_limited(self) -> None:
+        def skipped(result: kontiki.Result) -> list[Any]:
+            self.command("verify", result.location)
+            lines = Path(result.location, "_kontiki/skipped.jsonl").read_text().splitlines()
+            receipt = json.loads(Path(result.location, "_kontiki/receipt.json").read_text())
+            self.assertEqual(receipt["skipped"], len(lines))
+            entries = list(map(json.loads, lines))
+            for entry in entries:
+                self.assertEqual(re.findall('File ".*, in (.*)', entry["error"])[0], "inverse")
+                self.assertIn("ZeroDivisionError", entry["error"])
+            return [(Path(entry["file"]).name, entry["record"]) for entry in entries]
+
+        def inverse(row: Any) -> Any:
+            yield "seen", row["n"]
+            yield "inverse", 1 / row["n"]
+
+        def inverses(table: pa.Table) -> Any:
+            return {"n": [n for row in table.to_pylist() for _, n in inverse(row)]}
+
+        self.parquet("a", n=[1, 0, 2])
+        self.parquet("b", n=[0])
+        usual: dict[str, Any] = dict(input=self.dir / "in", output=self.dir / "out", workers=1)
+        with self.assertRaisesRegex(kontiki.KontikiError, "2 bad records, and only 1"):
+            kontiki.mapreduce(inverse, rows=True, options=[*ONCE, "--skip-bad-records=1"], **usual)
+        usual["options"] = [*ONCE, "--skip-bad-records=2"]
+        result = kontiki.mapreduce(inverse, rows=True, **usual)
+        self.assertEqual([n for _, n in result.items()], [1, 1, 2, 0.5])
+        expected = [("a.parquet", "{'n': 0}"), ("b.parquet", "{'n': 0}")]
+        self.assertEqual(skipped(result), expected)
+        result = kontiki.mapreduce(inverses, batches=True, overwrite=True, **usual)
+        self.assertEqual(result.to_arrow()["n"].to_pylist(), [1, 1, 2, 0.5])
+        listed = Path(result.location, "_kontiki/skipped.jsonl").read_text().splitlines()
+        self.assertEqual([json.loads(it)["record"] for it in listed], ["{'n': 0}"] * 2)
+
+    def test_a_record_may_be_a_whole_file(self) -> None:
+        files = {"a.wav": b"RIFF\0\n\xff", "b.gz": gzip.compress(b"x"), "c.csv": b""}
+        (self.dir / "in").mkdir()
+        for name, data in files.items():
+            (self.dir / "in" / name).write_bytes(data)
+        result = kontiki.mapreduce(
+            lambda path, data: [(Path(path).name, data.hex())],
+            input=self.dir / "in",
+            whole_files=True,
+            with_path=True,
+            workers=1,
+        )
+        self.assertEqual(dict(result.items()), {name: files[name].hex() for name in files})
+        found = self.job(None, whole_files=True, workers=1)
+        self.assertEqual(found["data"].to_pylist(), list(files.values()))
+
+    def test_rows_of_any_small_file_are_spread_and_keep_their_numbers(self) -> None:
+        self.parquet("a", n=range(12))
+        pq.write_table(pa.table({"n": range(12)}), self.dir / "in/b.parquet", row_group_size=5)
+        text = "n,text\n\n" + "".join(f'{n},"{n}\n{"x" * 200}"\n' for n in range(12)) + "\n"
+        (self.dir / "in/c.csv").write_text(text)
+        (self.dir / "in/d.csv.gz").write_bytes(gzip.compress(text.encode()))
+        found = self.job(None, columns="n", row_number="row", workers=1)
+        self.assertEqual(found.to_pydict(), dict.fromkeys(["n", "row"], list(range(12)) * 4))
+
+        def task() -> str:
+            return os.environ["mapreduce_task_partition"]  # noqa: SIM112
+
+        halves = [(str(n // 6), n) for n in range(12)]
+        for name in ("a.parquet", "d.csv.gz"):
+            path = self.dir / "in" / name
+            found = self.job(
+                lambda it: {"task": [task()], "row": it["row"]},
+                input=path,
+                batch_rows=1,
+                row_number="row",
+                options=[],
+            )
+            self.assertEqual([(it["task"], it["row"]) for it in found.to_pylist()], halves)
+            result = kontiki.mapreduce(
+                lambda row: [(task(), row["n"])], input=path, rows=True, workers=2
+            )
+            self.assertEqual(list(result.items()), halves)
+            self.command("verify", result.location)
+        # A mapper of lines may take its first one for the header.
+        result = kontiki.mapreduce(lambda _: [(task(), 1)], input=path, workers=2)
+        self.assertEqual(dict(result.items()), {"0": 1})
+
+    def test_an_older_pyarrow_writes_null_vectors_as_lists_that_it_can_read(self) -> None:
+        table = pa.table({"v": pa.array([[1, 2], None], pa.list_(pa.int64(), 2))})
+        with mock.patch("kontiki._batches.READS_NULL_VECTORS", False):
+            self.assertEqual(_storable(table), pa.table({"v": [[1, 2], None]}))
 
 
 @dataclasses.dataclass
@@ -158,7 +316,7 @@ class Letters:
         try:
             done = kontiki.mapreduce(mapper, reducer, batches=True, workers=1, **usual | arguments)
         except kontiki.KontikiError as error:
-            self.case.assertRegex(str(error), "stopped|summ|edited during")
+            self.case.assertRegex(str(error), "stopped|summ|edited during|output_schema=")
             stop.unlink(missing_ok=True)
             return calls.read_text(), None
         self.case.command("verify", "out")
@@ -199,7 +357,13 @@ class KeptWork(Job):
             text.write_text(str(factor))
             pq.write_table(pa.table({"factor": [factor]}), table)
 
-        for read in (lambda: int(text.read_text()), lambda: pq.read_table(table)[0][0].as_py()):
+        folder = str(self.dir)
+        for read in (
+            lambda: int(text.read_text()),
+            # Neither open is Python's, and no string in the functions has the file's name.
+            lambda: pq.read_table(os.path.join(folder, "teuqrap.rotcaf"[::-1]))[0][0].as_py(),
+            lambda: int(subprocess.check_output(["sh", "-c", f"cat {folder}/f*.txt"])),
+        ):
             job = Letters(self)
 
             def scale(it: pa.Table, read: Any = read) -> Any:
@@ -209,6 +373,21 @@ class KeptWork(Job):
             self.assertEqual(job.run(scale, overwrite=True), ("012", None))
             write(10)
             self.assertEqual(job.run(scale, overwrite=True), ("01234", [0, 10, 20, 30, 40]))
+
+    def test_results_that_conflict_fail_early_and_are_cast_to_the_advised_type(self) -> None:
+        job = Letters(self)
+        (self.dir / "stop").unlink()
+
+        def label(table: pa.Table) -> Any:
+            return {"label": [table["n"][0].as_py() or "none"]}
+
+        self.assertEqual(job.run(label), ("01", None))
+        text = pa.schema({"label": pa.string()})
+        found = job.run(label, output_schema=text, keep_tasks=True)
+        self.assertEqual(found, ("234", ["none", *"1234"]))
+        # The tasks that have cast their own results are no use for another type.
+        binary = pa.schema({"label": pa.large_string()})
+        self.assertEqual(job.run(label, output_schema=binary, overwrite=True)[0], "234")
 
     def test_a_module_that_is_edited_during_the_job_fails_it(self) -> None:
         module = self.dir / "edited_helper.py"

@@ -207,8 +207,8 @@ class Types(Job):
         found = self.job(None, input=self.jsonl(rows), options=[]).to_pylist()
         self.assertEqual(found, [rows[0] | {"mixed": '[1, "a"]'}, rows[1]])
         path = self.jsonl([{"meta": {"a": 1}}] * 1_100 + [{"meta": {"late": 1}}])
-        with self.assertRaisesRegex(kontiki.KontikiError, "the column 'meta' .*'late'"):
-            self.job(None, input=path, options=["--max-failures=1"])
+        found = self.job(None, input=path, options=[])
+        self.assertEqual(found["meta"][-1].as_py(), {"a": None, "late": 1})
         found = self.job(None, input=path, schema={"meta": "text"}, options=[])
         self.assertEqual(found["meta"][-1].as_py(), '{"late": 1}')
 

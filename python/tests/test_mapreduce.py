@@ -23,6 +23,7 @@ import pandas as pd
 
 import kontiki
 from kontiki import _task
+from kontiki._pipes import Rejections
 from kontiki._task import order
 
 
@@ -73,7 +74,7 @@ class Tasks(unittest.TestCase):
         weights = [30] * (len(keys) - 1) + [1]
         for combiner in [unchanged, None] * 50:
             functions = pickle.dumps((pairs_of, unchanged, combiner, None))
-            job = {"functions": functions, "with_path": False, "rows": False}
+            job = {"functions": functions, "with_path": False, "rows": False, "whole_files": False}
             lines = [
                 [
                     (
@@ -86,8 +87,8 @@ class Tasks(unittest.TestCase):
             ]
             text = "".join(json.dumps(line or None) + "\n" for line in lines)
             mapped, reduced = io.BytesIO(), io.BytesIO()
-            _task.Task(job, mapped).map(io.BytesIO(text.encode()))
-            _task.Task(job, reduced).reduce(shuffle(mapped.getvalue()))
+            _task.Task(job, mapped, Rejections()).map(io.BytesIO(text.encode()))
+            _task.Task(job, reduced, Rejections()).reduce(shuffle(mapped.getvalue()))
             found = [tuple(json.loads(row).values()) for row in reduced.getvalue().splitlines()]
             expected = sorted(itertools.chain(*lines), key=lambda pair: order(pair[0]))
             self.assertEqual(repr(found), repr(expected))
@@ -99,11 +100,11 @@ class Tasks(unittest.TestCase):
 
     def test_a_dict_is_not_taken_for_a_pair(self) -> None:
         functions = pickle.dumps((pairs_of, total, None, None))
-        job = {"functions": functions, "with_path": False, "rows": False}
+        job = {"functions": functions, "with_path": False, "rows": False, "whole_files": False}
         for skipped in (0, 100_000):
             source = io.BytesIO(b"[]\n" * skipped + b'[{"user": "ann", "n": 5}]\n')
             with self.assertRaisesRegex(TypeError, "must yield pairs"):
-                _task.Task(job, io.BytesIO()).map(source)
+                _task.Task(job, io.BytesIO(), Rejections()).map(source)
 
 
 class Jobs(unittest.TestCase):
