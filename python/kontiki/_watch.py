@@ -27,6 +27,8 @@ _SYSTEM = ("/proc/", "/sys/", "/dev/fd/", "/dev/std")
 _WRITES = os.O_WRONLY | os.O_RDWR
 # The size and time of a file whose version is unknown. No resumed job finds that unchanged.
 _UNKNOWN = (0, 0)
+# Functions that name more input files than this have a list of them, and no lookup table.
+_NAMED_INPUTS_MAX = 1_000
 
 
 def installed_directories() -> tuple[str, ...]:
@@ -63,6 +65,9 @@ class Watch:
             self.patterns = ["*/_kontiki/*", *job["engine_paths"]]
             prefixes = job["mentioned_paths"][stage]
             self.opens = Opens(prefixes, self.is_engines) if prefixes else None
+            # A function's reads of an input cannot be told from the engine's.
+            for path in [it for it in prefixes if self.is_engines(it)][:_NAMED_INPUTS_MAX]:
+                self.note(path)
             sys.addaudithook(self.observe)
 
     def is_engines(self, path: str) -> bool:

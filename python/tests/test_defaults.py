@@ -374,6 +374,16 @@ class KeptWork(Job):
             write(10)
             self.assertEqual(job.run(scale, overwrite=True), ("01234", [0, 10, 20, 30, 40]))
 
+    def test_an_input_that_is_also_a_lookup_file_is_noticed(self) -> None:
+        job, first = Letters(self), self.dir / "in/0.parquet"
+
+        def shift(it: pa.Table) -> Any:
+            return {"n": [it["n"][0].as_py() + pq.read_table(first)[0][0].as_py()]}
+
+        self.assertEqual(job.run(shift), ("012", None))
+        self.parquet("0", n=[1])
+        self.assertEqual(job.run(shift), ("11234", [2, 2, 3, 4, 5]))
+
     def test_results_that_conflict_fail_early_and_are_cast_to_the_advised_type(self) -> None:
         job = Letters(self)
         (self.dir / "stop").unlink()
