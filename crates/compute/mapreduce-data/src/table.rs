@@ -59,7 +59,9 @@ pub(crate) use mapper::{RowMapper, RowOf, RowView, Rows, SingleRow, TableMapper}
 pub use sample::may_have_header;
 pub(crate) use sample::{first_part, first_record, keep_headers_whole, skip_headers};
 pub use scan::{Scan, ScanOptions};
-pub(crate) use temporal::{Temporal, Temporals};
+#[cfg(feature = "parquet")]
+pub(crate) use temporal::Temporal;
+pub(crate) use temporal::Temporals;
 #[cfg(feature = "parquet")]
 pub(crate) use types::DECIMAL_DIGITS_MAX;
 pub(crate) use types::{Type, parse_declarations};

@@ -49,7 +49,8 @@ pub(super) fn open(
     if encoding == Encoding::Auto && writing == Writing::Plain && head.contains(&0) {
         return Err(unsupported(
             "it has null bytes, so it is not text: leave it out of the input, pass --encoding \
-             utf-16le if it is UTF-16, or pass --encoding bytes to read its lines as they are"
+             utf-16le if it is UTF-16, pass --encoding bytes to read its lines as they are, or \
+             give a MapReduce job whole files with --format files (in Python, whole_files=True)"
                 .to_owned(),
         ));
     }

@@ -137,6 +137,12 @@ impl Schema {
         }
     }
 
+    /// Refuses a used column whose files store durations in different units.
+    pub(crate) fn check_units(&self, is_used: impl Fn(usize) -> bool) -> Result<(), SpecError> {
+        let mixed = self.mixed_units.iter().find(|at| is_used(**at) && !self.is_declared(**at));
+        mixed.map_or(Ok(()), |at| Err(temporal::mixed_units(&self.columns[*at].name)))
+    }
+
     /// Refuses a declared column that none of a job's tables has.
     pub(crate) fn check_declared(
         tables: &[&Self],

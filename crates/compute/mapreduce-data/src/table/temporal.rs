@@ -4,7 +4,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::error::SpecError;
-use crate::table::Schema;
 
 /// What Arrow knows about some values beyond their Parquet type.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -37,12 +36,4 @@ pub(crate) fn mixed_units(name: &str) -> SpecError {
          it to one unit in a Python batch job, or pass --schema '{name}:integer' to use the \
          stored numbers as they are"
     ))
-}
-
-impl Schema {
-    /// Refuses a used column whose files store durations in different units.
-    pub(crate) fn check_units(&self, is_used: impl Fn(usize) -> bool) -> Result<(), SpecError> {
-        let mixed = self.mixed_units.iter().find(|at| is_used(**at) && !self.is_declared(**at));
-        mixed.map_or(Ok(()), |at| Err(mixed_units(&self.columns[*at].name)))
-    }
 }
