@@ -17,6 +17,7 @@ mod delimiters;
 mod digits;
 mod field;
 pub(crate) mod formatted;
+mod fractions;
 pub(crate) mod json;
 mod keys;
 mod layout;
@@ -26,6 +27,7 @@ pub(crate) mod number;
 pub(crate) mod refine;
 mod sample;
 mod scan;
+pub(crate) mod temporal;
 pub(crate) mod time;
 mod types;
 mod value;
@@ -45,6 +47,7 @@ pub(crate) use cell::LONE_EMPTY_TEXTS;
 pub use cell::{Cell, Dialect, Row};
 pub use decoder::Decoder;
 pub use field::Field;
+pub(crate) use fractions::Fractions;
 #[cfg(feature = "parquet")]
 pub(crate) use json::cell as json_cell;
 #[cfg(feature = "parquet")]
@@ -53,10 +56,12 @@ pub(crate) use keys::KeyCheck;
 pub use layout::Layout;
 pub(crate) use manifest::{are_recorded, keep_rows_whole};
 pub(crate) use mapper::{RowMapper, RowOf, RowView, Rows, SingleRow, TableMapper};
-pub(crate) use sample::{
-    first_part, first_record, keep_headers_whole, may_have_header, skip_headers,
-};
+pub use sample::may_have_header;
+pub(crate) use sample::{first_part, first_record, keep_headers_whole, skip_headers};
 pub use scan::{Scan, ScanOptions};
+#[cfg(feature = "parquet")]
+pub(crate) use temporal::Temporal;
+pub(crate) use temporal::Temporals;
 #[cfg(feature = "parquet")]
 pub(crate) use types::DECIMAL_DIGITS_MAX;
 pub(crate) use types::{Type, parse_declarations};
@@ -122,6 +127,12 @@ pub struct Schema {
     /// Those that were already literal in a job's CSV output, by [`manifest::output_of`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     recorded_literals: BTreeMap<String, BTreeSet<usize>>,
+    /// The time zones and durations of the columns that have any.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    temporals: BTreeMap<usize, Temporals>,
+    /// The columns whose files have durations in different units. Only needed during planning.
+    #[serde(skip)]
+    mixed_units: BTreeSet<usize>,
     /// How CSV files write the columns of formatted numbers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     notations: Vec<field::Notation>,
@@ -245,7 +256,6 @@ impl Schema {
     }
 
     /// Appends a column for a JSON key that no sample has.
-    #[cfg(feature = "parquet")]
     pub(crate) fn push_key(&mut self, name: String) {
         let kind = Kind::Null;
         self.columns.push(Column { name, kind });

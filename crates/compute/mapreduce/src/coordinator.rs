@@ -46,7 +46,7 @@ pub(crate) struct CoordinatorConfig {
     /// The listen address for workers and clients.
     pub(crate) listen: SocketAddr,
     /// Access control and TLS.
-    pub(crate) door: ServiceListener,
+    pub(crate) listener: ServiceListener,
     /// The location of the store.
     pub(crate) store: Location,
     /// The native jobs of this binary.
@@ -66,12 +66,12 @@ pub(crate) enum OnFullDisk {
 /// `ready` is called with its address as soon as it listens; it accepts work when the store is open.
 pub(crate) async fn run(
     config: CoordinatorConfig,
-    port: Option<Port>,
+    console: Option<(Port, listen::Secret)>,
     on_full_disk: OnFullDisk,
     ready: impl FnOnce(SocketAddr),
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error> {
-    let arrivals = config.door.open(&config.listen.to_string())?;
+    let arrivals = config.listener.open(&config.listen.to_string())?;
     let local = arrivals.local_addr();
     ready(local);
     let (leading, leading_changes) = watch::channel(None);
@@ -84,21 +84,22 @@ pub(crate) async fn run(
         }
     };
     let scratch = scratch(&config.store);
-    let pages = http::Pages {
+    let pages = |secret| http::Pages {
+        secret,
         leading: leading_changes.clone(),
-        access: config.door.clone(),
+        access: config.listener.clone(),
         scratch: scratch.clone(),
     };
-    let _serving = port.map(|port| port.spawn(Arc::new(pages)));
+    let _serving = console.map(|(port, secret)| port.spawn(Arc::new(pages(secret))));
     let service = service::Service::new(leading_changes, standby, scratch.clone());
     let server = CoordinatorServer::new(service)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
-    let server = InterceptedService::new(server, RequireCertificate::new(&config.door));
+    let server = InterceptedService::new(server, RequireCertificate::new(&config.listener));
     let settings =
         Server::builder().http2_keepalive_interval(Some(std::time::Duration::from_secs(5)));
     let (routes, never) = (Routes::new(server), core::future::pending());
-    let server = listen::grpc::serve(settings, &config.door, routes, arrivals, never);
+    let server = listen::grpc::serve(settings, &config.listener, routes, arrivals, never);
     let server = tokio::spawn(server);
     let result = tokio::select! {
         result = serve(config, on_full_disk, local, &scratch, &leading) => result,

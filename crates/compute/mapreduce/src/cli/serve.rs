@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use kv::service::{ServiceArgs, ServiceListener};
 use kv::store::Location;
-use listen::{Demand, Reach, Tls};
+use listen::{Demand, Reach, Secret, Tls};
 use monitor::Port;
 use tokio::sync::oneshot;
 
@@ -20,6 +20,8 @@ use crate::worker::{self, WorkerConfig};
 
 /// The prefix of the line that a coordinator prints once it listens.
 pub(crate) const READY: &str = "ready";
+/// The file with the secret of a job's console, beside the job's certificate.
+const SECRET_FILE: &str = "console-secret";
 
 /// Arguments of `coordinator`.
 #[derive(Args, Clone, Debug)]
@@ -126,7 +128,7 @@ pub(crate) async fn coordinator(
     let store = args.store()?;
     let mut config = CoordinatorConfig {
         listen: args.listen,
-        door: args.listener.door().await?,
+        listener: args.listener.door().await?,
         store,
         registry: program.registry,
     };
@@ -138,9 +140,14 @@ pub(crate) async fn coordinator(
             () = gone => {}
         }
     };
-    let port = bind_http(args.http_listen.as_deref(), &config.door)?;
-    restrict_to_owner(&mut config.door, args.as_child.as_deref())?;
-    let url = port.as_ref().map(Port::url);
+    let port = bind_http(args.http_listen.as_deref(), &config.listener)?;
+    restrict_to_owner(&mut config.listener, args.as_child.as_deref())?;
+    // A coordinator that `run` restarts keeps the address that the user has opened.
+    let stored = args.as_child.as_ref().map(|private| private.join(SECRET_FILE));
+    let secret = || stored.map_or_else(Secret::generate, |file| Secret::read_or_create(&file));
+    let console = port.map(|port| secret().map(|secret| (port, secret))).transpose();
+    let console = console.context("cannot create the console's secret")?;
+    let url = console.as_ref().map(|(port, it)| format!("{}?secret={}", port.url(), it.as_str()));
     let ready = |address| {
         announce(&format!("{READY} {address}"));
         if let Some(url) = url {
@@ -151,7 +158,7 @@ pub(crate) async fn coordinator(
         true => coordinator::OnFullDisk::Fail,
         false => coordinator::OnFullDisk::Wait,
     };
-    coordinator::run(config, port, on_full_disk, ready, stop).await?;
+    coordinator::run(config, console, on_full_disk, ready, stop).await?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -161,7 +168,7 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
         coordinators: args.at.coordinator,
         slots,
         listen: args.listen,
-        door: args.listener.door().await?,
+        listener: args.listener.door().await?,
         advertise: args.advertise,
         dir: args.dir.unwrap_or_else(std::env::temp_dir),
         name: args.name.unwrap_or_else(|| format!("worker {}", std::process::id())),
@@ -172,8 +179,8 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
     let leave = async move {
         signals.next().await;
     };
-    let port = bind_http(args.http_listen.as_deref(), &config.door)?;
-    restrict_to_owner(&mut config.door, args.as_child.as_deref())?;
+    let port = bind_http(args.http_listen.as_deref(), &config.listener)?;
+    restrict_to_owner(&mut config.listener, args.as_child.as_deref())?;
     if let Some(port) = &port {
         announce(&format!("Metrics are at {}metrics", port.url()));
     }

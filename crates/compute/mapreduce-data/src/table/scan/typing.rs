@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use crate::error::InputError;
 use crate::input;
-use crate::sniff::{self, Decimal};
+use crate::sniff::{self, Decimal, Points};
 use crate::split::Format;
 use crate::table::field::Notation;
 use crate::table::scan::{File, Scan};
-use crate::table::{Cell, Field, Kind, Schema, Type, manifest, sample};
+use crate::table::{Cell, Field, Kind, Schema, Temporals, Type, manifest, sample, temporal};
 
 /// The type of a column of text or JSON, given its sampled values.
 pub(super) fn inferred<'a, 'b: 'a>(mut cells: impl Iterator<Item = &'a Cell<'b>>) -> Type {
@@ -44,14 +44,10 @@ impl File<'_> {
         };
         let has_text = |at: &usize| self.columns[*at].kind == Kind::Text;
         let numbers = (0..self.columns.len()).filter(|at| self.columns[*at].kind == Kind::Number);
-        let cells = numbers.clone().flat_map(texts).map(Cow::Borrowed);
-        let is_doubtful = chosen.is_none() && sniff::doubt_about_point(cells).is_some();
-        let is_grouped =
-            is_doubtful && numbers.clone().any(|at| sniff::has_thousands_points(texts(at)));
-        // Semicolons are typical where a point separates thousands. Both signs together decide, and
-        // one alone is refused.
-        let has_thousands = is_grouped && delimiter == b';';
-        let is_refused = is_doubtful && is_grouped != (delimiter == b';');
+        let between = (self.columns.len() > 1).then_some(delimiter);
+        let points = sniff::points(&Vec::from_iter(numbers.clone().map(texts)), between);
+        let has_thousands = chosen.is_none() && points == Points::Thousands;
+        let is_refused = chosen.is_none() && matches!(points, Points::Doubtful(_));
         let has_point = |at: &usize| is_refused && texts(*at).any(|text| text.contains(&b'.'));
         self.doubtful = numbers.filter(has_point).collect();
         if chosen.is_none()
@@ -87,6 +83,7 @@ impl File<'_> {
 
     /// Takes over the types that the job which wrote the file has recorded, in column order.
     pub(super) fn adopt(&mut self, fields: &[Field]) {
+        self.temporals = fields.iter().map(|field| field.temporals.clone()).collect();
         for (at, (column, field)) in self.columns.iter_mut().zip(fields).enumerate() {
             self.literals.extend(field.is_literal.then_some(at));
             // A job writes no thousands separators where they could be decimal points.
@@ -180,6 +177,7 @@ impl Scan<'_> {
                 schema.cast(column, field.data_type);
             }
             schema.notations.extend(notations(column, sources));
+            add_temporals(schema, column, sources);
             schema.literals.extend(is_partition[column].then_some(column));
             for (file, at) in sources {
                 if !matches!(file.format, Format::Csv(_)) {
@@ -199,6 +197,19 @@ impl Scan<'_> {
             }
         }
     }
+}
+
+/// Gives a column the time zones and durations on which all files with values in it agree.
+fn add_temporals(schema: &mut Schema, column: usize, sources: &[(&File<'_>, usize)]) {
+    let none = Temporals::new();
+    let filled = sources.iter().filter(|(file, at)| file.columns[*at].kind != Kind::Null);
+    let mut each = filled.map(|(file, at)| file.temporals.get(*at).unwrap_or(&none));
+    let Some(first) = each.next() else { return };
+    if each.clone().any(|other| !temporal::have_same_units(first, other)) {
+        schema.mixed_units.insert(column);
+    }
+    let shared = each.fold(first.clone(), |known, other| temporal::shared(&known, other));
+    schema.temporals.extend((!shared.is_empty()).then_some((column, shared)));
 }
 
 /// The notations of a column of the table; none if its files contradict each other.
