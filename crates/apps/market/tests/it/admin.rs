@@ -108,8 +108,10 @@ async fn a_single_owner_shop_hides_other_sellers_until_it_is_opened_again() {
     };
     assert_eq!(client.buy_item(buy).await.unwrap().into_inner().status, OK);
 
-    let form = admin.get("/admin/settings").await;
-    save_settings(&mut admin, &form, &[("owner", "")]).await;
+    market.office().await.appoint(AppointRequest { name: "Owner".to_owned() }).await.unwrap();
+    owner.wait_for("/admin/settings", "Single owner").await;
+    let form = owner.get("/admin/settings").await;
+    assert_eq!(save_settings(&mut owner, &form, &[("owner", "")]).await.status, 303);
     assert_shows(&anna.get("/?q=canoe").await, "Canoe");
     assert_shows(&owner.get("/desk").await, "Lamp");
     assert_eq!(order(&mut anna, "after", "", "").await.status, 303);

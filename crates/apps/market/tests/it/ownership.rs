@@ -188,19 +188,24 @@ async fn only_the_owner_changes_the_owners_account_or_names_another_owner() {
     let form = owner.get("/admin/settings").await;
     assert_eq!(owner.submit(&form, "/admin/settings", &[("owner", "root")]).await.status, 303);
     second.wait_for("/admin/users", "administrator</span>").await;
-    for action in ["demote", "password", "delete"] {
-        let fields = [("user", "u:root"), ("do", action), ("password", "taken over")];
-        assert_eq!(second.post("/admin/users", &fields).await.status, 403, "{action}");
+    for is_admin in [true, false] {
+        for action in ["promote", "demote", "password", "delete"] {
+            let fields = [("user", "u:root"), ("do", action), ("password", "taken over")];
+            assert_eq!(second.post("/admin/users", &fields).await.status, 403, "{action}");
+        }
+        let form = second.get("/admin/settings").await;
+        for (field, status) in
+            [(("owner", "Ben"), 403), (("owner", ""), 403), (("tagline", "New"), 303)]
+        {
+            assert_eq!(second.submit(&form, "/admin/settings", &[field]).await.status, status);
+        }
+        let users = second.get("/admin/users?q=root").await.text;
+        assert!(!users.contains("Manage") && !users.contains(">seller<"), "{users}");
+        assert_eq!(users.contains(">administrator<"), is_admin);
+        if is_admin {
+            let resign = [("user", "u:root"), ("do", "demote")];
+            assert_eq!(owner.post("/admin/users", &resign).await.status, 303);
+        }
     }
-    let form = second.get("/admin/settings").await;
-    for (field, status) in
-        [(("owner", "Ben"), 403), (("owner", ""), 403), (("tagline", "New"), 303)]
-    {
-        assert_eq!(second.submit(&form, "/admin/settings", &[field]).await.status, status);
-    }
-    assert_eq!(
-        owner.post("/admin/users", &[("user", "u:root"), ("do", "demote")]).await.status,
-        303
-    );
     market.stop().await;
 }

@@ -9,7 +9,7 @@ use maud::{Markup, html};
 
 use super::Admin;
 use super::users::refusal;
-use crate::accounts::{ADMIN, party_of};
+use crate::accounts::party_of;
 use crate::web::fields::{Fields, QueryFields, shown};
 use crate::web::visitor::Member;
 use crate::web::{Page, Site, legal, pictures, see};
@@ -89,20 +89,24 @@ async fn save_settings(site: &Site, admin: &Member, fields: &Fields) -> Result<(
         "" => None,
         name => Some(party_of(&site.person(name).await?)),
     };
-    // An owner sells without the role, and will need it to complete their orders.
-    if let Some(outgoing) = site.fresh_settings().await?.owner.as_ref()
-        && owner.as_ref() != Some(outgoing)
-    {
+    let (typed, party) = (read(fields, "", owner), admin.party.clone());
+    let change = move |settings: &mut Settings| {
+        let outgoing = settings.owner.clone();
+        settings.merge(&shown, &typed)?;
         // Otherwise an administrator could take the shop, and then the owner's account.
-        let is_replaced = owner != shown.owner && admin.party != *outgoing;
-        if is_replaced && site.person(outgoing.name()).await?.has_role(ADMIN) {
+        if settings.owner != outgoing && outgoing.is_some_and(|it| it != party) {
             return Err(Refusal::Forbidden("only the shop's owner can name another owner".into()));
         }
-
+        Ok(())
+    };
+    let before = site.fresh_settings().await?;
+    let mut after = Settings::clone(&before);
+    change(&mut after)?;
+    // An owner sells without the role, and will need it to complete their orders.
+    if let Some(outgoing) = before.owner.as_ref().filter(|_| after.owner != before.owner) {
         site.visitors.make_seller(outgoing.name()).await.map_err(refusal)?;
     }
-    let typed = read(fields, "", owner);
-    site.change_settings(move |settings| settings.merge(&shown, &typed)).await
+    site.change_settings(change).await
 }
 
 async fn settings_page(
@@ -135,7 +139,7 @@ async fn settings_page(
                     "Shown beside prices, such as \u{201c}Prices include VAT\u{201d}. The shop does not calculate tax."))
                 (field("owner", "Single owner", owner.map_or("", Party::name),
                     "An account name. Only its items are sold, and administrators manage them with it. \
-                     Leave it empty to let every member sell."))
+                     Leave it empty to let every member sell. Only the owner can name another."))
                 input type="hidden" name="owner-id" value=[owner.map(Party::id)];
                 button.strong { "Save" }
             }

@@ -115,7 +115,7 @@ async fn change_user(site: &Site, admin: &Member, fields: &Fields) -> Result<(),
         return Err(Refusal::State(why.into()));
     }
     let is_owner = site.fresh_settings().await?.owner.as_ref() == Some(&party);
-    if is_owner && party != admin.party && fields.text("do") != "promote" {
+    if is_owner && party != admin.party {
         return Err(Refusal::Forbidden(
             "only the shop's owner can change the owner's account".into(),
         ));
@@ -170,7 +170,7 @@ async fn users_page(
                     a href=(format_args!("/admin/orders?q={}", in_address(&person.name))) { "Orders" }
                     @match (settings.owner.as_ref() == Some(&party), party == admin.party) {
                         (false, false) => (actions(person, part, true)),
-                        (true, is_own) if is_own == person.has_role(ADMIN) => (actions(person, part, false)),
+                        (true, true) => (actions(person, part, false)),
                         _ => {},
                     }
                 }
