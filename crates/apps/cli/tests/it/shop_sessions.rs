@@ -9,7 +9,7 @@ use crate::shop::{ADDRESS, join, serve};
 /// True on a page that has loaded, and shows nothing of Anna's order.
 const IS_CLEAN: &str = "document.readyState == 'complete' && !!document.querySelector('main') \
     && !/1 Quay|anna@|Cancel the whole order/.test(document.body.innerText) \
-    && ![...document.querySelectorAll('input')].some((it) => /1 Quay/.test(it.value))";
+    && ![...document.querySelectorAll('input')].some((it) => /1 Quay|anna@/.test(it.value))";
 
 /// Starts a shop that sells a lamp. Returns its URL, and a tab of the seller.
 fn open_shop(dir: &Path, browser: &mut Chromium) -> (Process, String, Tab) {
@@ -79,6 +79,37 @@ fn after_signing_out_the_back_button_opens_no_order() {
     browser.expect(&tab, "asked == 'Cancel the whole order?'");
 
     sign_out(&mut browser, &tab, &shop);
+    walk_back(&mut browser, &tab);
+}
+
+#[test]
+fn a_form_that_was_sent_or_only_typed_is_gone_once_the_guest_is_forgotten() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(mut browser) = Chromium::start(dir.path()) else {
+        return;
+    };
+    let (_server, shop, _) = open_shop(dir.path(), &mut browser);
+    let tab = browser.person(&format!("{shop}/sign-up"));
+    browser.see(&tab, "Already have an account?");
+    browser.fill(&tab, &[("email", ADDRESS[0].1)]);
+    browser.go(&tab, &format!("{shop}/items/1"));
+    browser.see(&tab, "Add to cart");
+    // The same visitor still finds what was typed.
+    browser.ask(&tab, "history.back()");
+    browser.expect(&tab, "/anna@/.test(document.querySelector('[name=email]')?.value)");
+
+    browser.go(&tab, &format!("{shop}/items/1"));
+    browser.press(&tab, "Add to cart", 1);
+    browser.see(&tab, "Order now");
+    browser.fill(&tab, &ADDRESS);
+    browser.fill(&tab, &[("quantity-1", "2")]);
+    browser.press(&tab, "Change", 1);
+    browser
+        .expect(&tab, "location.pathname == '/cart/review' && document.readyState == 'complete'");
+    browser.press(&tab, "Order now", 1);
+    browser.see(&tab, "Order confirmed.");
+    browser.press(&tab, "Forget me", 1);
+    browser.expect(&tab, "location.pathname == '/' && document.readyState == 'complete'");
     walk_back(&mut browser, &tab);
 }
 

@@ -4,12 +4,17 @@
 // A page must not outlast the sign-in that it was made for: not in another tab, and not in the cache
 // of the Back button. The server changes this cookie at every sign-in and sign-out.
 const visit = () => document.cookie.match(/market_visit=(\w*)/)?.[1];
-const ownVisit = visit();
+// The history entry remembers its visit, because the browser restores what was typed into a page that
+// it loads again. Replacing the state also drops the form that a page answers, so it is not resent.
+const ownVisit = history.state ? history.state.visit : visit();
+history.replaceState({ visit: ownVisit }, '');
 const leaveIfStale = () => {
   if (visit() === ownVisit) return;
   document.body.replaceChildren();
+  history.replaceState(null, '');
   location.replace(location.pathname + location.search);
 };
+leaveIfStale();
 const tabs = new BroadcastChannel('visit');
 tabs.onmessage = leaveIfStale;
 tabs.postMessage('');

@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::handler::Handler;
+use axum::http::Uri;
 use axum::response::Response;
 use axum::routing::{self, MethodRouter};
 use listen::Boxed;
 
-use super::Site;
+use super::{Site, see};
 
 type Reply = Boxed<'static, Response>;
 
@@ -20,11 +21,11 @@ pub(super) fn get<T>(show: impl Handler<T, Arc<Site>, Future = Reply>) -> Method
     routing::get(Erased::new(show))
 }
 
-/// Serves `POST`.
+/// Serves `POST`. A browser that reloads a refused form sends `GET`, and is sent to the page above.
 pub(super) fn post<T>(
     submit: impl Handler<T, Arc<Site>, Future = Reply>,
 ) -> MethodRouter<Arc<Site>> {
-    routing::post(Erased::new(submit))
+    form(parent, submit)
 }
 
 /// Serves a page and the form that posts to it.
@@ -33,6 +34,11 @@ pub(super) fn form<T, U>(
     submit: impl Handler<U, Arc<Site>, Future = Reply>,
 ) -> MethodRouter<Arc<Site>> {
     get(show).post(Erased::new(submit))
+}
+
+async fn parent(uri: Uri) -> Response {
+    let parent = uri.path().rsplit_once('/').map(|(parent, _)| parent);
+    see(parent.filter(|it| !it.is_empty()).unwrap_or("/"))
 }
 
 #[derive(Clone)]

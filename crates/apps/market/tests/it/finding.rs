@@ -56,3 +56,25 @@ async fn the_ledger_continues_on_further_pages() {
     assert_eq!(link(&second, "Later entries"), None);
     market.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_coupon_form_accepts_its_own_examples_in_any_currency() {
+    for (currency, amount) in [("JPY", "\u{a5}5"), ("USD", "$5")] {
+        let dir = tempfile::tempdir().unwrap();
+        let market = Running::start_with(dir.path(), Some(currency.parse().unwrap())).await;
+        let mut shop = seller(&market, "Shop").await;
+        let desk = shop.get("/desk").await.text;
+        let hint = desk.split_once("Discount, such as ").unwrap().1.split_once('<').unwrap().0;
+        for (code, off) in ["one", "two"].into_iter().zip(hint.split(" or ")) {
+            let coupon =
+                [("code", code), ("off", off), ("uses", "9"), ("each", "1"), ("days", "9")];
+            assert_eq!(shop.post("/desk/coupons", &coupon).await.status, 303, "{off} {currency}");
+        }
+        // A reload of the form's answer leads back to its page.
+        assert_eq!(shop.get("/desk/coupons").await.to, "/desk");
+        let desk = shop.get("/desk").await;
+        assert_shows(&desk, "takes 10% off");
+        assert_shows(&desk, &format!("takes {amount} off"));
+        market.stop().await;
+    }
+}
