@@ -232,7 +232,7 @@ pub fn save_page(
     Ok(())
 }
 
-/// Marks a market that was restored from a backup, until its owner declares it the live one.
+/// Marks a market that was restored or copied, until its owner declares it the live one.
 ///
 /// It may be a trial copy, so it must not act on what it shares with the original: buyers'
 /// mailboxes, payments and picture files.

@@ -33,6 +33,7 @@ mod console;
 mod counter;
 pub mod demo;
 mod format;
+mod identity;
 pub mod import;
 mod integrations;
 mod mail;

@@ -6,6 +6,7 @@ use core::sync::atomic::AtomicU64;
 use core::time::Duration;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kv::accounts::PeopleError;
 use kv::client::Client;
 use kv::store::{Location, Store, StoreError};
@@ -39,7 +40,7 @@ use crate::provider::{Payments, Provider};
 use crate::records::Records;
 use crate::shop::{FANS_MAX, Shop};
 use crate::site::Site;
-use crate::{demo, format, mail, pictures, settings, stripe, web};
+use crate::{demo, format, identity, mail, pictures, settings, stripe, web};
 
 /// The limit on parties queued for the callback sender.
 const NEWS_MAX: usize = 100_000;
@@ -135,6 +136,9 @@ pub enum ServeError {
     /// The admin service's secret cannot be written.
     #[error("cannot write the admin service's secret")]
     Secret(#[source] std::io::Error),
+    /// The file that identifies the data directory cannot be used.
+    #[error("cannot create or inspect the file market-identity in the data directory")]
+    Identity(#[source] std::io::Error),
     /// The accounts cannot be opened.
     #[error("cannot open the market's accounts")]
     People(#[from] PeopleError),
@@ -216,6 +220,7 @@ impl Server {
             let notifier = Notifier::new(callback_queue);
             let records = Records::new(store.clone(), &config.store)?;
             format::open(&records, &name).await?;
+            bind_identity(&records, &config.store).await?;
             let tasks = Arc::clone(&services.tasks);
             let (counter, committer) =
                 counter::open(records.clone(), &name, notifier.clone(), tasks);
@@ -284,7 +289,7 @@ impl Server {
         self.web.as_ref().map(Listener::local_addr)
     }
 
-    /// Returns false if the market was restored from a backup, and waits for `kontiki market go-live`.
+    /// Returns false if the market was restored or copied, and waits for `kontiki market go-live`.
     ///
     /// # Errors
     ///
@@ -326,7 +331,11 @@ impl Server {
             helpers.spawn(async move { shop.watch_holds().await });
             spawn_integrations(&self.site, &mut helpers);
             if let Some(cluster) = &self.shop.records.cluster {
-                helpers.spawn(follow(cluster.clone(), self.shop.notifier.clone()));
+                helpers.spawn(follow(
+                    self.store.clone(),
+                    cluster.clone(),
+                    self.shop.notifier.clone(),
+                ));
             }
             // Early visitors wait until the demo's data exists.
             if self.is_demo
@@ -398,6 +407,16 @@ fn spawn_integrations(site: &Arc<Site>, tasks: &mut JoinSet<()>) {
     tasks.spawn(pictures::sweep(Arc::clone(site)));
 }
 
+async fn bind_identity(records: &Records, location: &Location) -> Result<(), ServeError> {
+    if let Location::Directory(dir) = location {
+        identity::bind_directory(&records.store, dir).await?;
+    }
+    if let Some(cluster) = &records.cluster {
+        identity::bind_cluster(&records.store, cluster).await?;
+    }
+    Ok(())
+}
+
 async fn load_catalogue(records: &Records) -> Result<Arc<Catalogue>, ServeError> {
     let catalogue = Catalogue::new(records.clone());
     match catalogue.follow().await {
@@ -459,8 +478,10 @@ async fn serve_grpc(
     Ok(listen::grpc::serve(settings, &count, routes, arrivals, shutdown).await?)
 }
 
-/// Watches the cluster and signals the notices that other servers write. Never returns.
-async fn follow(cluster: Client, notifier: Notifier) {
+/// Watches the cluster, signals the notices that other servers write, and keeps the cluster's stored
+/// identity current. Never returns.
+async fn follow(store: Store, cluster: Client, notifier: Notifier) {
+    let mut bound = Bytes::new();
     loop {
         let mut watch = cluster.watch(Inbox::PREFIX, None);
         // The watch misses earlier changes, so wake all subscribers once it has started.
@@ -475,6 +496,12 @@ async fn follow(cluster: Client, notifier: Notifier) {
                     for change in news.changes {
                         if let Some((party, last)) = inbox(&change) {
                             notifier.signal(&party, last);
+                        }
+                    }
+                    if *watch.origin() != bound {
+                        match identity::bind_cluster(&store, &cluster).await {
+                            Ok(()) => bound = watch.origin().clone(),
+                            Err(error) => warn!(%error, "cannot store the cluster's identity"),
                         }
                     }
                 }

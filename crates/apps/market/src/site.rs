@@ -16,7 +16,7 @@ use crate::provider::Payments;
 use crate::shop::Shop;
 
 /// What the owner of a restored shop is told.
-pub const RESTORED_NOTICE: &str = "this shop was restored from a backup, and holds back its e-mail \
+pub const RESTORED_NOTICE: &str = "this shop was restored or copied, and holds back its e-mail \
     and refunds: if it is the live shop, run `kontiki market go-live`";
 
 /// Refunds in one reply to a provider; the rest follow once these are done.

@@ -6,6 +6,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
+use serde_json::Value;
+
 use crate::cluster::{self, Cluster};
 use crate::market::{Lines, Process, free_address, kontiki};
 
@@ -39,6 +41,23 @@ impl Market {
     fn thumbnails(&self) -> Vec<String> {
         let get = |item| http(&self.web, &format!("GET /items/{item}/thumbnail"), "", "");
         (1..=DRAWN_ITEMS).map(|item| get(item).1).collect()
+    }
+
+    /// Whether the shop tells its administrator that it holds back e-mail and refunds.
+    fn is_held(&self) -> bool {
+        let cookie = self.cookies("POST /sign-in", "name=admin&password=play+money");
+        let (status, page) = http(&self.web, "GET /admin/queues", &cookie, "");
+        assert_eq!(status, 200, "{page}");
+        page.contains("kontiki market go-live")
+    }
+
+    /// Returns a header line with the cookies that a request sets.
+    fn cookies(&self, line: &str, body: &str) -> String {
+        let head = format!("host: a\r\nconnection: close\r\ncontent-length: {}", body.len());
+        let request = format!("{line} HTTP/1.1\r\n{head}\r\n\r\n{body}");
+        let reply = testkit::http::exchange(&self.web, &request).unwrap();
+        let set = reply.lines().filter_map(|it| it.strip_prefix("set-cookie: ")?.split(';').next());
+        format!("cookie: {}\r\n", Vec::from_iter(set).join("; "))
     }
 
     fn sign_in(&self, path: &str, name: &str) -> u16 {
@@ -268,4 +287,94 @@ fn a_restored_shop_sends_no_mail_and_no_refund_until_it_goes_live() {
     copy.run(dir, &["go-live"]);
     testkit::eventually("the mail is sent", || smtp.accept().is_ok());
     testkit::eventually("the refund is made", || page().contains(" refunded."));
+}
+
+#[test]
+fn a_copy_of_a_shops_directory_is_held_and_the_original_stays_live() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let serve = |name| Market::start(kontiki(dir, &["serve", "--data-dir", name]));
+    let tool = |words: &[&str]| {
+        let status = Command::new(words[0]).args(&words[1..]).current_dir(dir).status();
+        assert!(status.unwrap().success(), "{words:?}");
+    };
+    Market::start(kontiki(dir, &["demo"])).run(dir, &["backup", "shop.backup"]);
+    restored(dir).run(dir, &["go-live"]);
+    tool(&["cp", "-a", "new", "copy"]);
+    tool(&["chmod", "-R", "u+rwX", "new"]);
+    tool(&["mv", "new", "renamed"]);
+    assert!(!serve("renamed").is_held());
+    assert!(serve("copy").is_held());
+    let copy = serve("copy");
+    assert!(copy.is_held(), "a restart does not end the hold");
+    copy.run(dir, &["go-live"]);
+    drop(copy);
+    assert!(!serve("copy").is_held());
+}
+
+#[test]
+fn a_shop_in_a_restored_cluster_is_held_and_the_original_stays_live() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    Market::start(kontiki(dir, &["demo"])).run(dir, &["backup", "shop.backup"]);
+    let serve = |it: &Cluster| Market::start(kontiki(dir, &["serve", "--store", &it.endpoints()]));
+    let database = |cluster: &Cluster, verb: &str, file: &str| {
+        let file = dir.join(file);
+        let output =
+            cluster::run(&[verb, file.to_str().unwrap(), "--endpoint", &cluster.endpoints()]);
+        assert!(output.status.success(), "{output:?}");
+    };
+    let [mut original, trial] = ["original", "trial"].map(|name| {
+        fs::create_dir(dir.join(name)).unwrap();
+        Cluster::start(&dir.join(name), 1)
+    });
+    database(&original, "restore", "shop.backup");
+    serve(&original).run(dir, &["go-live"]);
+    database(&original, "backup", "cluster.backup");
+    database(&trial, "restore", "cluster.backup");
+
+    original.kill_node(0);
+    original.start_node(0);
+    original.wait_ready(0);
+    assert!(!serve(&original).is_held());
+    let first = serve(&trial);
+    assert!(first.is_held());
+    first.run(dir, &["go-live"]);
+    assert!(!serve(&trial).is_held(), "a second server does not hold it again");
+}
+
+#[test]
+fn the_backups_of_three_releases_restore_with_their_goods_orders_and_links() {
+    for release in ["cbb5205", "76200ece", "a777df59"] {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../market/tests/released");
+        let fixtures = fixtures.join(release);
+        fs::copy(fixtures.join("shop.backup"), dir.join("shop.backup")).unwrap();
+        let expected = fs::read_to_string(fixtures.join("shop.expected.json")).unwrap();
+        let expected: Value = expected.parse().unwrap();
+        let shop = restored(dir);
+
+        let goods = shop.run(dir, &["export", "--json"]);
+        let goods = goods.lines().filter_map(|line| line.parse::<Value>().ok());
+        let stock = |it: &Value| ["name", "seller", "quantity"].map(|field| it[field].clone());
+        let listed = expected["goods"].as_array().unwrap().iter().map(stock);
+        assert_eq!(Vec::from_iter(goods.map(|it| stock(&it))), Vec::from_iter(listed), "{release}");
+
+        let export = shop.run(dir, &["orders"]);
+        for order in expected["orders"].as_object().unwrap().values() {
+            let id = order["id"].as_str().unwrap();
+            assert!(export.contains(id), "{release}: {id}");
+            if let Some(link) = order["link"].as_str() {
+                let cookie = shop.cookies(&format!("GET {link}"), "");
+                let (status, page) = http(&shop.web, &format!("GET /orders/{id}"), &cookie, "");
+                assert!(status == 200 && page.contains(id), "{release}: {link}: {page}");
+            }
+        }
+        let name = expected["administrator"].as_str().unwrap();
+        let password = expected["passwords"][name].as_str().unwrap().replace(' ', "+");
+        let cookie = shop.cookies("POST /sign-in", &format!("name={name}&password={password}"));
+        let queues = http(&shop.web, "GET /admin/queues", &cookie, "").1;
+        assert!(queues.contains("kontiki market go-live"), "{release}: {queues}");
+    }
 }

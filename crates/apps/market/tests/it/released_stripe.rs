@@ -111,6 +111,9 @@ async fn a_shop_of_76200ece_keeps_its_books_and_pays_what_it_held_back() {
 
     let order = |state: &str| &expected["orders"][state];
     let mut guest = Browser::new(&market.web);
+    for order in expected["orders"].as_object().unwrap().values() {
+        assert_shows(&guest.open_link(text(&order["link"])).await, text(&order["id"]));
+    }
     let failed = text(&order("refund failed")["link"]);
     assert_shows(&guest.open_link(failed).await, "failed at the payment provider");
     owner.post("/admin/queues", &[("settled", &queues.field("settled"))]).await;
