@@ -4,7 +4,9 @@
 //! separate compilation of the core whose types no server accepts. The others misbehave in the
 //! simulated environment, or change a documented setting.
 
+mod bug;
 mod consensus;
+mod deferred;
 mod replica;
 mod sandbox;
 mod services;
@@ -12,7 +14,7 @@ mod stage;
 
 use sim::Run;
 
-pub(crate) use self::sandbox::Bug;
+pub(crate) use self::bug::Bug;
 
 /// A failure and its safeguard.
 #[derive(Debug)]

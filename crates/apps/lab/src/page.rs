@@ -64,7 +64,9 @@ pub(crate) fn played(script: &Script, run: &Run) -> Value {
         "actions": Value::from_iter(script.actions.iter().map(ToString::to_string)),
         "requests": script.requests(),
         "bugs": Value::from_iter(Bug::all().map(|it| it.exhibit.name)),
-        "secondsMax": DURATION_MAX.as_secs(),
+        "system": system.name,
+        "hasLinks": script.bug.is_none_or(Bug::has_links),
+        "secondsMax": if script.bug.is_some_and(Bug::is_finite) { 0 } else { DURATION_MAX.as_secs() },
     });
     let mut runs = vec![encode(run)];
     if let Some(Bug { exhibit, .. }) = script.bug {

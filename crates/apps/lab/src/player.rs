@@ -135,8 +135,10 @@ impl Player {
     fn request(&mut self, node: NodeId, words: &[&str]) -> Result<(), String> {
         let (request, liveness) = (words.join(" "), self.liveness(node));
         if liveness == Liveness::Up {
-            let error =
-                || format!("{request:?} is not a request: try {}", self.requests.join("; "));
+            let error = || match self.requests {
+                [] => "this run takes no requests".to_owned(),
+                examples => format!("{request:?} is not a request: try {}", examples.join("; ")),
+            };
             self.sandbox.request(node, words).ok_or_else(error)?;
             // A request can add a node.
             self.names = names(&mut *self.sandbox);

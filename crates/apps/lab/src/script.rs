@@ -29,7 +29,7 @@ const AFTERMATH: Duration = Duration::from_secs(10);
 pub(crate) struct Script {
     pub(crate) system: &'static System,
     pub(crate) exercise: Option<&'static Exercise>,
-    /// Replaces the system by the group of an exhibit.
+    /// Replaces the system by that of an exhibit.
     pub(crate) bug: Option<Bug>,
     pub(crate) seed: u64,
     pub(crate) nodes: u32,
@@ -95,7 +95,7 @@ impl Script {
                 let bug = Bug::all()
                     .find(|it| it.exhibit.name == name)
                     .ok_or_else(|| unknown(name, &names))?;
-                Ok(Self { bug: Some(bug), ..Self::begin(&["system", "raft"])? })
+                Ok(Self { bug: Some(bug), ..Self::begin(&["system", bug.system()])? })
             }
             _ => Err("a run starts with `system NAME`, `exercise NAME` or `bug NAME`".to_owned()),
         }
@@ -107,7 +107,7 @@ impl Script {
                 return Err("it contains a control character".to_owned());
             }
             ["seed" | "nodes", _] if self.bug.is_some() => {
-                return Err("the bug decides the group".to_owned());
+                return Err("the bug decides the seed and the nodes".to_owned());
             }
             ["seed", seed] => self.seed = parse_seed(seed)?,
             ["nodes", size] => {
@@ -137,7 +137,7 @@ impl Script {
 
     /// An example of each kind of request.
     pub(crate) fn requests(&self) -> &'static [&'static str] {
-        self.bug.map_or_else(|| self.system.interactive().requests(), |_| Bug::REQUESTS)
+        self.bug.map_or_else(|| self.system.interactive().requests(), Bug::requests)
     }
 
     /// The lines before the actions.

@@ -30,5 +30,6 @@ pub use guarantees::run_guarantees;
 pub use links::{BadLink, run_bad_link};
 pub use resurrection::{Tombstones, delete_during_partition};
 pub use run::{Summary, run, run_with};
+pub use sandbox::open_with_compaction;
 pub use scenario::{Plant, Scenario};
 pub use swarm::Swarm;

@@ -170,7 +170,7 @@ pub(crate) struct Node {
     /// the log's thread reports in order.
     syncing: VecDeque<(SyncId, Vec<Outcome>)>,
     /// The contents of its log, if the run is recorded. Asking the actors would change the run.
-    logged: Option<State>,
+    pub(crate) logged: Option<State>,
 }
 
 /// The outcome of a log write.

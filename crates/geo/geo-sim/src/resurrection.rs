@@ -7,14 +7,14 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use geo::actors::{Answer, Operation, QueryMessage};
-use geo_core::{Record, Session, Space};
+use geo_core::{Change, Record, Session, Space};
 use sim::replay::Topic;
 use sim::scenario::catch;
-use sim::{Delay, NetworkOptions, Plan, Violation};
+use sim::{Delay, NetworkOptions, Plan, Violation, World};
 use stdx::NodeId;
 
 use crate::narration;
-use crate::node::{LOG, frame, records};
+use crate::node::{LOG, Node, frame, records};
 use crate::run::{Run, Task};
 use crate::scenario::Scenario;
 
@@ -73,7 +73,8 @@ impl Run<'_> {
         self.wait(2)?;
         if tombstones == Tombstones::Purged {
             self.say("The grace period ends. A compaction in region 1 purges x and its tombstone.");
-            self.purge(FIRST);
+            purge(&mut self.world, FIRST, &[KEY.into()]);
+            self.world.schedule(REPLY_WAIT, Task::Start(FIRST));
         } else {
             self.say("Region 2 has not acknowledged the tombstone, so region 1 keeps it.");
         }
@@ -113,24 +114,25 @@ impl Run<'_> {
             other => Err(Violation::new("regions answer", format!("{other:?}"))),
         }
     }
+}
 
-    /// Rewrites a stopped region's log as if the key had never been written or deleted.
-    fn purge(&mut self, region: NodeId) {
-        self.world.crash(region);
-        let disk = self.world.disk(region).expect("it exists");
-        let (mut logged, _) = records(disk.read(LOG).1);
-        let changes = logged.iter().flat_map(|record| &record.changes);
-        let changes = changes.filter(|change| change.key.space == Space::Value);
-        let writers: Vec<_> = changes.map(|change| change.entry.stamp.origin).collect();
-        for record in &mut logged {
-            record.changes.retain(|change| change.key.space != Space::Value);
-            let known = record.known.iter();
-            record.known = known.filter(|(it, _)| !writers.contains(it)).collect();
-        }
-        let encoded: Vec<Bytes> = logged.iter().map(Record::encode).collect();
-        let log: Vec<u8> = encoded.iter().flat_map(|record| frame(record)).collect();
-        disk.replace(LOG, &log).expect("the disk has room");
-        disk.sync_and_wait();
-        self.world.schedule(REPLY_WAIT, Task::Start(region));
+/// Stops a region, and rewrites its log as if these keys had never been written or deleted.
+pub(crate) fn purge(world: &mut World<Node, Task>, region: NodeId, names: &[Bytes]) {
+    world.crash(region);
+    let disk = world.disk(region).expect("it exists");
+    let (mut logged, _) = records(disk.read(LOG).1);
+    let is_purged = |it: &Change| it.key.space == Space::Value && names.contains(&it.key.name);
+    let changes = logged.iter().flat_map(|record| record.changes.iter().chain(&record.repairs));
+    let writers =
+        Vec::from_iter(changes.filter(|it| is_purged(it)).map(|it| it.entry.stamp.origin));
+    for record in &mut logged {
+        record.changes.retain(|change| !is_purged(change));
+        record.repairs.retain(|change| !is_purged(change));
+        let known = record.known.iter();
+        record.known = known.filter(|(it, _)| !writers.contains(it)).collect();
     }
+    let encoded: Vec<Bytes> = logged.iter().map(Record::encode).collect();
+    let log: Vec<u8> = encoded.iter().flat_map(|record| frame(record)).collect();
+    disk.replace(LOG, &log).expect("the disk has room");
+    disk.sync_and_wait();
 }

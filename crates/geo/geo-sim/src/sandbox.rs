@@ -4,8 +4,8 @@ use core::ops::RangeInclusive;
 
 use bytes::Bytes;
 use geo::actors::{Answer, Answers, Operation, QueryMessage};
-use geo_core::Session;
-use sim::replay::Replay;
+use geo_core::{Session, Space, Stamp};
+use sim::replay::{Replay, Topic};
 use sim::sandbox::{Control, Interactive, NETWORK, Sandbox};
 use sim::{Violation, World};
 use stdx::{Instant, NodeId};
@@ -17,6 +17,7 @@ use crate::clients::ACCOUNT;
 use crate::disasters::set_clock;
 use crate::narration;
 use crate::node::Node;
+use crate::resurrection::{Tombstones, purge};
 use crate::run::{Run, Task};
 use crate::scenario::Scenario;
 use crate::swarm::{Swarm, record};
@@ -26,6 +27,10 @@ struct Regions {
     pending: Vec<Request>,
     /// All deposits that were requested, less the spending that was acknowledged.
     coins_max: i128,
+    /// What the request `compact` does, if there is one.
+    compaction: Option<Tombstones>,
+    /// The tombstones that compactions have found.
+    deleted: Vec<(NodeId, Bytes, Stamp)>,
 }
 
 struct Request {
@@ -48,6 +53,19 @@ impl Interactive for Swarm {
     }
 
     fn open(&self, seed: u64, size: u32) -> Box<dyn Sandbox> {
+        Box::new(Regions::new(seed, size, None))
+    }
+}
+
+/// Starts two regions that also take the request `compact`, and checks that no key comes back
+/// whose tombstone a compaction has found.
+#[must_use]
+pub fn open_with_compaction(tombstones: Tombstones) -> Box<dyn Sandbox> {
+    Box::new(Regions::new(0, 2, Some(tombstones)))
+}
+
+impl Regions {
+    fn new(seed: u64, size: u32, compaction: Option<Tombstones>) -> Self {
         let scenario =
             Scenario { regions: size.into(), actors: 1, network: NETWORK, ..Scenario::draw(seed) };
         let mut run = Run::new(&scenario);
@@ -57,11 +75,43 @@ impl Interactive for Swarm {
         for region in world.hosts().collect::<Vec<_>>() {
             world.start(region).expect("its disk is empty");
         }
-        Box::new(Regions { world, pending: Vec::new(), coins_max: 0 })
+        Self { world, pending: Vec::new(), coins_max: 0, compaction, deleted: Vec::new() }
     }
-}
 
-impl Regions {
+    fn compact(&mut self, region: NodeId) -> Option<()> {
+        let compaction = self.compaction?;
+        let logged = self.world.process(region)?.logged.as_ref()?;
+        let rows = logged.table.rows(Space::Value, b"", None);
+        let rows = rows.filter(|row| row.value.is_none() && !logged.collected.covers(row.stamp));
+        let found = Vec::from_iter(rows.map(|row| (Bytes::copy_from_slice(row.name), row.stamp)));
+        let names = Vec::from_iter(found.iter().map(|(name, _)| name.clone()));
+        let text = match compaction {
+            _ if found.is_empty() => "compacts its log, which has no tombstone",
+            Tombstones::Kept => "compacts its log, and keeps its tombstones",
+            Tombstones::Purged => "compacts its log, and purges its tombstones with their keys",
+        };
+        self.world.narrate(Topic::Story, Some(region), || text.to_owned());
+        if compaction == Tombstones::Purged && !found.is_empty() {
+            purge(&mut self.world, region, &names);
+            self.world.start(region).expect("its log is whole");
+        }
+        self.deleted.extend(found.into_iter().map(|(name, stamp)| (region, name, stamp)));
+        Some(())
+    }
+
+    fn check_deleted(&self) -> Result<(), Violation> {
+        for (region, name, deleted) in &self.deleted {
+            let logged = self.world.process(*region).and_then(|node| node.logged.as_ref());
+            let row = logged.and_then(|it| it.table.row(Space::Value, name));
+            if row.is_some_and(|row| row.value.is_some() && row.stamp < *deleted) {
+                let (name, region) = (name.escape_ascii(), region.get());
+                let detail = format!("{name} was deleted, but region {region} has it again");
+                return Err(Violation::new("deleted keys stay deleted", detail));
+            }
+        }
+        Ok(())
+    }
+
     fn collect_replies(&mut self) -> Result<(), Violation> {
         self.pending.retain_mut(|Request { sent, operation, answers }| {
             let answers = match answers.try_recv() {
@@ -100,6 +150,7 @@ impl Sandbox for Regions {
         self.collect_replies()?;
         while self.world.step(until).is_some() {
             self.collect_replies()?;
+            self.check_deleted()?;
         }
         Ok(())
     }
@@ -120,6 +171,7 @@ impl Sandbox for Regions {
     fn request(&mut self, region: NodeId, words: &[&str]) -> Option<()> {
         let bytes = |word: &str| Bytes::from(word.to_owned());
         let operation = match *words {
+            ["compact"] => return self.compact(region),
             ["get", key] => Operation::Get(bytes(key)),
             ["put", key, value] => Operation::Put(bytes(key), Some(bytes(value))),
             ["delete", key] => Operation::Put(bytes(key), None),
@@ -144,7 +196,9 @@ impl Sandbox for Regions {
         self.pending.iter_mut().for_each(|it| it.answers.close());
         self.collect_replies()?;
         let state = disagreement(&mut self.world).map_or("converged", |_| "not converged yet");
-        Ok(format!("No coin was spent twice. At the end, the regions have {state}."))
+        let held =
+            self.compaction.map_or("No coin was spent twice", |_| "No deleted key came back");
+        Ok(format!("{held}. At the end, the regions have {state}."))
     }
 
     fn with_replay(&mut self, visit: &mut dyn FnMut(Instant, &mut Replay)) {

@@ -103,4 +103,12 @@ fn the_router_is_preselected_and_a_planted_bug_can_be_switched_off() {
         "document.body.dispatchEvent(new KeyboardEvent('keydown', {key: 's', bubbles: true}))",
     );
     browser.see(&tab, "The invariants hold");
+
+    // Only the controls that act on a job are offered.
+    browser.ask(&tab, "bug.value = 'straggler'; bug.dispatchEvent(new Event('change'))");
+    browser.see(&tab, "jobs succeed");
+    browser.expect(&tab, "!/Send request|Isolate|Step clock|Heal|drop it/.test(document.getElementById('act').innerText)");
+    browser.fill(&tab, &[("node", "worker3")]);
+    browser.press(&tab, "Crash", 1);
+    browser.see(&tab, "The invariants hold");
 }

@@ -10,52 +10,34 @@ use sim::sandbox::{Control, Sandbox};
 use sim::{Liveness, Violation};
 use stdx::{Instant, LogIndex, NodeId, Term};
 
-use super::consensus::CASTS;
 use super::stage::{Cast, ELECTION_MS, Stage, Step, check_history, ms};
-use super::{EXHIBITS, Exhibit};
 
 /// The timeout of a client.
 const REPLY_MS: u64 = 3_000;
 /// The longest that a user can stall a disk or delay a link.
 const DELAY_MS_MAX: u64 = 60_000;
 
-/// A bug of the gallery that a user can plant in a run.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Bug {
-    pub(crate) exhibit: &'static Exhibit,
-    cast: &'static Cast,
-}
+/// An example of each kind of request.
+pub(super) const REQUESTS: &[&str] = &[
+    "campaign",
+    "put 1",
+    "get",
+    "transfer n2",
+    "voters n1 n2",
+    "stall 400",
+    "delay n2 800",
+    "tear",
+];
 
-impl Bug {
-    /// An example of each kind of request.
-    pub(crate) const REQUESTS: &[&str] = &[
-        "campaign",
-        "put 1",
-        "get",
-        "transfer n2",
-        "voters n1 n2",
-        "stall 400",
-        "delay n2 800",
-        "tear",
-    ];
-
-    pub(crate) fn all() -> impl Iterator<Item = Self> {
-        CASTS.iter().map(|(name, cast)| {
-            let exhibit = EXHIBITS.iter().find(|it| it.name == *name);
-            Self { exhibit: exhibit.expect("each cast is that of an exhibit"), cast }
-        })
-    }
-
-    /// Starts the group with the bug, or with its safeguard.
-    pub(crate) fn open(self, is_guarded: bool) -> Box<dyn Sandbox> {
-        Box::new(Group {
-            cast: self.cast,
-            stage: Stage::new(self.cast, is_guarded),
-            campaigns: BTreeMap::new(),
-            calls: Vec::new(),
-            waiting: Vec::new(),
-        })
-    }
+/// Starts the group with the bug, or with its safeguard.
+pub(super) fn open(cast: &'static Cast, is_guarded: bool) -> Box<dyn Sandbox> {
+    Box::new(Group {
+        cast,
+        stage: Stage::new(cast, is_guarded),
+        campaigns: BTreeMap::new(),
+        calls: Vec::new(),
+        waiting: Vec::new(),
+    })
 }
 
 struct Group {

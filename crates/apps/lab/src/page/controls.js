@@ -67,8 +67,11 @@ function showNodes() {
 function begin() {
   show(0, 0);
   showNodes();
-  byId("request").value = CHAPTERS[0].requests[0];
-  byId("examples").textContent = `Requests: ${CHAPTERS[0].requests.join("; ")}.`;
+  const { requests, hasLinks } = CHAPTERS[0];
+  byId("request").value = requests[0] ?? "";
+  byId("examples").textContent = `Requests: ${requests.join("; ")}.`;
+  byId("request").form.hidden = byId("examples").hidden = !requests.length;
+  for (const control of document.querySelectorAll("#act .links")) control.hidden = !hasLinks;
   showActions();
   // Clients send their requests to a router, if the system has one.
   select(Math.max(0, ui.run.nodes.findIndex((it) => it.name === "router")));
@@ -102,6 +105,7 @@ ui.extend = () => {
 byId("ring").onpointerdown = ({ button, target: { subject = {} } }) => {
   const { node, link, isCut, message } = button === 0 ? subject : {};
   if (node !== undefined) select(node);
+  if (!CHAPTERS[0].hasLinks) return;
   if (link) act([isCut ? "heal" : "cut", ...link.map(nameOf)]);
   if (message && !message.isLost) drop(message);
 };
@@ -116,7 +120,8 @@ for (const form of document.forms) {
   };
 }
 byId("node").onchange = (event) => select(event.target.selectedIndex);
-byId("bug").onchange = ({ target: { value } }) => submit(() => (value ? `bug ${value}\n` : "system raft\n"), true);
+byId("bug").onchange = ({ target: { value } }) =>
+  submit(() => (value ? `bug ${value}\n` : `system ${CHAPTERS[0].system}\n`), true);
 byId("heal").onclick = () => act(["heal"]);
 byId("save").onclick = () => {
   const download = `${CHAPTERS[0].name}.txt`;

@@ -457,7 +457,7 @@ function onKey(event) {
     "+": () => zoomBy(2),
     "=": () => zoomBy(2),
     "-": () => zoomBy(0.5),
-    s: () => show(ui.chapter, 1 - ui.variant, ui.time),
+    s: byId("runs").hidden ? undefined : () => show(ui.chapter, 1 - ui.variant, ui.time),
     t: toggleTheme,
   }[key.toLowerCase()];
   if (action) {

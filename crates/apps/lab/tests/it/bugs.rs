@@ -1,6 +1,7 @@
 //! The gallery's bugs, planted in a user's own runs.
 
 use lab::cli::Answer;
+use lab::gallery::EXHIBITS;
 use serde_json::Value;
 use stdx::Prng;
 
@@ -68,4 +69,56 @@ fn no_random_actions_break_a_group_with_its_safeguard() {
         let runs = replay(&script).2;
         assert_eq!((runs.len(), &runs[1]["violation"]), (2, &Value::Null), "{script}");
     }
+}
+
+#[test]
+fn every_exhibit_can_be_planted() {
+    for exhibit in &EXHIBITS {
+        let runs = replay(&format!("bug {};until 0", exhibit.name)).2;
+        assert_eq!((runs.len(), &runs[1]["violation"]), (2, &Value::Null), "{}", exhibit.name);
+        // Only a straggler does harm before the user acts.
+        assert_eq!(runs[0]["violation"].is_null(), exhibit.name != "straggler", "{}", exhibit.name);
+    }
+}
+
+#[test]
+fn a_users_actions_break_shards_and_regions_with_a_bug_and_not_with_its_safeguard() {
+    let back_and_forth = "0.1 request router join shard2;0.4 request router leave shard2;\
+                          0.7 request router join shard2;1 request router leave shard2;\
+                          1.3 request router join shard2;1.6 request router leave shard2";
+    let deleted = "3 request region2 put x 1;4 cut region1 region2;4.1 request region1 delete x;\
+                   5 request region1 compact;6 heal";
+    for (bug, actions, property) in [
+        ("moving-slot", back_and_forth, "atomicity"),
+        ("unilateral-abort", "0.1 request router join shard2", "atomicity"),
+        ("read-skew", "0.1 request router join shard2", "snapshot reads"),
+        ("double-execution", back_and_forth, "exactly-once execution"),
+        ("zombie-delete", deleted, "deleted keys stay deleted"),
+    ] {
+        let (answer, text, runs) = replay(&format!("bug {bug};{actions}"));
+        assert_eq!(answer, Answer::No, "{bug}: {text}");
+        let violations = (&runs[0]["violation"][0], &runs[1]["violation"]);
+        assert_eq!(violations, (&property.into(), &Value::Null), "{bug}");
+    }
+    let acknowledged = deleted.replace("4 cut region1 region2;", "");
+    assert_eq!(replay(&format!("bug zombie-delete;{acknowledged}")).0, Answer::Yes);
+}
+
+#[test]
+fn faults_act_on_a_job_and_on_shards_with_a_bug() {
+    // Failure detection reassigns the task of a worker that has crashed.
+    let (answer, text, _) =
+        replay("bug straggler;0 crash worker3;1 pause worker1;2 resume worker1");
+    assert_eq!(answer, Answer::Yes, "{text}");
+    assert_has(&text, &["worker 3 crashes", "The job finished"]);
+
+    let actions = "0.1 request router join shard2;0.5 crash shard2;0.6 crash shard2;\
+                   0.9 restart shard2;1 pause controller;1.1 request shard1 leave shard2;\
+                   1.5 resume controller";
+    let runs = replay(&format!("bug read-skew;{actions}")).2;
+    assert_eq!(runs[1]["violation"], Value::Null);
+    assert_has(
+        &runs[1]["table"].to_string(),
+        &["shard 2 joins", "replica 3 crashes", "has no effect", "replica 3 restarts", "leaves"],
+    );
 }
