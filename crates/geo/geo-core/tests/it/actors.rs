@@ -186,6 +186,7 @@ fn an_actor_that_is_far_behind_gets_the_table_and_keeps_its_own_writes() {
     };
     region.on_up(1, report(2, 0, Vec::new()));
     update(&mut region, &mut replica, 330);
+    assert_eq!(replica.row(b"k").map(|it| it.value), Some(None));
     region.on_up(1, report(2, 1, Vec::new()));
     // The first key does not conflict; the second is newer here, and the third in the region.
     for name in ["own", "1"] {
@@ -200,7 +201,10 @@ fn an_actor_that_is_far_behind_gets_the_table_and_keeps_its_own_writes() {
     let changes = (0..140_000).map(|number| delete(number.to_string()));
     region.on_up(0, report(1, 2, changes.collect()));
     assert_eq!(update(&mut region, &mut replica, 440), 139_999);
-    let is_live = |name: &str| replica.row(name.as_bytes()).is_some_and(|it| it.value.is_some());
-    assert_eq!(["own", "1", "2", "k"].map(is_live), [true, true, false, false]);
+    // So many tombstones start a collection at once. It takes the one that both actors had.
+    let is_live = |name: &str| replica.row(name.as_bytes()).map(|it| it.value.is_some());
+    assert_eq!(["own", "1", "2", "k"].map(is_live), [Some(true), Some(true), Some(false), None]);
+    assert!(region.table().row(Space::Value, b"k").is_none());
+    assert_eq!(region.table().deleted(), 140_000);
     assert_eq!(replica.table().len(), region.table().len() + 1);
 }
