@@ -3,16 +3,60 @@
 //! Unlike Redis commands, its counters and sets do not check the key's type. Old data can have a
 //! value, a counter and a set of one name, and all three must stay readable.
 
+use core::ops::Bound;
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use geo_core::{Kind, Space, text_suffix};
+use geo_core::{Kind, Space, Table, split_name, text_suffix};
 use resp::parse_i64;
 
 use crate::keyspace::Keyspace;
 use crate::lifetime::FOREVER;
-use crate::name::member_name;
+use crate::name::{Name, concat, member_name};
 use crate::view::{Content, Counter, View};
 
-impl View<'_> {
+impl<'a> View<'a> {
+    /// The names of the durable values and counters with a prefix that follow `after`, in order.
+    /// Some may be deleted or expired.
+    pub fn string_names(
+        self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+    ) -> impl Iterator<Item = &'a [u8]> {
+        let table = self.replica.table();
+        let mut values = table.rows(Space::Value, prefix, after).map(|row| row.name).peekable();
+        // Counters are ordered by the length of their names first, so each length is a sorted run.
+        let lengths = counter_lengths(table).filter(|it| it.0 >= prefix.len());
+        let first = |(length, head)| next_counter(table, (length, head), prefix, after);
+        let mut counters: BTreeSet<_> = lengths.filter_map(first).collect();
+        core::iter::from_fn(move || {
+            let counter = counters.first().map(|(name, _)| *name);
+            let name = values.peek().copied().into_iter().chain(counter).min()?;
+            values.next_if_eq(&name);
+            if counter == Some(name) {
+                let (_, head) = counters.pop_first()?;
+                counters.extend(next_counter(table, (name.len(), head), prefix, Some(name)));
+            }
+            Some(name)
+        })
+    }
+
+    /// What `GET` returns for a string.
+    #[must_use]
+    pub fn shown(self, key: &[u8]) -> Option<Bytes> {
+        match self.string(key)? {
+            Content::Text(text) => Some(Bytes::copy_from_slice(text)),
+            Content::Number(number) => Some(number.to_string().into()),
+            Content::Missing | Content::Hash | Content::Set => None,
+        }
+    }
+
+    /// Whether a key has records of increments, which may have been reset or have expired.
+    #[must_use]
+    pub fn has_counter_records(self, key: &[u8]) -> bool {
+        self.has_any(Space::Count) && !self.cells_of(&Counter::of(key)).is_empty()
+    }
+
     /// The value of a string that has been incremented.
     #[must_use]
     pub fn incremented(self, key: &[u8]) -> Option<i64> {
@@ -79,4 +123,32 @@ impl Keyspace<'_> {
         self.link_to_replaced(key, (Space::Member, &member_name(key, name)), generation);
         Bytes::copy_from_slice(&generation.after(b""))
     }
+}
+
+/// The lengths that the names of counters have, each with its encoding.
+fn counter_lengths(table: &Table) -> impl Iterator<Item = (usize, &[u8])> {
+    let mut start = Name::new();
+    core::iter::from_fn(move || {
+        let mut rows = table.starting_at(Space::Count, Bound::Included(&start));
+        let (name, (key, part)) = rows.find_map(|row| Some((row.name, split_name(row.name)?)))?;
+        let head = &name[..name.len() - key.len() - part.len()];
+        start = Name::from_slice(head);
+        // The last byte of a LEB128 number is below 128.
+        *start.last_mut()? += 1;
+        Some((key.len(), head))
+    })
+}
+
+/// The first counter of a length that has a prefix and follows `after`, and the length's encoding.
+fn next_counter<'a>(
+    table: &'a Table,
+    (length, head): (usize, &'a [u8]),
+    prefix: &[u8],
+    after: Option<&[u8]>,
+) -> Option<(&'a [u8], &'a [u8])> {
+    let from = after.map_or(prefix, |it| prefix.max(&it[..it.len().min(length)]));
+    let rows = table.starting_at(Space::Count, Bound::Included(&concat(head, from)));
+    let keys = rows.map_while(|row| Some(split_name(row.name)?.0));
+    let mut keys = keys.take_while(|key| key.len() == length && key.starts_with(prefix));
+    Some((keys.find(|key| after < Some(key))?, head))
 }

@@ -246,7 +246,7 @@ impl Query for QueryService {
             0 => usize::MAX,
             limit => limit as usize,
         };
-        let operation = Operation::List(request.prefix, behind(request.after), limit);
+        let operation = Operation::ListStrings(request.prefix, behind(request.after), limit);
         let (answer, session) = self.one(&request.session, operation).await?;
         let Answer::Entries(entries, more) = answer else {
             return Err(unexpected_reply());

@@ -79,13 +79,17 @@ struct Expected {
 impl Expected {
     /// The output of `geo list`. Keys that were deleted are not in it.
     fn listing(&self) -> String {
-        let text = |hex: &str| {
+        let bytes = |hex: &str| -> Vec<u8> {
             let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-            let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
-            bytes.escape_ascii().to_string()
+            (0..hex.len()).step_by(2).map(byte).collect()
         };
-        let line = |(key, value): (&String, &String)| format!("{}\t{}\n", text(key), text(value));
-        self.values.iter().map(line).collect()
+        let values = self.values.iter().map(|(key, value)| (bytes(key), bytes(value)));
+        let counters = self.counters.iter();
+        let counters = counters.map(|(key, count)| (key.clone().into(), count.to_string().into()));
+        let line = |(key, value): (Vec<u8>, Vec<u8>)| {
+            format!("{}\t{}\n", key.escape_ascii(), value.escape_ascii())
+        };
+        BTreeMap::from_iter(counters.chain(values)).into_iter().map(line).collect()
     }
 
     fn check(&self, region: &Region) {

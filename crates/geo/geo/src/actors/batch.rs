@@ -42,8 +42,10 @@ pub enum Operation {
     Get(Bytes),
     /// Stores a value, or deletes the key.
     Put(Bytes, Option<Bytes>),
-    /// Lists keys: their prefix, the key to start after, and a limit.
+    /// Lists the keys that store a value: their prefix, the key to start after, and a limit.
     List(Bytes, Option<Bytes>, usize),
+    /// As `List`, with the counters that store none: all keys that `Get` finds.
+    ListStrings(Bytes, Option<Bytes>, usize),
     /// Adds to a counter.
     Add(Bytes, i64),
     /// A counter's value.

@@ -7,6 +7,7 @@ mod read;
 mod reclaim;
 mod transaction;
 mod waiting;
+mod watchers;
 
 use core::time::Duration;
 use std::collections::{BTreeSet, VecDeque};
@@ -15,9 +16,10 @@ use std::sync::Arc;
 use actors::{Actor, ActorRef, Context, Failure, Reply, TellError, Work};
 use bytes::Bytes;
 use geo_core::{
-    Access, AccountError, Applied, Change, Down, GAP, Identity, Key, LostWrites, Moment, Record,
-    Replica, Session, Share, Space, Time, Up, text_of,
+    Access, AccountError, Applied, Change, Down, GAP, Identity, LostWrites, Moment, Record,
+    Replica, Session, Share, Space, Time, Up,
 };
+use geo_redis::View;
 use parking_lot::Mutex;
 use stdx::Instant;
 use tokio::sync::mpsc;
@@ -32,6 +34,7 @@ pub(crate) use transaction::Mode;
 pub use transaction::Transaction;
 use transaction::Transactions;
 use waiting::Call;
+use watchers::Watchers;
 
 /// Changes merged before yielding to clients, plus two for each client operation.
 const STEP_CHANGES: usize = 256;
@@ -62,8 +65,10 @@ pub enum QueryMessage {
     Lost(LostWrites),
     /// The outcome of a log write.
     Written(u64, Result<(), Arc<str>>),
-    /// Subscribes to the changes of a prefix.
+    /// Subscribes to the changes of the stored values with a prefix.
     Watch(Bytes, mpsc::Sender<Event>),
+    /// Subscribes to the changes of the strings with a prefix, including their increments.
+    WatchStrings(Bytes, mpsc::Sender<Event>),
     /// Replies once the replica is ready.
     IsReady(Reply<()>),
     /// Requests a clone of the table, for tests.
@@ -114,7 +119,7 @@ pub struct Query {
     access: Access,
     /// The access that takes effect once the message with this number is merged.
     next_access: Option<(u64, Access)>,
-    watchers: Vec<(Bytes, mpsc::Sender<Event>)>,
+    watchers: Watchers,
     transactions: Transactions,
     waiting_for_ready: Vec<Reply<()>>,
     /// Unanswered requests for coins from other regions.
@@ -167,7 +172,7 @@ impl Query {
             access: Access::Full,
             next_access: None,
             transactions: Transactions::default(),
-            watchers: Vec::new(),
+            watchers: Watchers::default(),
             waiting_for_ready: Vec::new(),
             wishes: BTreeSet::new(),
             served: 0,
@@ -344,6 +349,7 @@ impl Query {
                 Step::Read(operation) => answers.push(self.read_unexpired(operation, &mut session)),
             }
         }
+        self.flush_watchers();
         self.transactions.staged.release(staged_through);
         if let Some(key) = idempotency_key {
             self.keys_in_flight.remove(&key);
@@ -383,7 +389,13 @@ impl Query {
         // The key's current value, whichever write produced it.
         let row = self.replica.table().row(key.space, &key.name);
         let value = row.and_then(|row| row.to_value());
-        notify_watchers(&mut self.watchers, &key, value.as_ref(), (true, is_news));
+        self.watchers.notify(&key, value.as_ref(), (true, is_news));
+    }
+
+    fn flush_watchers(&mut self) {
+        if !self.watchers.is_empty() {
+            self.watchers.flush(View::new(&self.replica, self.wall_ms));
+        }
     }
 
     /// Logs the queued batches as one record.
@@ -506,9 +518,10 @@ impl Query {
                 self.transactions.notify();
             }
             if !watchers.is_empty() {
-                notify_watchers(watchers, key, entry.value.as_ref(), (false, true));
+                watchers.notify(key, entry.value.as_ref(), (false, true));
             }
         });
+        self.flush_watchers();
         let taken = self.replica.taken();
         if let Some((_, access)) = self.next_access.take_if(|(number, _)| *number <= taken) {
             self.set_access(access);
@@ -573,10 +586,8 @@ impl Actor for Query {
             QueryMessage::Update(down, share, access) => self.update(down, share, access),
             QueryMessage::Lost(lost) => self.replica.write_off(&lost),
             QueryMessage::Written(ticket, outcome) => self.on_written(ticket, &outcome),
-            QueryMessage::Watch(prefix, to) => {
-                self.watchers.retain(|(_, to)| !to.is_closed());
-                self.watchers.push((prefix, to));
-            }
+            QueryMessage::Watch(prefix, to) => self.watchers.add_of_values(prefix, to),
+            QueryMessage::WatchStrings(prefix, to) => self.watchers.add_of_strings(prefix, to),
             QueryMessage::IsReady(reply) => {
                 if self.replica.is_ready() {
                     reply.send(());
@@ -621,21 +632,4 @@ impl core::fmt::Debug for Query {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         write!(f, "actor {} that answers clients", self.at)
     }
-}
-
-/// Notifies a key's watchers. One that is too slow is dropped, which ends its watch.
-fn notify_watchers(
-    watchers: &mut Vec<(Bytes, mpsc::Sender<Event>)>,
-    key: &Key,
-    value: Option<&Bytes>,
-    (is_own, is_news): (bool, bool),
-) {
-    if key.space != Space::Value {
-        return;
-    }
-    watchers.retain(|(prefix, to)| {
-        let event =
-            || Event { key: key.name.clone(), value: value.cloned().map(text_of), is_own, is_news };
-        !key.name.starts_with(prefix) || to.try_send(event()).is_ok()
-    });
 }

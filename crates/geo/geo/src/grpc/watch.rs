@@ -18,7 +18,7 @@ const EVENTS_MAX: usize = 1 << 16;
 /// The same in bytes of keys and values.
 const EVENT_BYTES_MAX: usize = 256 << 20;
 
-/// Marks the end of the listing among the changes. An actor's events are news, or its own writes.
+/// Marks the end of the listing among the changes. An actor's events are all news.
 const CAUGHT_UP: Event = Event { key: Bytes::new(), value: None, is_own: false, is_news: false };
 
 type Response = Result<pb::WatchResponse, Status>;
@@ -57,7 +57,7 @@ async fn tell(
     tokio::spawn(limit_bytes(unmeasured, measured));
     // Weak, because the actor ends a slow watch by dropping its sender.
     let queue = watcher.downgrade();
-    let watch = QueryMessage::Watch(request.prefix.clone(), watcher);
+    let watch = QueryMessage::WatchStrings(request.prefix.clone(), watcher);
     actor.send(watch).await.map_err(stopping)?;
     if !request.only_changes {
         let mut after = None;
@@ -74,15 +74,11 @@ async fn tell(
             () = to.closed() => return Ok(()),
         };
         let (event, _charge) = event.ok_or_else(too_slow)?;
-        let response = match (event.is_news, event.is_own) {
-            (true, _) => pb::WatchResponse {
-                key: event.key,
-                deleted: event.value.is_none(),
-                value: event.value.unwrap_or_default(),
-                caught_up: false,
-            },
-            (false, true) => continue,
-            (false, false) => pb::WatchResponse { caught_up: true, ..pb::WatchResponse::default() },
+        let response = pb::WatchResponse {
+            key: event.key,
+            deleted: event.is_news && event.value.is_none(),
+            value: event.value.unwrap_or_default(),
+            caught_up: !event.is_news,
         };
         if to.send(Ok(response)).await.is_err() {
             return Ok(());
@@ -121,7 +117,7 @@ async fn list(
     let (reply, answer) = Reply::channel();
     let batch = Batch {
         session: geo_core::Session::default(),
-        operations: vec![Operation::List(prefix.clone(), after, usize::MAX)],
+        operations: vec![Operation::ListStrings(prefix.clone(), after, usize::MAX)],
         reply,
     };
     let stopping = || Status::unavailable("the region is stopping");

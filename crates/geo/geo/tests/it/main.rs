@@ -10,6 +10,7 @@ mod accounts;
 mod backups;
 mod clients;
 mod clocks;
+mod counters;
 mod durable;
 mod hub_thread;
 mod local_sync;

@@ -186,7 +186,10 @@ async fn a_key_has_one_meaning_in_both_protocols() {
     let mut stub = client.stub().unwrap();
     redis.ask("INCRBY visits 7; SET n 10; INCR n; HSET h f v; SADD s m").await;
     assert_eq!(client.get("visits").await.unwrap().unwrap(), "7");
-    assert_eq!(everything(&client).await, [("n".into(), "11".into())]);
+    assert_eq!(
+        everything(&client).await,
+        [("n".into(), "11".into()), ("visits".into(), "7".into())]
+    );
     let added = stub.add(pb::AddRequest { counter: "n".into(), amount: 1 }).await;
     assert_eq!(added.unwrap().into_inner().total, 12);
     assert_eq!(stub.status(pb::StatusRequest {}).await.unwrap().into_inner().keys, 4);
@@ -206,7 +209,7 @@ async fn native_reads_do_not_show_what_a_renewed_key_held_before() {
     sleep(Duration::from_secs(2)).await;
     assert_eq!(redis.ask("INCR n; SADD s b c").await, "1; 2");
     assert_eq!(client.get("n").await.unwrap().unwrap(), "1");
-    assert_eq!(everything(&client).await, []);
+    assert_eq!(everything(&client).await, [("n".into(), "1".into())]);
     let request = pb::MembersRequest { set: "s".into(), ..Default::default() };
     let page = client.stub().unwrap().members(request).await.unwrap();
     assert_eq!(page.into_inner().members, ["b", "c"]);

@@ -204,7 +204,8 @@ async fn a_region_restored_from_an_old_copy_is_a_new_incarnation() {
     eventually(REMOTE * 2, "both agree", async || {
         let (ours, theirs) =
             (everything(&back.client(0)).await, everything(&stays.client(0)).await);
-        ours == theirs && ours.len() == 1
+        let expected = [("c".into(), "2".into()), ("changed later".into(), "2".into())];
+        ours == theirs && ours == expected
     })
     .await;
     counts_two(&back).await;

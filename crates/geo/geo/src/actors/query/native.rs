@@ -5,6 +5,7 @@ use geo_core::{Change, Key, Session, Space, Time, member, prefixed_name};
 use geo_redis::{Keyspace, View};
 
 use super::Step;
+use super::read::is_full;
 use super::transaction::Transactions;
 use crate::actors::{Answer, Collection, Operation, Query, Refusal};
 
@@ -63,8 +64,25 @@ impl Query {
         let incremented = |key: &[u8]| view.incremented(key).map(|it| Bytes::from(it.to_string()));
         let has_counters = self.replica.table().live(Space::Count) > 0;
         match operation {
-            Operation::Get(_) | Operation::List(..) if !view.has_expiries() && !has_counters => {
+            Operation::Get(_) | Operation::List(..) | Operation::ListStrings(..)
+                if !view.has_expiries() && !has_counters =>
+            {
                 self.read(operation, session)
+            }
+            Operation::ListStrings(prefix, after, limit) => {
+                let (mut page, mut bytes) = (Vec::new(), 0);
+                for name in view.string_names(&prefix, after.as_deref()) {
+                    let name = Bytes::copy_from_slice(name);
+                    let found = self.read_unexpired(Operation::Get(name.clone()), session);
+                    if let Answer::Value(Some(value)) = found {
+                        if is_full(&page, limit, bytes) {
+                            return Answer::Entries(page, true);
+                        }
+                        bytes += name.len() + value.len();
+                        page.push((name, value));
+                    }
+                }
+                Answer::Entries(page, false)
             }
             Operation::Get(key) => {
                 let counter = prefixed_name(b"", &key, b"");

@@ -10,7 +10,7 @@ const PAGE_KEYS: usize = 10_000;
 const PAGE_BYTES: usize = 2 << 20;
 
 /// A page never ends at the empty name: continuing after that would start again.
-fn is_full(page: &[(Bytes, Bytes)], limit: usize, bytes: usize) -> bool {
+pub(super) fn is_full(page: &[(Bytes, Bytes)], limit: usize, bytes: usize) -> bool {
     (page.len() >= limit.min(PAGE_KEYS) || bytes >= PAGE_BYTES)
         && !page.last().is_some_and(|(name, _)| name.is_empty())
 }
@@ -26,7 +26,8 @@ impl Query {
                 let row = replica.row(&key).inspect(&mut see);
                 Answer::Value(row.and_then(|row| row.to_value()).map(text_of))
             }
-            Operation::List(prefix, after, limit) => {
+            Operation::List(prefix, after, limit)
+            | Operation::ListStrings(prefix, after, limit) => {
                 let rows = replica.table().rows(Space::Value, &prefix, after.as_deref());
                 let (mut page, mut bytes) = (Vec::new(), 0);
                 // The session has also seen the deletions that a page leaves out.
