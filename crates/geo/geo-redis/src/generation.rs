@@ -252,6 +252,12 @@ impl Keyspace<'_> {
         let (view, writer) = (self.view_without_values(), self.replica.writer());
         let claims = view.generation_claims(key).into_iter();
         let empty = claims.filter(|it| it.writer() == writer && it.deadline_ms >= view.now_ms);
+        // Through its link, an unexpired claim can give a generation a deadline that has passed.
+        let has_expired = |id| {
+            let mut all = combine(view.generation_claims(key)).into_iter().map(|it| it.generation);
+            all.any(|it| it.id == id && it.deadline_ms < view.now_ms)
+        };
+        let empty = empty.filter(|it| it.terms.link.is_none() || !has_expired(it.generation));
         let names: Vec<_> = empty.map(|it| claim_name(key, it.cell.name)).collect();
         names.iter().for_each(|name| self.write(Space::Wish, name, None));
         Generation { deadline_ms, id: self.next_time() }

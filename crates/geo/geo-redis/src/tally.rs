@@ -37,12 +37,18 @@ impl Collection {
         }
     }
 
-    /// The generation that a live register stores, unless it is a counter's reset record.
-    fn stored(self, cell: Cell<'_>) -> Option<Generation> {
-        match self {
-            Self::Set => cell.value.map(Generation::decode),
-            Self::Hash => Cell { name: split_field_name(cell.name)?.2, ..cell }.field_generation(),
+    /// A generation that the element of a live register stores, unless that element is deleted.
+    fn stored(self, view: View<'_>, cell: Cell<'_>) -> Option<Generation> {
+        if self == Self::Set {
+            return cell.value.map(Generation::decode);
         }
+        let (key, field, name) = split_field_name(cell.value.and(Some(cell.name))?)?;
+        let text = Cell { name, ..cell }.field_text();
+        // A deleted field keeps its running totals, with records that reset them.
+        text.map(|(stored, _)| stored).or_else(|| {
+            let cells = view.family(Space::Wish, &field_counter(key, field).prefix);
+            generations_in(&field_class(&cells)).max()
+        })
     }
 }
 
@@ -88,12 +94,14 @@ impl Keyspace<'_> {
             let view = self.view_without_values();
             let (space, prefix) = collection.registers(view, key)?;
             let mut cells = view.range(space, &prefix, None);
-            let found = cells.by_ref().take(PROBE_REGISTERS).find_map(|it| collection.stored(it));
+            let found =
+                cells.by_ref().take(PROBE_REGISTERS).find_map(|it| collection.stored(view, it));
             if found.is_some() || cells.next().is_none() {
                 return found;
             }
             drop(cells);
-            let staged = staged_cells(view, space, &prefix).find_map(|it| collection.stored(it));
+            let staged =
+                staged_cells(view, space, &prefix).find_map(|it| collection.stored(view, it));
             if staged.is_some() || self.replica.tally(space, &prefix, durable_class).is_empty() {
                 return staged;
             }

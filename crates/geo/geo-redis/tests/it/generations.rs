@@ -47,6 +47,7 @@ fn a_missed_extension_erases_nothing() {
 #[test]
 fn an_expiry_leaves_a_part_that_its_region_has_not_seen_whole() {
     check(&[
+        "HINCRBY k n 1; DEL k | eu 1 HSET k name a | us 2 HSET k x b; PEXPIRE k 4 | eu 3 HSET k town c | 30 HKEYS k | [name town]",
         "PING | eu 1 HSET k name a | us 2 HSET k x b; PEXPIRE k 4 | eu 3 HSET k town c | 30 HKEYS k; HLEN k | [name town]; 2",
         "PING | eu 1 SADD k a | us 2 SADD k x; PEXPIRE k 4 | eu 3 SADD k b | 30 SMEMBERS k; SCARD k | [a b]; 2",
         "PING | eu 1 HINCRBY k n 1 | us 2 HSET k x b; PEXPIRE k 4 | 30 HGETALL k; TTL k | [n 1]; -1",
@@ -299,14 +300,32 @@ fn renaming_a_large_set_gives_no_expiry_to_a_member_that_has_none() {
 #[expect(clippy::redundant_closure_for_method_calls, reason = "a path would fix the lifetime")]
 fn a_large_store_is_counted_in_steps() {
     let mut eu = Region::new(0);
-    eu.run(0, "SET a 1; INCR b; EXPIRE b 9");
-    assert_eq!(eu.batch(0, |keys| keys.recent_key_counts()), (2, 1));
-    let writes: Vec<_> = (0..3_000).map(|it| format!("SET k{it} v EX 60")).collect();
-    eu.run(0, &writes.join(";"));
+    let writes =
+        |count| Vec::from_iter((0..count).map(|it| format!("SET k{it} v EX 60"))).join(";");
+    eu.run(0, &format!("SET a 1; INCR b; EXPIRE b 9; {}", writes(3_000)));
     assert!(eu.batch(0, |keys| keys.recent_key_counts()).0 <= 1_024);
     (0..2).for_each(|_| eu.batch(0, |keys| keys.continue_count()));
     assert_eq!(eu.batch(0, |keys| keys.recent_key_counts()), (3_002, 3_001));
-    assert_eq!(eu.batch(0, |keys| keys.view().key_counts()), (3_002, 3_001));
-    let batches = eu.batches;
-    assert_eq!((eu.run(0, "DBSIZE"), eu.batches - batches), ("3002".to_owned(), 3));
+    let size = |eu: &mut Region, ms| {
+        let batches = eu.batches;
+        (eu.run(ms, "DBSIZE").parse().unwrap(), eu.batches - batches)
+    };
+    // Later counts read only what has changed.
+    eu.run(0, "DEL k0; SADD s m; PERSIST k1; HSET h f v");
+    assert_eq!([0, 10_000, 61_000].map(|ms| size(&mut eu, ms)), [(3_003, 1), (3_002, 1), (4, 1)]);
+    // A clock that is set back, or very many writes, need a new scan.
+    assert_eq!(size(&mut eu, 10_000), (3_002, 3));
+    eu.run(10_000, &writes(17_000));
+    assert_eq!([size(&mut eu, 10_000), size(&mut eu, 10_000)], [(17_003, 17), (17_003, 1)]);
+}
+
+#[test]
+fn a_string_that_inherited_a_passed_deadline_stays_expired_when_its_key_is_created_again() {
+    let (mut eu, mut us) = (Region::new(0), Region::new(1));
+    us.run(0, "SET k a");
+    heal(&mut [&mut eu, &mut us]);
+    eu.run(1, "PEXPIRE k 10");
+    us.run(5, "SET k b KEEPTTL");
+    heal(&mut [&mut eu, &mut us]);
+    assert_eq!(us.run(30, "EXISTS k; SADD k x; TYPE k; SMEMBERS k"), "0; 1; set; [x]");
 }
