@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use geo_core::{Horizon, Identity, Incarnation, Key, Origin, Replica, Space, Time};
 use geo_redis::{
-    Action, Cursors, DEFAULT_USER, Keyspace, Login, Pipeline, Proof, Reclaimer, Route, Session,
-    Staged, Users, View,
+    Action, Cursors, DEFAULT_USER, KeyCount, Keyspace, Login, Pipeline, Proof, Reclaimer, Route,
+    Session, Staged, Users, View,
 };
 use resp::{Decoder, Encoder, Limits, Request, ValueDecoder};
 
@@ -42,10 +42,10 @@ pub(crate) fn run(mut input: &[u8]) {
         }
     }
     let horizon_ms = region.wall_ms - STEP_MS;
-    let before = region.batch(|keys| keys.view().key_counts());
+    let before = region.batch(key_counts);
     let horizon = Horizon { time_ms: horizon_ms, stamps_ms: horizon_ms, ..Horizon::default() };
     region.batch(|keys| Reclaimer::new(incarnation, 0).step(keys, &horizon));
-    assert_eq!(region.batch(|keys| keys.view().key_counts()), before);
+    assert_eq!(region.batch(key_counts), before);
 }
 
 pub(crate) fn samples() -> Vec<Vec<u8>> {
@@ -105,5 +105,14 @@ impl Region {
             self.replica.commit(change);
         }
         result
+    }
+}
+
+fn key_counts(keys: &mut Keyspace<'_>) -> (usize, usize) {
+    let mut count = KeyCount::default();
+    loop {
+        if let Some(counts) = keys.count_more(&mut count) {
+            return counts;
+        }
     }
 }

@@ -46,8 +46,8 @@ pub use old_data::Shift;
 pub use planted::PlantedBug;
 pub use region::{Access, CONTACT_WAIT, Config, GAP, PeerStatus, Region, Removal, Status, Warning};
 pub use replica::{
-    AccountError, Balance, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Replica, member,
-    prefixed_name, set_of,
+    AccountError, Balance, CensusRules, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Lifespan,
+    Lifespans, Replica, member, prefixed_name, set_of,
 };
 pub use share::{Absence, Horizon, LostWrites, Share};
 pub use stamp::{Clock, Incarnation, Origin, Stamp, Time};

@@ -23,6 +23,7 @@ use crate::table::{
 use crate::vector::Vector;
 
 mod account;
+mod census;
 mod idempotency;
 mod load;
 mod own;
@@ -30,6 +31,7 @@ mod time;
 
 pub use account::{AccountError, Balance};
 pub(crate) use account::{Parts, account_of};
+pub use census::{CensusRules, Lifespan, Lifespans};
 pub(crate) use idempotency::is_idempotency_record;
 pub use idempotency::{IDEMPOTENCY_KEY_BYTES_MAX, KeyReused};
 pub(crate) use own::is_own;
@@ -97,10 +99,13 @@ pub struct Replica {
     correction_ms: i64,
     /// The monotonic clock and the write clock at the last `on_time`.
     timed: Option<(Instant, u64)>,
-    horizons: [Option<Horizon>; 2],
+    horizons: [Option<Horizon>; 3],
     confirmed: bool,
     accounts: account::Accounts,
     overruled: own::Overruled,
+    census: Option<Box<census::Census>>,
+    /// The number of censuses that have begun.
+    censuses: u64,
 }
 
 /// The unmerged part of a message from the region.
@@ -125,6 +130,8 @@ impl Replica {
             table: Table::new(identity.seed),
             accounts: account::Accounts::default(),
             overruled: own::Overruled::default(),
+            census: None,
+            censuses: 0,
             identity,
             clock: Clock::default(),
             known: Arc::default(),
@@ -254,6 +261,7 @@ impl Replica {
     /// Applies a durable write.
     pub fn commit(&mut self, change: Change) -> Applied {
         self.clock.observe(change.row().stamp.time);
+        self.touch(&change.row());
         if self.overruled.is_empty() {
             return self.table.apply(change, 0);
         }
@@ -274,6 +282,7 @@ impl Replica {
             if self.overruled.is_empty() {
                 let row = change.row();
                 self.clock.observe(row.stamp.time);
+                self.touch(&row);
                 let _has_lost = self.table.merge(&row, 0, |_| ()).is_err();
             } else {
                 self.commit(change.clone());
@@ -316,6 +325,7 @@ impl Replica {
                 return false;
             };
             if let Some(table) = table.take() {
+                self.census = None;
                 load::take_table(self, *table, &mut seen);
                 continue;
             }
@@ -324,6 +334,7 @@ impl Replica {
             }
             if let Some(change) = changes.next() {
                 self.merged += 1;
+                self.touch(&change.row());
                 if change.row().is_data() && !planted!(self.identity, WallClockOnly) {
                     self.clock.observe(change.entry.stamp.time);
                 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use geo_core::{Space, split_name};
 
-use crate::census::Census;
+use crate::census::RecentCount;
 use crate::hash::{HASH_PREFIX, hash_name};
 use crate::name::{Name, member_name};
 use crate::view::{Content, View};
@@ -30,7 +30,7 @@ pub(crate) struct Position {
 pub struct Cursors {
     /// By key: the field or member that last proved it to exist.
     pub(crate) witnesses: BTreeMap<Vec<u8>, Vec<u8>>,
-    pub(crate) census: Census,
+    pub(crate) recent_count: RecentCount,
     /// Scratch space for the names that are prefetched.
     pub(crate) names: Vec<u8>,
     /// The cursor of the first position.

@@ -79,7 +79,12 @@ impl<'a> View<'a> {
     /// The durable state of a replica.
     #[must_use]
     pub fn new(replica: &'a Replica, wall_ms: u64) -> Self {
-        Self { replica, staged: &NOTHING_STAGED, now_ms: replica.expiry_ms(wall_ms).cast_signed() }
+        Self::at(replica, replica.expiry_ms(wall_ms).cast_signed())
+    }
+
+    /// As [`new`](Self::new), given the time by which keys expire.
+    pub(crate) const fn at(replica: &'a Replica, now_ms: i64) -> Self {
+        Self { replica, staged: &NOTHING_STAGED, now_ms }
     }
 
     /// Whether any key may have an expiry.

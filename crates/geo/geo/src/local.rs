@@ -105,7 +105,7 @@ impl Local {
         let mut count = KeyCount::default();
         loop {
             let step = self.transact(Mode::Read, move |keys| match is_exact {
-                true => (keys.view().count_more(&mut count), count),
+                true => (keys.count_more(&mut count), count),
                 false => (Some(keys.recent_key_counts()), count),
             });
             match step.await? {

@@ -209,7 +209,7 @@ pub(super) fn keys(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
 }
 
 pub(super) fn dbsize(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Outcome {
-    let (keys, _) = call.keys.view().count_more(&mut call.carry.keys).ok_or(Stop::Again)?;
+    let (keys, _) = call.keys.count_more(&mut call.carry.keys).ok_or(Stop::Again)?;
     call.out.count(keys);
     Ok(())
 }
