@@ -5,6 +5,7 @@ const REJECTION_SHIFT: u32 = 6;
 const CONTESTED: u64 = 1 << 8;
 const ADDRESSEE_SHIFT: u32 = 10;
 const HAS_SLOW_SOURCE: u64 = 1 << 44;
+const BOUNDS_LAG: u64 = 1 << 45;
 const HAS_TRANSACTIONS: u64 = 1 << 61;
 const READS_GENERATIONS: u64 = 1 << 62;
 
@@ -17,6 +18,7 @@ pub(crate) const HAS_TRAILER: u64 = 1 << 43;
 
 /// The information in a packet beyond the fields of [`Packet`](crate::Packet).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "one for each flag on the wire")]
 pub(crate) struct Marks {
     pub(crate) stage: Stage,
     /// Set on a packet whose only purpose is to reject the receiver.
@@ -29,6 +31,8 @@ pub(crate) struct Marks {
     pub(crate) has_transactions: bool,
     /// One of the sender's inbound links is slower than the writes.
     pub(crate) has_slow_source: bool,
+    /// The lag that the sender reports is never less than the true one.
+    pub(crate) bounds_lag: bool,
 }
 
 /// The sender's progress in joining a store.
@@ -73,6 +77,7 @@ impl Marks {
             | if self.is_contested { CONTESTED } else { 0 }
             | u64::from(self.addressee) << ADDRESSEE_SHIFT
             | if self.has_slow_source { HAS_SLOW_SOURCE } else { 0 }
+            | if self.bounds_lag { BOUNDS_LAG } else { 0 }
             | if self.has_transactions { HAS_TRANSACTIONS } else { 0 }
     }
 
@@ -93,6 +98,8 @@ impl Marks {
             is_contested: flags & CONTESTED != 0,
             addressee: u32::from_le_bytes([a, b, c, d]),
             has_slow_source: flags & HAS_SLOW_SOURCE != 0,
+            // Beside a trailer, the bit has another meaning.
+            bounds_lag: flags & (BOUNDS_LAG | HAS_TRAILER) == BOUNDS_LAG,
             has_transactions: flags & HAS_TRANSACTIONS != 0,
         })
     }
@@ -115,6 +122,7 @@ mod tests {
                     is_contested: stage == Stage::Ready,
                     addressee: u32::MAX,
                     has_slow_source: rejection.is_none(),
+                    bounds_lag: stage == Stage::Joining,
                     has_transactions: rejection.is_some(),
                 };
                 let decoded = Packet::decode_marked(&packet.encode_marked(Some(marks)));
@@ -122,5 +130,6 @@ mod tests {
             }
         }
         assert_eq!(Packet::decode_marked(&packet.encode()), Ok((packet, None)));
+        assert!(!Marks::of_flags(CAPABILITIES | HAS_TRAILER | BOUNDS_LAG).unwrap().bounds_lag);
     }
 }

@@ -30,6 +30,8 @@ pub(crate) enum Meta {
     Barrier = b'b',
     /// By region: its progress, for the regions that it reaches only through others.
     Report = b'r',
+    /// By region: what the regions that it has long lost may have received from it.
+    Absences = b'a',
     /// Without a subject: clients have used transactions, so updates must be seen whole.
     Transactions = b't',
 }

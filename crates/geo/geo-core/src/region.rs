@@ -23,6 +23,7 @@ use crate::table::{Row, TOGETHER, Table};
 use crate::tree::{Tree, hash_of};
 use crate::vector::Vector;
 
+mod absences;
 mod actors;
 mod admission;
 mod barrier;
@@ -30,6 +31,7 @@ mod claims;
 mod clocks;
 mod config;
 mod conflicts;
+mod delivery;
 mod horizon;
 mod lifecycle;
 mod link;

@@ -113,7 +113,7 @@ pub struct Replica {
 struct Update {
     down: Down,
     correction: Correction,
-    horizons: [Option<Horizon>; 2],
+    horizons: [Option<Horizon>; 3],
     table: Option<Box<SharedTable>>,
     changes: vec::IntoIter<Change>,
     adoption: Option<Adoption>,
@@ -144,7 +144,7 @@ impl Replica {
             correction: Correction::default(),
             correction_ms: 0,
             timed: None,
-            horizons: [None, None],
+            horizons: Default::default(),
             confirmed: false,
         }
     }
@@ -301,7 +301,7 @@ impl Replica {
         self.coming.push_back(Update {
             changes: core::mem::take(&mut down.changes).into_iter(),
             correction: Correction { ms: down.correction_ms, base_ms: share.clock_base_ms },
-            horizons: share.horizons,
+            horizons: *share.horizons,
             down,
             table: share.table,
             adoption: share.segments.map(Adoption::from),

@@ -17,7 +17,7 @@ pub struct Share {
     /// See [`Correction::base_ms`](crate::moment::Correction::base_ms).
     pub(crate) clock_base_ms: Option<i64>,
     /// What the actor may reclaim once it has merged the message.
-    pub(crate) horizons: [Option<Horizon>; 2],
+    pub(crate) horizons: Box<[Option<Horizon>; 3]>,
 }
 
 impl Share {
@@ -37,6 +37,8 @@ pub struct Horizon {
     pub stamps_ms: u64,
     /// Set if regions are absent. The horizon then applies only to what they cannot have.
     pub absent: Option<Absence>,
+    /// Set if regions lag. The horizon then applies only to the keys whose registers this covers.
+    pub everywhere: Option<Vector>,
 }
 
 /// What absent regions may have.

@@ -4,9 +4,10 @@
 //! While a region is absent, only what it cannot have received is evicted, because it may have
 //! extended or persisted anything else.
 
+use core::ops::Bound;
 use std::collections::BTreeSet;
 
-use geo_core::{Absence, Change, Entry, Row, Space, Time};
+use geo_core::{Absence, Change, Entry, Row, Space, Time, Vector};
 
 use crate::counter::{PART_MARK, Part, parts_in};
 use crate::generation::{Generation, Generations};
@@ -80,6 +81,24 @@ impl Limit<'_> {
                 ],
             )
     }
+}
+
+/// Whether a vector covers all registers of a key, also the deleted and the staged ones. A key with
+/// old data never counts, because its deadline is elsewhere.
+pub(crate) fn is_key_covered(view: View<'_>, key: &[u8], vector: &Vector) -> bool {
+    let table = view.replica.table();
+    let string = view.staged.row(Space::Value, key).or_else(|| table.row(Space::Value, key));
+    let is_covered = |space, prefix: Name| {
+        let rows = view.staged.starting_at(table, space, Bound::Included(&prefix));
+        rows.take_while(|it| it.name.starts_with(&prefix)).all(|it| vector.covers(it.stamp))
+    };
+    string.is_none_or(|it| vector.covers(it.stamp))
+        && view.get_expiry(key).is_none()
+        && view.renewal(key).is_none()
+        && is_covered(Space::Wish, claim_name(key, b""))
+        && is_covered(Space::Wish, hash_name(key, b""))
+        && is_covered(Space::Count, member_name(key, b""))
+        && is_covered(Space::Member, member_name(key, b""))
 }
 
 /// Evicts a key's expired generations, and then the claims of those that have no contents.

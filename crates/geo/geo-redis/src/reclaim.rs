@@ -9,7 +9,7 @@ use bytes::Bytes;
 use geo_core::{CounterPart, Horizon, Incarnation, Kind, Space, Time, split_name, split_text};
 
 use crate::counter::records_in;
-use crate::evict::{Evicted, Limit, created, evict, evict_all};
+use crate::evict::{Evicted, Limit, created, evict, evict_all, is_key_covered};
 use crate::generation::Generation;
 use crate::hash::{HASH_PREFIX, field_counter, split_field_name};
 use crate::keyspace::Keyspace;
@@ -88,7 +88,12 @@ impl Reclaimer {
             stamps: Time::of_millis(horizon.stamps_ms),
             absent: horizon.absent.as_ref(),
         };
-        let pages = self.next_pages(keys.view(), limit);
+        let mut pages = self.next_pages(keys.view(), limit);
+        if let Some(everywhere) = &horizon.everywhere {
+            let mut evictable = pages.evictable;
+            evictable.retain(|key, _| is_key_covered(keys.view(), key, everywhere));
+            pages = Pages { evictable, ..Pages::default() };
+        }
         let (mut progress, mut total) = (Progress::default(), Evicted::default());
         let zero = pages.expiring.iter().filter(|_| limit.absent.is_some()).map(|key| (key, None));
         for (key, passed) in zero.chain(pages.evictable.iter().map(|(key, it)| (key, Some(it)))) {
@@ -103,7 +108,7 @@ impl Reclaimer {
             total.registers += evicted.registers;
             total.bytes += evicted.bytes;
         }
-        if limit.absent.is_none() {
+        if limit.absent.is_none() && horizon.everywhere.is_none() {
             total.registers += self.backdater.delete_zero(keys, &pages, limit, &mut progress);
         }
         for counter in &pages.counters {

@@ -25,6 +25,7 @@ mod run;
 mod sandbox;
 mod scenario;
 mod swarm;
+mod throttle;
 
 pub use guarantees::run_guarantees;
 pub use links::{BadLink, run_bad_link};

@@ -15,22 +15,26 @@ use crate::expiry::SECOND;
 use crate::node::{Node, members};
 use crate::run::{Run, end_trouble};
 use crate::scenario::Scenario;
+use crate::throttle::Throttle;
 
 const BOUNDED: &str = "memory is bounded on every link";
 
 /// The duration of the load, and the part of it whose writes a replica may hold.
 const SECONDS: usize = 600;
-const RETAINED_SECONDS: usize = 240;
+const RETAINED_SECONDS: usize = 150;
 
-/// Keys per second that a link carries with ease, and more than twice what it can.
-const LIGHT_LOAD: usize = 1;
-const HEAVY_LOAD: usize = 20;
+/// The bytes per second of a slow link, and of a load that is too heavy for it. Large values keep the
+/// rows few, and so the simulation short.
+const SLOW_LINK_BYTES: u32 = 5_000;
+const HEAVY_VALUE_BYTES: usize = 8_000;
 
 /// What is wrong between the first two regions.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum BadLink {
     /// It is down for 8 s in every 20.
     Flapping,
+    /// It flaps, while a third region is unreachable but for one contact with the second.
+    FlappingInOutage,
     /// Only the packets of the second region arrive.
     OneWay,
     /// It is down for good, while a third region reaches both.
@@ -61,32 +65,40 @@ impl Run<'_> {
         let all = members(&mut self.world);
         self.redis(all[0], "HSET extended f v; EXPIRE extended 40")?;
         self.expect(&all, "TTL extended", &[1..=40])?;
-        let loads = match link {
-            BadLink::Slow => [HEAVY_LOAD, LIGHT_LOAD],
-            BadLink::SlowBothWays => [HEAVY_LOAD; 2],
-            _ => [LIGHT_LOAD; 2],
+        let heavy = match link {
+            BadLink::Slow => &all[..1],
+            BadLink::SlowBothWays => &all[..2],
+            _ => &[],
         };
-        // Each region also deletes one key a second.
-        let rows_max = (loads[0] + loads[1] + 2) * RETAINED_SECONDS;
+        for region in heavy {
+            self.world.act(*region, |it, _| it.throttle = Some(Throttle::new(SLOW_LINK_BYTES)));
+        }
+        // Two regions each create and delete one key a second.
+        let rows_max = 4 * RETAINED_SECONDS;
         let mut peaks = Vec::new();
         for second in 0..SECONDS {
             let network = self.world.network_mut();
             match link {
-                BadLink::Flapping if second % 20 >= 8 => network.heal(),
-                BadLink::Flapping | BadLink::Bridged => network.cut(all[0], all[1]),
+                BadLink::Flapping | BadLink::FlappingInOutage if second % 20 >= 8 => {
+                    network.mend(all[0], all[1]);
+                }
+                BadLink::Flapping | BadLink::FlappingInOutage | BadLink::Bridged => {
+                    network.cut(all[0], all[1]);
+                }
                 BadLink::OneWay => network.cut_one_way(all[0], all[1]),
                 BadLink::Slow | BadLink::SlowBothWays => {}
             }
             if second == 21 {
                 self.redis(all[1], "PERSIST extended")?;
             }
+            if link == BadLink::FlappingInOutage {
+                self.continue_outage(&all, second)?;
+            }
             let end = self.world.now().after(SECOND);
-            for (region, load) in all.iter().zip(loads) {
+            for region in &all[..2] {
                 let name = format!("{}.{second}", region.get());
-                // A simulated packet has room for one long value.
-                let value = "v".repeat(if load == HEAVY_LOAD { 40 } else { 1 });
-                let writes = (0..load).map(|it| format!("SET k{name}.{it} {value} PX 900;"));
-                self.redis(*region, &format!("{}DEL d{name}", writes.collect::<String>()))?;
+                let value = "v".repeat(if heavy.contains(region) { HEAVY_VALUE_BYTES } else { 1 });
+                self.redis(*region, &format!("SET k{name} {value} PX 900; DEL d{name}"))?;
             }
             self.step_until(end, false)?;
             peaks.extend((second % 20 == 0).then(|| self.most_rows(&all)));
@@ -96,9 +108,31 @@ impl Run<'_> {
             }
         }
         self.world.network_mut().heal();
+        for region in heavy {
+            self.world.act(*region, |it, _| it.throttle = None);
+        }
         self.pass(Duration::from_mins(4))?;
         self.wait_until("only the extended key is left", |run| Ok(run.most_rows(&all) == 0))?;
+        if link == BadLink::FlappingInOutage {
+            self.expect(&all, "HLEN late; TTL late", &[1..=1, -1..=-1])?;
+        }
         self.expect(&all, "HLEN extended; TTL extended", &[1..=1, -1..=-1])
+    }
+
+    /// The third region gets a key of the first that only the second knows it to have, and extends it.
+    fn continue_outage(&mut self, all: &[NodeId], second: usize) -> Result<(), Violation> {
+        match second {
+            0 => self.world.network_mut().isolate(all[2], all),
+            45 => drop(self.redis(all[0], "HSET late f v; EXPIRE late 60")?),
+            60 => {
+                self.world.network_mut().mend(all[1], all[2]);
+                self.expect(&all[2..], "TTL late", &[1..=60])?;
+                self.world.network_mut().cut(all[1], all[2]);
+                self.redis(all[2], "PERSIST late")?;
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     /// The most strings and tombstones of strings that any replica holds.

@@ -24,6 +24,7 @@ use crate::disasters::OTHER_STORE;
 use crate::narration;
 use crate::run::Task;
 use crate::scenario::{Plant, Scenario};
+use crate::throttle::Throttle;
 
 /// The file with a region's records.
 pub(crate) const LOG: &str = "log";
@@ -169,6 +170,8 @@ pub(crate) struct Node {
     /// Records that wait for a sync, and their outcomes. A failure waits for earlier records, since
     /// the log's thread reports in order.
     syncing: VecDeque<(SyncId, Vec<Outcome>)>,
+    /// Limits the bandwidth of its outgoing links.
+    pub(crate) throttle: Option<Throttle<Packet>>,
     /// The contents of its log, if the run is recorded. Asking the actors would change the run.
     pub(crate) logged: Option<State>,
 }
@@ -232,6 +235,7 @@ impl Process for Node {
             suspended: Duration::ZERO,
             resumes_at: Instant::EPOCH,
             syncing: VecDeque::new(),
+            throttle: None,
             logged,
         };
         node.advance(context);
@@ -269,7 +273,8 @@ impl Process for Node {
     }
 
     fn timeout(&self) -> Option<Instant> {
-        self.stage.next().map(|at| at.after(self.suspended))
+        let sent = self.throttle.as_ref().and_then(Throttle::next);
+        self.stage.next().map(|at| at.after(self.suspended)).into_iter().chain(sent).min()
     }
 
     fn name(id: NodeId, _: &Start) -> String {
@@ -321,7 +326,13 @@ impl Node {
         let packets = core::mem::take(&mut *self.io.packets.lock());
         for (address, packet) in packets {
             let to = NodeId::new(address.parse().expect("a region's number"));
-            context.send(to, Packet(packet));
+            match &mut self.throttle {
+                Some(throttle) => throttle.push(context.now, to, packet.len(), Packet(packet)),
+                None => context.send(to, Packet(packet)),
+            }
+        }
+        while let Some((to, packet)) = self.throttle.as_mut().and_then(|it| it.pop(context.now)) {
+            context.send(to, packet);
         }
     }
 

@@ -102,7 +102,7 @@ fn share_for(hub: &mut Region, at: usize, down: &Down) -> Share {
         return share;
     }
     if at == 0 {
-        share.horizons = hub.horizons.both();
+        *share.horizons = hub.horizons.all();
     }
     let generation = hub.table.generation();
     if core::mem::replace(&mut hub.actors[at].generation, generation) != generation {

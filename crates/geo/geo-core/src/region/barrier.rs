@@ -36,12 +36,12 @@ impl Barrier {
     }
 
     /// As [`is_passed`](Self::is_passed), counting the reports that other regions have relayed.
-    pub(super) fn is_passed_by_any_route(
+    pub(super) fn is_passed_by_any_route<'a>(
         &mut self,
-        peers: &BTreeMap<Box<str>, Peer>,
+        peers: impl Iterator<Item = (&'a str, &'a Peer)>,
         known: &Vector,
     ) -> bool {
-        let progress = peers.iter().map(|(name, peer)| (&**name, peer.progress()));
+        let progress = peers.map(|(name, peer)| (name, peer.progress()));
         self.update(
             progress.map(|(name, it)| (name, it.map(|it| (it.incarnation, it.known)))),
             known,

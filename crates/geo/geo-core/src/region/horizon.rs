@@ -1,13 +1,15 @@
 //! Horizons: the points in the past up to which expired keys may be reclaimed.
 //!
 //! Every write that the regions made before a horizon has arrived, and every later one is stamped
-//! after it. There are two ways to establish that:
+//! after it. There are three ways to establish that:
 //!
 //! * The [`Window`] samples the clocks once a second. A sample becomes the horizon when replication
 //!   with the same present regions has been healthy for 15 s after it. If regions are absent, the
 //!   horizon is *partial*: it applies only to what they cannot have.
 //! * [`Rounds`] need no healthy link, only progress. They pass barriers with all regions, however
-//!   long that takes, and a sample becomes the horizon two barriers later.
+//!   long that takes, and a sample becomes the horizon two barriers later. While regions have long
+//!   been absent, further rounds among the others give a partial horizon: see `absences`.
+//! * On a slow link, [`Delivery`] gives a horizon for the keys that have reached every region.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
@@ -15,9 +17,12 @@ use std::collections::{BTreeMap, VecDeque};
 use stdx::Instant;
 
 use crate::change::Space;
+use crate::meta::Meta;
 use crate::moment::Moment;
 use crate::planted::planted;
+use crate::region::absences::Absences;
 use crate::region::barrier::Barrier;
+use crate::region::delivery::Delivery;
 use crate::region::link::{Lasting, closed_group};
 use crate::region::peer::Peer;
 use crate::region::{Access, Region, Warning, barrier};
@@ -51,6 +56,9 @@ const ROUND_LASTS: Duration = Duration::from_mins(2);
 pub(super) struct Horizons {
     window: Window,
     rounds: Rounds,
+    absences: Absences,
+    partial_rounds: Rounds,
+    delivery: Delivery,
     /// The slowest clock when a peer was last reachable, or else this region's first reading.
     reading: Option<(Instant, u64)>,
 }
@@ -65,6 +73,8 @@ struct Window {
 
 #[derive(Debug, Default)]
 struct Rounds {
+    /// The peers that take no part.
+    excluded: Vec<Box<str>>,
     /// The window has no whole horizon.
     needed: Lasting,
     current: Option<(Instant, Horizon)>,
@@ -81,21 +91,32 @@ impl Region {
     /// know of.
     pub fn reset_horizon(&mut self) {
         self.horizons.window.reset();
-        self.horizons.rounds = Rounds::default();
+        (self.horizons.rounds, self.horizons.partial_rounds) = Default::default();
+        self.horizons.delivery = Delivery::default();
     }
 }
 
 impl Horizons {
-    /// The horizon that applies to all keys, and the partial one.
-    pub(super) fn both(&self) -> [Option<Horizon>; 2] {
-        let rounds = self.rounds.current.as_ref().map(|(_, horizon)| horizon);
+    /// The horizon that applies to the most keys, the window's partial one, and that of a slow link.
+    pub(super) fn all(&self) -> [Option<Horizon>; 3] {
+        let rounds = self.rounds.horizon().or_else(|| self.partial_rounds.horizon());
         let partial = self.window.current.as_ref().filter(|it| it.absent.is_some());
-        [self.window.whole().or(rounds).cloned(), partial.cloned()]
+        [
+            self.window.whole().or(rounds).cloned(),
+            partial.cloned(),
+            self.delivery.horizon().cloned(),
+        ]
     }
 
     /// The writes that the absent regions may have, if there is a partial horizon.
-    pub(super) fn shared_with_absent(&self) -> Option<&Vector> {
-        Some(&self.window.current.as_ref()?.absent.as_ref()?.shared)
+    pub(super) fn shared_with_absent(&self, now: Instant, peers: &Peers) -> Option<&Vector> {
+        let of_rounds = self.partial_rounds.horizon().and_then(|it| it.absent.as_ref());
+        let of_rounds = of_rounds.filter(|absence| {
+            // The last one is this region.
+            let others = absence.present.split_last().map(|(_, others)| others);
+            closed_group(peers, now).as_deref() == others
+        });
+        Some(&of_rounds.or_else(|| self.window.current.as_ref()?.absent.as_ref())?.shared)
     }
 
     /// An operator has confirmed this region's clock.
@@ -162,24 +183,39 @@ impl Window {
 }
 
 impl Rounds {
-    /// Takes a sample if the barrier has been passed.
-    fn poll(&mut self, moment: Moment, peers: &Peers, known: &Vector, latest_ms: u64) {
+    fn horizon(&self) -> Option<&Horizon> {
+        self.current.as_ref().map(|(_, horizon)| horizon)
+    }
+
+    /// Takes a sample if the barrier has been passed. `absent` is what the excluded peers may have.
+    fn poll(
+        &mut self,
+        moment: Moment,
+        (peers, absent): (&Peers, Option<Absence>),
+        known: &Vector,
+        latest_ms: u64,
+    ) {
+        self.needed.observe(moment.now, true);
         self.current.take_if(|(at, _)| moment.now.since(*at) >= ROUND_LASTS);
-        if self.barrier.take_if(|it| it.is_passed_by_any_route(peers, known)).is_none() {
+        let peers = peers.iter().filter(|(name, _)| !self.excluded.contains(name));
+        let peers = peers.map(|(name, peer)| (&**name, peer));
+        if self.barrier.take_if(|it| it.is_passed_by_any_route(peers.clone(), known)).is_none() {
             return;
         }
-        let clocks = peers.values().filter_map(Peer::progress).map(|it| it.wall_ms);
+        let clocks = peers.filter_map(|(_, peer)| peer.progress()).map(|it| it.wall_ms);
         let time_ms = clocks.fold(moment.wall_ms, u64::min);
         // A clock has been set back.
         self.samples.retain(|it| it.time_ms <= time_ms);
         self.samples.push_back(Horizon {
             time_ms,
             stamps_ms: time_ms.max(latest_ms + 1),
-            absent: None,
+            ..Horizon::default()
         });
         self.passed_at = moment.now;
         if self.samples.len() > ROUNDS_PER_SAMPLE {
-            self.current = self.samples.pop_front().map(|it| (moment.now, it));
+            // The barriers have brought the record of every contact from before the sample.
+            self.current =
+                self.samples.pop_front().map(|it| (moment.now, Horizon { absent, ..it }));
         }
     }
 
@@ -191,10 +227,11 @@ impl Rounds {
 }
 
 pub(super) fn advance(hub: &mut Region, moment: Moment) {
-    let (before, now) = (hub.horizons.both(), moment.now);
+    let (before, now) = (hub.horizons.all(), moment.now);
     let may_reclaim = hub.table.has(Kind::Timed)
         || [Space::Wish, Space::Count, Space::Member].iter().any(|it| hub.table.live(*it) > 0);
-    let knows_all = !hub.warnings(moment).iter().any(hides_writes);
+    let warnings = hub.warnings(moment);
+    let knows_all = !warnings.iter().any(hides_writes);
     let time_ms = hub.horizons.slowest_clock_ms(moment, &hub.peers);
     let latest_ms = hub.clocks.latest().millis();
     let absence = hub.horizons.window.regroup(now, &hub.peers, &hub.known);
@@ -204,7 +241,7 @@ pub(super) fn advance(hub: &mut Region, moment: Moment) {
         let (stamps_ms, absent) = (time_ms.max(latest_ms + 1), (!is_whole).then_some(absence));
         hub.horizons.window.push(
             now,
-            Horizon { time_ms, stamps_ms, absent },
+            Horizon { time_ms, stamps_ms, absent, everywhere: None },
             &hub.peers,
             &hub.known,
         );
@@ -212,20 +249,56 @@ pub(super) fn advance(hub: &mut Region, moment: Moment) {
         hub.horizons.window.reset();
     }
 
-    let is_possible =
-        knows_all && hub.access() == Access::Full && !planted!(hub.config, StableLinksOnly);
-    let Horizons { window, rounds, .. } = &mut hub.horizons;
-    if window.whole().is_some() || !is_possible {
-        *rounds = Rounds::default();
+    let needs_rounds = hub.horizons.window.whole().is_none()
+        && hub.access() == Access::Full
+        && !planted!(hub.config, StableLinksOnly);
+    if needs_rounds && knows_all {
+        hub.horizons.rounds.poll(moment, (&hub.peers, None), &hub.known, latest_ms);
+        hub.horizons.delivery.poll((now, time_ms), &hub.peers, &hub.transfers, &hub.known);
     } else {
-        rounds.needed.observe(now, true);
-        rounds.poll(moment, &hub.peers, &hub.known, latest_ms);
+        (hub.horizons.rounds, hub.horizons.delivery) = Default::default();
     }
-    if may_reclaim && rounds.wants_barrier(now) {
+    record_absences(hub, moment);
+    // A member that has not answered since the start is absent like any other.
+    let is_member = |warning: &Warning| {
+        let is_at = |address| hub.peers.values().any(|it| it.address.as_ref() == Some(address));
+        matches!(warning, Warning::Silent(address) if is_at(address))
+    };
+    if needs_rounds && warnings.iter().all(|it| !hides_writes(it) || is_member(it)) {
+        poll_partial_rounds(hub, moment, latest_ms);
+    } else {
+        hub.horizons.partial_rounds = Rounds::default();
+    }
+    if may_reclaim && hub.horizons.rounds.wants_barrier(now) {
         hub.horizons.rounds.barrier = Some(barrier::begin(hub, moment).after(&hub.known));
     }
+    if may_reclaim && hub.horizons.partial_rounds.wants_barrier(now) {
+        hub.horizons.partial_rounds.barrier = Some(barrier::begin(hub, moment).after(&hub.known));
+    }
     if let Some(first) = hub.actors.first_mut() {
-        first.asked |= may_reclaim && hub.horizons.both() != before;
+        first.asked |= may_reclaim && hub.horizons.all() != before;
+    }
+}
+
+fn record_absences(hub: &mut Region, moment: Moment) {
+    // The vector does not cover the rows of an unfinished transfer, but the latest time does.
+    let vectors = hub.peers.values().map(|it| &it.known).chain([&hub.known]);
+    let held = vectors.flat_map(Vector::iter).chain([(hub.origin, hub.clocks.latest())]).collect();
+    if let Some(record) = hub.horizons.absences.observe(moment.now, &hub.peers, &held) {
+        let change = hub.write(moment, Meta::Absences.key(&hub.config.region), Some(record));
+        hub.log_changes(vec![change], None);
+    }
+}
+
+fn poll_partial_rounds(hub: &mut Region, moment: Moment, latest_ms: u64) {
+    let Horizons { absences, partial_rounds: rounds, .. } = &mut hub.horizons;
+    let excluded = absences.longest(moment.now);
+    match absences.of(&excluded, &hub.peers, &hub.table) {
+        Some(mut absence) if excluded == rounds.excluded => {
+            absence.present.push(hub.config.life);
+            rounds.poll(moment, (&hub.peers, Some(absence)), &hub.known, latest_ms);
+        }
+        _ => *rounds = Rounds { excluded, ..Rounds::default() },
     }
 }
 

@@ -24,6 +24,9 @@ const EXPIRED_MAX: usize = 20_000;
 /// The limit on samples of the feed's position.
 const FEED_SAMPLES_MAX: usize = 4_096;
 
+/// At that limit, the older half is thinned to about this many.
+const FEED_SAMPLES_THINNED: u32 = 1_024;
+
 impl Region {
     /// The number of changes that a peer has not acknowledged, and the age of the oldest in
     /// milliseconds.
@@ -47,11 +50,7 @@ pub(super) fn run(hub: &mut Region, moment: Moment) {
     let last = hub.table.position();
     if hub.feed_samples.back().is_none_or(|(_, position)| *position != last) {
         if hub.feed_samples.len() == FEED_SAMPLES_MAX {
-            // The sample that dates a peer's lag stays, however long the partition lasts.
-            let is_needed =
-                |at| hub.peers.values().any(|peer| first_unacknowledged(hub, peer) == at);
-            let unused = (0..FEED_SAMPLES_MAX).find(|at| !is_needed(*at));
-            hub.feed_samples.remove(unused.unwrap_or(0));
+            thin_feed_samples(hub);
         }
         hub.feed_samples.push_back((moment.now, last));
     }
@@ -85,6 +84,22 @@ pub(super) fn run(hub: &mut Region, moment: Moment) {
         // A peer may have forgotten this region during its absence.
         members::register(hub, moment);
     }
+}
+
+/// Merges neighbouring samples. The result has the earlier time, so no lag is ever understated.
+fn thin_feed_samples(hub: &mut Region) {
+    let needed = Vec::from_iter(hub.peers.values().map(|it| first_unacknowledged(hub, it)));
+    let newer = hub.feed_samples.split_off(FEED_SAMPLES_MAX / 2);
+    let older = core::mem::take(&mut hub.feed_samples);
+    let step = newer[0].0.since(older[0].0) / FEED_SAMPLES_THINNED;
+    for (index, (at, position)) in older.into_iter().enumerate() {
+        match hub.feed_samples.back_mut() {
+            // The sample that dates a peer's lag stays exact, however long the partition lasts.
+            Some(last) if at.since(last.0) <= step && !needed.contains(&index) => last.1 = position,
+            _ => hub.feed_samples.push_back((at, position)),
+        }
+    }
+    hub.feed_samples.extend(newer);
 }
 
 /// Notes which links are slower than the writes.
@@ -125,8 +140,8 @@ fn collect(hub: &mut Region, now: Instant) {
     // A region that was never contacted may have older writes, so it counts as unreachable.
     let knows_all = hub.seeds.iter().all(|seed| is_tracked(hub, seed));
     let Region { config, table, known, hidden, peers, actors, tombstones, horizons, .. } = hub;
-    let replicas = Replicas { now, config, table, known, hidden, peers, actors };
-    let absent = horizons.shared_with_absent();
+    let replicas = Replicas { now, knows_all, config, table, known, hidden, peers, actors };
+    let absent = horizons.shared_with_absent(now, peers);
     let forced = absent.map(|it| tombstones.take_despite(it, replicas)).unwrap_or_default();
     let (mut garbage, orphans) =
         if knows_all { tombstones.take_acknowledged(replicas) } else { Default::default() };
@@ -173,8 +188,31 @@ fn first_unacknowledged(hub: &Region, peer: &Peer) -> usize {
 mod tests {
     use super::*;
     use crate::change::{Key, Space};
-    use crate::region::Config;
+    use crate::region::{Config, GAP};
     use crate::{Incarnation, State};
+
+    #[test]
+    fn thinned_samples_understate_no_lag_and_overstate_it_little() {
+        let moment = |tick| Moment { now: Instant::EPOCH.after(GAP * tick), wall_ms: 1 << 40 };
+        let config = Config::new("eu", "eu", Incarnation::new(1));
+        let mut region = Region::new(config, State::new(0), moment(0));
+        let (ticks, mut positions) = (20_000, Vec::new());
+        for tick in 0..ticks {
+            positions.push(region.table.position());
+            let key = Key { space: Space::Value, name: "k".into() };
+            let change = region.write(moment(tick), key, Some("v".into()));
+            region.apply_change(&change);
+            run(&mut region, moment(tick));
+            assert!(region.feed_samples.len() <= FEED_SAMPLES_MAX);
+        }
+        for (tick, confirmed) in (0..).zip(positions) {
+            let mut peer = Peer::default();
+            peer.out.confirmed = confirmed;
+            let lag = Duration::from_millis(region.unacknowledged_ms(&peer, moment(ticks).now));
+            let exact = GAP * (ticks - tick);
+            assert!(exact <= lag && lag <= exact + GAP * ticks / 100, "{tick}: {lag:?}");
+        }
+    }
 
     #[test]
     fn deleting_one_key_again_and_again_takes_bounded_memory_while_a_region_is_silent() {

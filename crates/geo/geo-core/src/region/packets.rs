@@ -331,6 +331,7 @@ fn dial(hub: &mut Region, moment: Moment) {
 fn marks(hub: &Region) -> Marks {
     Marks {
         stage: hub.membership.stage,
+        bounds_lag: true,
         has_transactions: has_transactions(&hub.table),
         ..Marks::default()
     }

@@ -84,6 +84,8 @@ pub(super) struct Peer {
     pub(super) owes: bool,
     /// This region's lag behind it, as it reports it.
     pub(super) lacks: (u64, u64),
+    /// See [`Marks::bounds_lag`].
+    pub(super) bounds_lag: bool,
     /// Its Merkle root in its last packet.
     pub(super) root: u64,
     pub(super) compared_at: Option<Instant>,
@@ -286,6 +288,7 @@ impl Peer {
         }
         self.contests_us = marks.is_contested;
         self.link.has_slow_source = marks.has_slow_source;
+        self.bounds_lag = marks.bounds_lag;
         let Some(hello) = &packet.hello else {
             return;
         };

@@ -47,6 +47,8 @@ pub(super) struct Tombstones {
 #[derive(Clone, Copy)]
 pub(super) struct Replicas<'a> {
     pub(super) now: Instant,
+    /// Every region that may have data is among the peers.
+    pub(super) knows_all: bool,
     pub(super) config: &'a Config,
     pub(super) table: &'a Table,
     pub(super) known: &'a Vector,
@@ -214,7 +216,10 @@ impl<'a> Replicas<'a> {
                 let is_covered = self.known.covers(stamp)
                     && self.hidden.get(key).is_none_or(|replaced| self.known.dominates(replaced));
                 let is_shared = || absent.covers(stamp) || self.peers.values().any(is_owed);
-                if !is_covered || row.is_eviction() && is_shared() {
+                // What is kept moves behind newer tombstones, where no other collection reaches it.
+                if self.knows_all && self.is_everywhere(&row, position) {
+                    garbage.push((key.clone(), stamp));
+                } else if !is_covered || row.is_eviction() && is_shared() {
                     kept.push(tombstone.clone());
                 } else if self.is_at_actors(stamp, position) && self.peers.values().all(is_settled)
                 {

@@ -75,7 +75,7 @@ impl Replica {
     /// What it may reclaim, if it is the region's first actor: the horizon for all keys, and the
     /// one for the keys that no absent region has.
     #[must_use]
-    pub const fn horizons(&self) -> &[Option<Horizon>; 2] {
+    pub const fn horizons(&self) -> &[Option<Horizon>; 3] {
         &self.horizons
     }
 

@@ -1,5 +1,6 @@
 //! Seeded histories: convergence, harmless reclamation, and arbitrary requests.
 
+use geo_core::{Horizon, Vector};
 use geo_redis::catalogue;
 use stdx::Prng;
 
@@ -124,6 +125,90 @@ fn the_size_of_a_large_collection_is_the_number_of_its_elements() {
             }
             commands.push(query.to_owned());
             let replies = regions[random.index(2)].run(ms, &commands.join(";"));
+            let (rest, listed) = replies.rsplit_once("; [").unwrap();
+            let size = listed.trim_end_matches(']').split_whitespace().count();
+            assert_eq!(rest.rsplit(' ').next(), Some(&*size.to_string()), "seed {seed} at {ms}");
+        }
+    }
+}
+
+/// The replies of two regions, of which `eu` has the other's writes at once, and its own arrive late.
+/// It reclaims with the horizon that `scope` makes of the other's version vector.
+fn replies_with_a_lag(seed: u64, scope: fn(Vector) -> Option<Horizon>) -> Vec<String> {
+    let mut random = Prng::from_seed(seed);
+    let ([mut eu, mut us], mut replies) = ([0, 1].map(Region::new), Vec::new());
+    for ms in (10..1_000).step_by(10) {
+        // Deleting an expired element beats a concurrent write of the same name, unless it has been
+        // reclaimed, by whichever horizon. So each write adds other names.
+        let (kind, command) = (random.below(12), write(&mut random));
+        let command = match command.split(' ').collect::<Vec<_>>()[..] {
+            ["HSET", key, ..] => format!("HSET {key} f{ms} 1"),
+            ["SADD", key, ..] => format!("SADD {key} m{ms}"),
+            _ => command,
+        };
+        match (kind, command) {
+            (0, _) => {
+                heal(&mut [&mut eu, &mut us]);
+                replies.push(format!("{ms} healed: {}", us.run(ms, STATE)));
+            }
+            (1..=3, _) => {
+                if let Some(horizon) = scope(us.known()) {
+                    eu.reclaim_within(ms, ms - 1, horizon);
+                }
+            }
+            (4..=7, command) => {
+                replies.push(format!("{ms} eu {command}: {}", eu.run(ms, &command)));
+            }
+            (_, command) => {
+                let before = us.log.len();
+                replies.push(format!("{ms} us {command}: {}", us.run(ms, &command)));
+                us.log[before..].iter().for_each(|it| eu.replica.commit_blind(it.clone()));
+            }
+        }
+    }
+    replies
+}
+
+#[test]
+fn reclaiming_only_what_a_lagging_region_has_changes_no_reply() {
+    let mut is_scope_needed = false;
+    for seed in 0..300 {
+        let kept = replies_with_a_lag(seed, |_| None);
+        let covered = |known| Some(Horizon { everywhere: Some(known), ..Horizon::default() });
+        for (at, reply) in replies_with_a_lag(seed, covered).iter().enumerate() {
+            assert_eq!(
+                *reply,
+                kept[at],
+                "seed {seed}, after {:?}",
+                &kept[at.saturating_sub(25)..at]
+            );
+        }
+        is_scope_needed =
+            is_scope_needed || replies_with_a_lag(seed, |_| Some(Horizon::default())) != kept;
+    }
+    assert!(is_scope_needed);
+}
+
+#[test]
+fn the_number_of_keys_is_that_of_the_listed_ones() {
+    let many = Vec::from_iter((0..140).map(|it| it.to_string())).join(" ");
+    for seed in 0..100 {
+        let (mut random, mut regions) = (Prng::from_seed(seed), [0, 1].map(Region::new));
+        for key in ["a", "b"].into_iter().filter(|_| seed % 2 == 1) {
+            let create = ["SET _ 7", "INCRBY _ 7", "SADD _ x z", "HSET _ f 1"][random.index(4)];
+            regions[0].write_old(0, &format!("{create}; PEXPIRE _ 90").replace('_', key));
+        }
+        for ms in (10..1_000).step_by(10) {
+            let commands = match random.below(40) {
+                0..=5 => {
+                    heal(&mut regions.each_mut());
+                    regions[0].reclaim(ms, ms - 1);
+                    "PING".to_owned()
+                }
+                6 => format!("SADD a {many}; PEXPIRE a 50"),
+                _ => write(&mut random),
+            };
+            let replies = regions[random.index(2)].run(ms, &format!("{commands}; DBSIZE; KEYS *"));
             let (rest, listed) = replies.rsplit_once("; [").unwrap();
             let size = listed.trim_end_matches(']').split_whitespace().count();
             assert_eq!(rest.rsplit(' ').next(), Some(&*size.to_string()), "seed {seed} at {ms}");

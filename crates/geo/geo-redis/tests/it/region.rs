@@ -132,6 +132,13 @@ impl Region {
 
     /// Reclaims while a region that may have the writes of `absent` is unreachable.
     pub(crate) fn reclaim_without(&mut self, ms: u64, horizon_ms: u64, absent: Option<Vector>) {
+        let present = vec![self.replica.origin().life()];
+        let absent = absent.map(|shared| Absence { shared, present });
+        self.reclaim_within(ms, horizon_ms, Horizon { absent, ..Horizon::default() });
+    }
+
+    /// Reclaims the keys to which a horizon applies.
+    pub(crate) fn reclaim_within(&mut self, ms: u64, horizon_ms: u64, scope: Horizon) {
         self.replica.take(Down {
             start: 1,
             number: 1,
@@ -143,9 +150,7 @@ impl Region {
         });
         while self.replica.merge(usize::MAX, |_, _| {}) {}
         let (mut reclaimer, time_ms) = (self.reclaimer.clone(), START_MS + horizon_ms);
-        let present = vec![self.replica.origin().life()];
-        let absent = absent.map(|shared| Absence { shared, present });
-        let horizon = Horizon { time_ms, stamps_ms: time_ms, absent };
+        let horizon = Horizon { time_ms, stamps_ms: time_ms, ..scope };
         while self.batch(ms, |keys| reclaimer.step(keys, &horizon).is_behind) {}
         self.reclaimer = reclaimer;
     }

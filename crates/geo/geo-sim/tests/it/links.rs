@@ -28,3 +28,28 @@ fn memory_is_bounded_on_a_link_that_works_one_way() {
 fn memory_is_bounded_where_two_regions_talk_through_a_third() {
     check(BadLink::Bridged, 3);
 }
+
+#[test]
+fn memory_is_bounded_on_a_link_that_flaps_during_an_outage() {
+    check(BadLink::FlappingInOutage, 3);
+}
+
+#[test]
+fn memory_is_bounded_on_a_one_way_link_beside_a_third_region() {
+    check(BadLink::OneWay, 3);
+}
+
+#[test]
+fn memory_is_bounded_on_a_link_that_is_slower_than_the_writes() {
+    check(BadLink::Slow, 2);
+}
+
+#[test]
+fn memory_is_bounded_on_two_links_that_are_slower_than_the_writes() {
+    check(BadLink::Slow, 3);
+}
+
+#[test]
+fn memory_is_bounded_on_a_link_that_is_slow_both_ways() {
+    check(BadLink::SlowBothWays, 2);
+}

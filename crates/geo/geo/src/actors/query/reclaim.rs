@@ -16,7 +16,7 @@ const RECORDS_MAX: usize = 2;
 #[derive(Debug)]
 pub(super) struct Sweep {
     /// One for each horizon, so that each passes all keys.
-    reclaimers: [Reclaimer; 2],
+    reclaimers: [Reclaimer; 3],
     /// A tick has passed since the last step.
     pub(super) is_due: bool,
     pub(super) is_behind: bool,
@@ -25,7 +25,11 @@ pub(super) struct Sweep {
 impl Sweep {
     pub(super) fn new(incarnation: Incarnation, start: u64) -> Self {
         let reclaimer = Reclaimer::new(incarnation, start.saturating_sub(1));
-        Self { reclaimers: [reclaimer.clone(), reclaimer], is_due: false, is_behind: false }
+        Self {
+            reclaimers: core::array::from_fn(|_| reclaimer.clone()),
+            is_due: false,
+            is_behind: false,
+        }
     }
 }
 
