@@ -126,7 +126,7 @@ impl Replica {
         }
     }
 
-    /// Brings the census up to date, if there is one: see [`census`](Self::census).
+    /// Brings the census up to date, if there is one: see [`census`](Self::census()).
     pub fn update_census(&mut self, now_ms: i64) {
         let Some(mut census) = self.census.take() else {
             return;
