@@ -410,7 +410,9 @@ impl AccountStore {
     /// When the store can't be written.
     pub async fn remove(&self, name: &str) -> Result<bool, PeopleError> {
         let key = self.person_key(&fold(name)?);
-        Ok(self.store.delete(&key).await?)
+        let existed = self.store.delete(&key).await?;
+        self.distrust();
+        Ok(existed)
     }
 
     async fn change(
@@ -437,7 +439,15 @@ impl AccountStore {
     ) -> Result<bool, StoreError> {
         let key = self.person_key(folded);
         let txn = Txn::new().if_version(&key, version).put(&key, &account.encode());
-        Ok(self.store.transact(&txn).await?.succeeded)
+        let is_replaced = self.store.transact(&txn).await?.succeeded;
+        self.distrust();
+        Ok(is_replaced)
+    }
+
+    /// Makes a change of an account or a session take effect in this process at once. Other
+    /// processes notice it within [`TRUST`].
+    fn distrust(&self) {
+        self.trusted.lock().clear();
     }
 
     /// The account, if the password is right.
@@ -492,8 +502,7 @@ impl AccountStore {
         let parts = ["access", "session", "spent"];
         let txn = parts.iter().fold(Txn::new(), |txn, part| txn.delete(&self.key(part, token)));
         self.store.transact(&txn).await?;
-        // Takes effect in this process at once, and in others within `TRUST`.
-        self.trusted.lock().clear();
+        self.distrust();
         Ok(())
     }
 

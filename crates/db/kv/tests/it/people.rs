@@ -86,8 +86,10 @@ async fn a_new_password_ends_what_was_begun_with_the_old_one() {
     elsewhere.who(&session.access_token).await.unwrap();
     let wrong = people.change_password("ann", "odl", "new").await;
     assert!(matches!(wrong, Err(PeopleError::Refused)), "{wrong:?}");
+    people.who(&session.access_token).await.unwrap();
     people.change_password("ann", "old", "new").await.unwrap();
-    // A process may cache a token that it has just verified for half a second.
+    assert!(is_signed_out(&people.who(&session.access_token).await));
+    // Another process may cache a token that it has just verified for half a second.
     tokio::time::sleep(Duration::from_millis(600)).await;
     assert!(is_signed_out(&elsewhere.who(&session.access_token).await));
     assert!(is_signed_out(&people.refresh(&session.refresh_token).await));
@@ -97,6 +99,7 @@ async fn a_new_password_ends_what_was_begun_with_the_old_one() {
     let demoted = people.set_roles("Ann", &[]).await.unwrap();
     assert_eq!(people.who(&session.access_token).await.unwrap(), demoted);
     assert!(people.remove("ANN").await.unwrap());
+    assert!(is_signed_out(&people.who(&session.access_token).await));
     assert!(!people.remove("ann").await.unwrap());
     // A later account with that name is a different person.
     people.create("ann", "new", &[]).await.unwrap();
