@@ -4,11 +4,12 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use kv_node::config::Config;
 use kv_node::node::{Node, NodeStatus, StartError};
 use kv_node::survivor::Survivor;
-use raft::LeasePolicy;
+use raft::{Lease, LeasePolicy};
 use stdx::NodeId;
 
 use crate::cluster::{TestCluster, contents, n, read, within, write};
@@ -233,7 +234,8 @@ async fn a_recovered_cluster_keeps_its_lease_policy_and_its_zone_rules() {
     cluster.until("all zones", |all| all.iter().all(has_zones)).await;
     let (leader, preferred) =
         (cluster.handle(cluster.leader().await), vec!["zone-1".parse().unwrap()]);
-    leader.admin().set_lease(LeasePolicy::Off).await.unwrap();
+    let policy = LeasePolicy::WaitOut(Lease { duration: Duration::from_secs(1), drift_ppm: 500 });
+    leader.admin().set_lease(policy).await.unwrap();
     leader.admin().change_zones(None, Some(2)).await.unwrap();
     leader.admin().change_zones(Some(preferred.clone()), None).await.unwrap();
     drop(leader);
@@ -242,7 +244,7 @@ async fn a_recovered_cluster_keeps_its_lease_policy_and_its_zone_rules() {
         move |all: &[NodeStatus]| {
             all.iter().all(|it| {
                 (it.lease_policy, &it.preferred_zones, it.commit_zones.max(1))
-                    == (LeasePolicy::Off, preferred, commit)
+                    == (policy, preferred, commit)
             })
         }
     };

@@ -186,8 +186,14 @@ impl Model {
         if name == "msetnx" && pairs.iter().any(|[key, _]| self.records.contains_key(key)) {
             return Ok(Expect::integer(0));
         }
+        let mut written = BTreeSet::new();
         for [key, value] in pairs {
             self.put(key, value.clone(), None);
+            // Beside a script, a key that is named twice is stored once.
+            if !written.insert(key) {
+                self.blur_version(key);
+                self.records.get_mut(key).unwrap().version -= 1;
+            }
         }
         Ok(match name {
             "mset" => Expect::OK,

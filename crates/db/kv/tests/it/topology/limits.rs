@@ -266,6 +266,7 @@ fn grown_bytes(size: usize) -> Vec<Step> {
 
 fn saved_bytes(size: usize) -> Vec<Step> {
     let transaction = "MULTI|INCR b|GET a|KONTIKI.ONCE second EXEC";
+    let session = format!("third-{size}").into();
     let commands = format!(
         "SET a $|{transaction}|{transaction}|KONTIKI.ONCE first GETDEL a|KONTIKI.ONCE first GETDEL a"
     );
@@ -274,7 +275,7 @@ fn saved_bytes(size: usize) -> Vec<Step> {
         Operation::Put(put("b".into(), "1".into())),
         Operation::Get(get("c".into())),
     ]);
-    let once = Some(pb::Once { session: "third".into(), ..Default::default() });
+    let once = Some(pb::Once { session, ..Default::default() });
     let call = Step::Unary(Operation::Txn(pb::TxnRequest { success, once, ..Default::default() }));
     vec![script(&commands, filler(size)), call.clone(), call]
 }
