@@ -1,11 +1,11 @@
 //! Turns rows into entries: resolves variants, skips what is not on sale, and collects notes.
 
 use core::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::columns::Column;
 use super::export::UNLIMITED;
-use super::identity::{Known, Untouched, identify};
+use super::identity::{Known, Untouched, identify, product_name};
 use super::table::{Row, read};
 use super::{Entry, Options, Plan, TableError, cells, pictures};
 use crate::goods::Category;
@@ -53,20 +53,19 @@ pub fn plan(text: &str, options: &Options) -> Result<Plan, TableError> {
 pub fn plan_update(text: &str, options: &Options, known: &[Known]) -> Result<Plan, TableError> {
     let rows = read(text, &options.mappings)?;
     let products = products(&rows);
-    let prices =
-        rows.iter().flat_map(|row| [Column::Price, Column::SalePrice].map(|it| row.get(it)));
-    let decimal_mark = cells::decimal_mark(prices.flatten());
+    let decimal_marks = decimal_marks(&rows, &options.seller);
     let mut notes = Notes::default();
     let outcomes = rows.iter().map(|row| {
         let product = product_key(row).and_then(|key| products.get(&key).copied());
+        let decimal_mark = decimal_marks[&row.get(Column::Currency)];
         let reader = Reader { row, product: product.unwrap_or(row), options, decimal_mark };
-        (reader.identity(), reader.read(&mut notes))
+        (reader.identity(), reader.price_column().ok(), reader.read(&mut notes))
     });
     let outcomes: Vec<_> = outcomes.collect();
     let mut plan = Plan { creates_categories: options.creates_categories, ..Plan::default() };
     plan.columns.extend(rows.first().into_iter().flat_map(Row::mappings));
     let (mut entries, mut parts, mut hidden) = (Vec::new(), Vec::new(), Vec::new());
-    for (mut row, (product, outcome)) in rows.into_iter().zip(outcomes) {
+    for (mut row, (product, price_column, outcome)) in rows.into_iter().zip(outcomes) {
         row.product = product;
         match outcome {
             Ok(Outcome::Part) => parts.push(row),
@@ -75,13 +74,17 @@ pub fn plan_update(text: &str, options: &Options, known: &[Known]) -> Result<Pla
                 plan.skipped += 1;
                 notes.add(why, row.name());
             }
-            Ok(Outcome::Entry(entry)) => entries.push((row, *entry)),
+            Ok(Outcome::Entry(entry)) => {
+                row.price = price_column.zip(entry.price.clone());
+                entries.push((row, *entry));
+            }
             Err((column, why)) => plan.refused.push((row.place(), row.error(column, &why))),
         }
     }
     for row in identify(&mut entries, known) {
         notes.add(NOTE_TITLE, row);
     }
+    complete_new_products(&mut entries, known);
     let left = Untouched::new(known, &entries);
     for (row, entry) in hidden {
         if let Some(item) = left.find(&row, &entry) {
@@ -100,6 +103,46 @@ pub fn plan_update(text: &str, options: &Options, known: &[Known]) -> Result<Pla
     plan.notes = column_notes(&plan, options);
     plan.notes.extend(notes.into_lines());
     Ok(plan)
+}
+
+/// The decimal mark that a seller's prices show, for each text of the currency column.
+fn decimal_marks<'a>(rows: &'a [Row], seller: &str) -> BTreeMap<Option<&'a str>, Option<char>> {
+    let mut prices = BTreeMap::<_, Vec<_>>::new();
+    for row in rows {
+        let is_own = row.get(Column::Seller).is_none_or(|it| is_same(it, seller));
+        let columns = [Column::Price, Column::SalePrice].into_iter();
+        let written =
+            columns.filter(|it| is_own && !row.is_number(*it)).filter_map(|it| row.get(it));
+        prices.entry(row.get(Column::Currency)).or_default().extend(written);
+    }
+    prices
+        .into_iter()
+        .map(|(currency, it)| (currency, cells::decimal_mark(it.into_iter())))
+        .collect()
+}
+
+/// Gives each variant of a new product the first category and description that any of them has.
+fn complete_new_products(entries: &mut [(Row, Entry)], known: &[Known]) {
+    let old =
+        BTreeSet::from_iter(known.iter().map(|it| name_key(&product_name(&it.name, &it.option))));
+    let mut products = BTreeMap::<_, Vec<&mut Entry>>::new();
+    for (_, entry) in entries {
+        if let Some(name) = entry.product().map(name_key).filter(|it| !old.contains(it)) {
+            products.entry(name).or_default().push(entry);
+        }
+    }
+    let has_category = |it: &Entry| it.own_category.is_some() || it.category.is_some();
+    for variants in products.into_values() {
+        let description = variants.iter().find_map(|it| it.description.clone());
+        let first = variants.iter().find(|it| has_category(it));
+        let category = first.map(|it| (it.own_category.clone(), it.category)).unwrap_or_default();
+        for entry in variants {
+            entry.description = entry.description.take().or_else(|| description.clone());
+            if !has_category(entry) {
+                (entry.own_category, entry.category) = category.clone();
+            }
+        }
+    }
 }
 
 /// Adds entries to a plan, and refuses those that name the item of an earlier one.
@@ -417,24 +460,32 @@ impl Reader<'_> {
         }
     }
 
+    fn price_column(&self) -> Result<Column, RowError> {
+        let is_reduced = self.row.get(Column::SalePrice).is_some() && self.is_on_sale()?;
+        Ok(if is_reduced { Column::SalePrice } else { Column::Price })
+    }
+
     fn price(&self, notes: &mut Notes) -> Result<Option<String>, RowError> {
-        let row = self.row;
-        if let Some(price) = row.get(Column::SalePrice)
-            && self.is_on_sale()?
-        {
+        let (row, column) = (self.row, self.price_column()?);
+        if column == Column::SalePrice {
             notes.add(NOTE_SALE, row.name());
-            return Ok(Some(cells::price(price, self.decimal_mark)));
         }
-        if row.has(Column::Price) && row.get(Column::Price).is_none() {
+        if row.has(column) && row.get(column).is_none() {
             let why = "there is no price: write it like 12.50";
-            return Err((Some(Column::Price), why.to_owned()));
+            return Err((Some(column), why.to_owned()));
         }
-        Ok(row.get(Column::Price).map(|price| cells::price(price, self.decimal_mark)))
+        let mark = if row.is_number(column) { Some('.') } else { self.decimal_mark };
+        Ok(row.get(column).map(|price| cells::price(price, mark)))
     }
 
     fn quantity(&self, notes: &mut Notes) -> Result<Option<i64>, RowError> {
         let row = self.row;
         let parse = |text| cells::quantity(text).map_err(|why| (Some(Column::Quantity), why));
+        if let Some(text) = row.get(Column::Quantity).filter(|_| row.is_number(Column::Quantity))
+            && cells::undecided_mark(text).is_some()
+        {
+            return Err((Some(Column::Quantity), format!("{text} is not a whole number")));
+        }
         if row.is(Column::Quantity, &[UNLIMITED]) {
             return Ok(Some(UNCOUNTED));
         }

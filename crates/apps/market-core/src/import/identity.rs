@@ -92,7 +92,7 @@ pub struct Known {
 }
 
 /// The name of an item's product.
-fn product_name(name: &str, option: &str) -> String {
+pub(super) fn product_name(name: &str, option: &str) -> String {
     let listing = Listing { option: option.into(), ..Listing::default() };
     normal_name(listing.product(name).unwrap_or(name))
 }

@@ -21,6 +21,10 @@ pub struct Row {
     /// The heading and the trimmed text of each column that the table has.
     cells: BTreeMap<Column, (String, String)>,
     is_json: bool,
+    /// The headings of JSON's numbers, whose point always begins the decimals.
+    numbers: BTreeSet<String>,
+    /// The column that the entry's price is from, and that price as the entry has it.
+    pub(super) price: Option<(Column, String)>,
     /// Set for the market's own export, whose texts are not HTML.
     pub(super) is_verbatim: bool,
     /// The numbers of cells and of headings, if there are more cells.
@@ -50,10 +54,19 @@ impl Row {
     pub fn error(&self, column: Option<Column>, reason: &str) -> String {
         let row = self.name();
         let kind = if self.is_json { "field" } else { "column" };
-        match column.and_then(|column| self.cells.get(&column)) {
-            Some((heading, _)) => format!("{row}, {kind} {heading:?}: {reason}"),
-            None => format!("{row}: {reason}"),
-        }
+        let price = self.price.as_ref().filter(|_| column == Some(Column::Price));
+        let Some((heading, cell)) =
+            price.map(|it| it.0).or(column).and_then(|it| self.cells.get(&it))
+        else {
+            return format!("{row}: {reason}");
+        };
+        let quoted = format!("{:?}", price.map_or(cell, |it| &it.1));
+        format!("{row}, {kind} {heading:?}: {}", reason.replace(&quoted, &format!("{cell:?}")))
+    }
+
+    /// Whether a cell is a number of JSON.
+    pub(super) fn is_number(&self, column: Column) -> bool {
+        self.cells.get(&column).is_some_and(|(heading, _)| self.numbers.contains(heading))
     }
 
     /// The handle of its product.
@@ -124,6 +137,8 @@ impl Layout {
             place,
             cells: cells.collect(),
             is_json: self.is_json,
+            numbers: BTreeSet::new(),
+            price: None,
             is_verbatim: HEADINGS.iter().all(has),
             overflow: None,
             product: None,
@@ -308,6 +323,8 @@ fn read_json(text: &str, mappings: &[Mapping]) -> Result<Vec<Row>, TableError> {
         let Value::Object(fields) = item else {
             return Err(TableError(format!("item {place} is not an object")));
         };
+        let numbers = fields.iter().filter(|it| it.1.is_number()).map(|it| it.0.trim().to_owned());
+        let numbers = numbers.collect();
         let fields = fields.into_iter().map(|(key, value)| match value {
             Value::String(text) => (key, text),
             Value::Null => (key, String::new()),
@@ -318,7 +335,7 @@ fn read_json(text: &str, mappings: &[Mapping]) -> Result<Vec<Row>, TableError> {
         });
         let (keys, cells): (Vec<String>, Vec<String>) = fields.unzip();
         all_keys.extend(keys.iter().cloned());
-        rows.push(Layout::new(keys, mappings, true).row(place, &cells));
+        rows.push(Row { numbers, ..Layout::new(keys, mappings, true).row(place, &cells) });
     }
     if !rows.is_empty() {
         check(&Vec::from_iter(all_keys), mappings)?;

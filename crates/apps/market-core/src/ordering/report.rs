@@ -52,7 +52,9 @@ impl Status {
             PartState::Open if order.pay == Pay::Off => Self::Cancelled,
             PartState::Open if order.is_settled() => Self::Open,
             PartState::Open => Self::Unpaid,
-            PartState::Shipped if order.refunds_of(seller).next().is_some() => Self::Refunded,
+            PartState::Shipped if order.refunds_of(seller).any(|it| it.amount > 0) => {
+                Self::Refunded
+            }
             PartState::Shipped if order.reversed(seller) > 0 => Self::Refunded,
             PartState::Shipped => Self::Shipped,
         }

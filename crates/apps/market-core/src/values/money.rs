@@ -235,7 +235,8 @@ impl Money {
     /// When it is not an amount, or has more decimal places than the currency.
     pub fn parse(text: &str, currency: Currency) -> Result<Self, Refusal> {
         let refuse = |why: &str| Refusal::invalid(format!("{text:?} is not a price: {why}"));
-        let like = "write it like 12.50";
+        let like =
+            if currency.digits() == 0 { "write it like 1250" } else { "write it like 12.50" };
         // Normalization would turn superscript cents or a footnote mark into more whole digits.
         let is_ordinary = |c: char| matches!(c, '0'..='9' | '\u{ff10}'..='\u{ff19}');
         if text.contains(|c: char| c.is_numeric() && !is_ordinary(c)) {
@@ -298,7 +299,7 @@ impl Money {
         }
         let point = cut.map(|at| bare.as_bytes()[at]);
         if !is_grouped(whole) || point.is_some_and(|point| whole.as_bytes().contains(&point)) {
-            return Err(refuse("write it like 12.50"));
+            return Err(refuse(like));
         }
         let figures = whole.chars().chain(part.chars()).filter(char::is_ascii_digit);
         let figures: String = figures.chain("0".repeat(digits - part.len()).chars()).collect();

@@ -384,3 +384,39 @@ fn a_stray_quote_or_a_trailing_delimiter_hides_no_mistake() {
         "name,price,quantity,\nA,5,3,\nB,7,50,3\n",
     ]));
 }
+
+#[test]
+fn the_point_of_a_json_number_begins_the_decimals_whatever_other_prices_have() {
+    let found = import(&[r#"[{"name":"A","price":5.355,"quantity":1},
+        {"name":"B","price":"12,50","quantity":1}, {"name":"C","price":1,"quantity":1.234}]"#]);
+    assert!(found.contains(r#"item 1, field "price": "5.355""#), "{found}");
+    assert!(found.contains("12.50"), "{found}");
+    assert!(found.contains(r#"item 3, field "quantity": 1.234 is not"#), "{found}");
+}
+
+#[test]
+fn a_refused_price_is_quoted_as_its_own_cell_has_it() {
+    let found = import(&["Name;Price;Sale price;Stock\nA;5,355;;1\nB;12,50;;1\nC;9000;4,355;1"]);
+    assert!(found.contains(r#"line 2, column "Price": "5,355""#), "{found}");
+    assert!(found.contains(r#"line 4, column "Sale price": "4,355""#), "{found}");
+}
+
+#[test]
+fn the_variants_of_a_new_product_share_the_category_and_description_of_any_row() {
+    let table = "name,price,quantity,option1,category,description\n\
+        Sock,1,1,S,,\nSock,1,1,M,Fashion,wool\nsock,1,1,L,,\nHat,1,1,S,,";
+    let plan = read(table, &[], None).unwrap();
+    let found = plan.entries.iter().map(|(_, it)| (it.category, it.description.as_deref()));
+    let sock = (Some(Category::Fashion), Some("wool"));
+    assert_eq!(Vec::from_iter(found), [sock, sock, sock, (None, None)]);
+}
+
+#[test]
+fn prices_of_other_sellers_and_currencies_do_not_decide_what_a_comma_means() {
+    for other in ["EUR;Ann", "USD;Bob"] {
+        let table =
+            format!("name;price;quantity;currency;seller\nA;5,355;1;USD;Ann\nB;5.50;1;{other}");
+        let found = import(&[&table]);
+        assert!(found.contains("its comma could group thousands"), "{found}");
+    }
+}

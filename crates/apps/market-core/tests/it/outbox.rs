@@ -82,6 +82,24 @@ fn an_order_and_its_mail_are_committed_together_and_once() {
 }
 
 #[test]
+fn the_confirmation_of_a_direct_order_names_the_amount_for_each_seller() {
+    let mut market = market_with_addresses();
+    for (seller, quantity) in [(shop(), 2), (Party::account("bob"), 1)] {
+        let item = market.sell(&seller, "Lamp", 3);
+        market.run(move |txn| set(txn, &anna(), item, quantity, LINK_LIFE)).unwrap();
+    }
+    let ordered = market.run(|txn| {
+        check_out(txn, &anna(), "key", None, &Method::Direct)?;
+        queue_notices(txn)
+    });
+    ordered.unwrap();
+    let mail = outbox(&market).into_iter().find(|it| &*it.to == "anna@example.com").unwrap();
+    for part in ["$30 to pay", "Pay shop $20.", "Pay bob $10."] {
+        assert!(mail.text.contains(part), "{mail:?}");
+    }
+}
+
+#[test]
 fn a_seller_is_asked_to_return_a_cancelled_orders_transfer_only_if_it_has_arrived() {
     for is_received in [false, true] {
         let mut market = market_with_addresses();

@@ -212,7 +212,10 @@ impl Site {
     /// Cancels every order of a buyer that waits for a payment.
     pub(super) async fn cancel_unpaid(&self, buyer: &Party) -> Result<(), Refusal> {
         for (id, order) in self.all_orders(buyer).await? {
-            if matches!(order.pay, Pay::Due { .. }) {
+            let Balance { due, paid, .. } = Balance::of(&order);
+            let is_shipped = order.sellers().iter().any(|it| it.1 == PartState::Shipped);
+            let awaits_transfer = due.minor > 0 && paid.minor == 0 && !is_shipped;
+            if matches!(order.pay, Pay::Due { .. }) || awaits_transfer {
                 cancel_order(self, &id).await?;
             }
         }
@@ -253,6 +256,7 @@ impl Site {
         html! {
             @match &order.pay {
                 _ if !notice.is_empty() => p.notice { (notice) },
+                Pay::Direct if order.sellers().len() > 1 => p.notice { "Order confirmed. Pay " strong { (balance.due.to_string()) } " in all, directly to each seller." },
                 Pay::Direct => p.notice { "Order confirmed. Pay " strong { (balance.due.to_string()) } " directly to the seller." },
                 Pay::Paid | Pay::Off => {},
                 Pay::Due { provider, until } => div.notice {
@@ -416,11 +420,12 @@ pub(super) fn part_details(order: &Order, seller: &Party) -> Markup {
             @for refund in order.refunds_of(seller) {
                 @let units: i64 = refund.returned.values().sum();
                 dt {
-                    "Refund" @if !refund.reason.is_empty() { ": " bdi { (refund.reason) } }
+                    @if refund.amount > 0 { "Refund" } @else { "Return" }
+                    @if !refund.reason.is_empty() { ": " bdi { (refund.reason) } }
                     br;
                     span.quiet.small { (refund.id) ", " (date(refund.at)) @if units > 0 { ", " (units) " returned" } }
                 }
-                dd { "\u{2212}" (text(refund.amount)) }
+                dd { @if refund.amount > 0 { "\u{2212}" (text(refund.amount)) } }
             }
             @if order.reversed(seller) > 0 {
                 dt { "Refund or dispute at the payment provider" }

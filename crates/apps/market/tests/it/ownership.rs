@@ -74,7 +74,8 @@ async fn a_moved_order_is_the_accounts_in_every_respect() {
         &shop.get(&format!("/desk/orders?status=cancelled&q={}", &unpaid[8..])).await,
         "1 order",
     );
-    assert_shows(&shop.get("/items/1").await, "2 left");
+    // The unpaid transfer is cancelled too, but not the shipped one.
+    assert_shows(&shop.get("/items/1").await, "3 left");
     market.assert_sound().await;
     market.stop().await;
 }

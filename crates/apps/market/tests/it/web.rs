@@ -233,7 +233,7 @@ async fn who_takes_a_name_again_gets_nothing_of_who_had_it() {
     assert_eq!(anna.post("/me/remove", &remove("long enough")).await.to, "/");
     assert_eq!(anna.get("/orders").await.to, "/sign-in?to=%2Forders");
     assert_eq!(ben.get("/items/2").await.text.matches("no longer sold").count(), 1);
-    assert!(ben.get("/items/1").await.text.contains("4 left"), "nothing is kept for her");
+    assert!(ben.get("/items/1").await.text.contains("5 left"), "nothing is kept for her");
 
     for name in ["Anna", "anna"] {
         let mut again = Browser::join(&market.web, name).await;

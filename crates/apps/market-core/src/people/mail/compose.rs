@@ -220,13 +220,21 @@ fn confirmation(txn: &mut Transaction<'_>, order: &Order) -> Result<String, Halt
     if balance.due.minor == 0 {
         return Ok(format!("{text}{}\nYour order:", destination(order)));
     }
-    text.push_str("Please pay the seller directly.\n");
     let sellers = order.sellers();
+    let whom = if sellers.len() > 1 { "each" } else { "the" };
+    text.push_str(&format!("Please pay {whom} seller directly.\n"));
     txn.need(sellers.iter().map(|(seller, _)| Terms::key(seller)))?;
-    for (seller, _) in sellers {
-        let terms = txn.get::<Terms>(seller)?.unwrap_or_default();
+    for (seller, _) in &sellers {
+        let (terms, due) =
+            (txn.get::<Terms>(seller)?.unwrap_or_default(), Balance::of_part(order, seller).due);
+        if due.minor == 0 {
+            continue;
+        }
+        let seller = settings::seller_name(txn, seller)?;
+        if sellers.len() > 1 {
+            text.push_str(&format!("\nPay {seller} {due}.\n"));
+        }
         if !terms.text.is_empty() {
-            let seller = settings::seller_name(txn, seller)?;
             text.push_str(&format!("\nFrom {seller}:\n{}\n", terms.text));
         }
     }
