@@ -68,6 +68,22 @@ impl Request {
         self.is_here() && self.is_addressed_directly()
     }
 
+    /// Refuses a client on this machine that a web site may have sent here, unless it proves who it
+    /// is. Credentials prove that only if the service `has_users`, and so checks them.
+    ///
+    /// # Errors
+    ///
+    /// For such a client.
+    pub fn refuse_foreign_host(&self, has_users: bool) -> Result<(), Refusal> {
+        let has_proof = self.peer.identity.is_some() || has_users && self.credentials().is_some();
+        let text = "name this machine by an IP address or as localhost, or authenticate";
+        match has_users {
+            _ if has_proof || !self.is_here() || self.is_trusted() => Ok(()),
+            true => Err(Refusal::unauthenticated(text)),
+            false => Err(Refusal::forbidden(text)),
+        }
+    }
+
     /// Whether the client names this process by address or as `localhost`.
     #[must_use]
     pub fn is_addressed_directly(&self) -> bool {

@@ -71,6 +71,7 @@ impl Service for Monitor {
 
     fn authorize<'a>(&'a self, request: &'a Request) -> Reply<'a, ()> {
         Box::pin(async move {
+            request.refuse_foreign_host(self.authenticator.users().are_in_use())?;
             let (peer, credentials) = (request.peer().clone(), request.credentials());
             let caller = self.authenticator.identify(peer, credentials).await;
             let allowed = caller.and_then(|caller| caller.allow("info", &[]));

@@ -217,6 +217,9 @@ fn monitoring_shows_loading_and_a_lost_region_until_it_is_forgotten() {
 
     drop(eu);
     us.await_warning("region eu is unreachable");
+    let rebound = "GET /console/state HTTP/1.0\r\nHost: site.example\r\n\r\n";
+    let rebound = testkit::http::exchange(("127.0.0.1", us.port + 2), rebound).unwrap();
+    assert!(rebound.contains(" 403 "), "{rebound}");
     let metrics = us.http("/metrics");
     assert!(metrics.contains("\nkontiki_geo_peer_up{peer=\"eu\"} 0\n"), "{metrics}");
     wait_until("a warning in the log", || {

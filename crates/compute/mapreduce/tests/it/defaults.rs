@@ -96,6 +96,9 @@ fn the_console_shows_commands_paths_and_errors_only_with_its_secret() {
     let get = |query: &str| testkit::http::get(port, &format!("/console/{query}"), "");
     eventually("the second attempt runs", || lab.path("second").exists());
 
+    let rebound = "GET /console/state HTTP/1.0\r\nHost: site.example\r\n\r\n";
+    let rebound = testkit::http::exchange(("127.0.0.1", port), rebound).unwrap();
+    assert!(rebound.contains(" 403 "), "{rebound}");
     let state = get("state");
     let job = state.split(r#""id":""#).nth(1).unwrap().split('"').next().unwrap();
     let pages = |secret: &str| {
