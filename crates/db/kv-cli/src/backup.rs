@@ -143,6 +143,11 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
     );
     if let Some((folder, count)) = folder.zip(args.keep) {
         note!("wrote {}", folder.dated_path(time));
+        // After a mistaken flush, the earlier backups have the only copy of the data.
+        if status::id_if_empty(&args.client).await.is_some() {
+            note!("the cluster has no keys, so no earlier backup is deleted");
+            return Ok(ExitCode::SUCCESS);
+        }
         let rotated = spawn_blocking(move || folder.rotate(time, count.get())).await?;
         rotated.context("the backup is complete, but older ones could not be deleted")?;
     }

@@ -175,6 +175,9 @@ fn advice(failed: &Failed) -> &'static str {
         return "use a Redis client: `redis-cli TYPE KEY` names the type, and HGETALL, LRANGE, \
                 SMEMBERS, ZRANGE or XRANGE reads it";
     }
+    if failed.to_string().contains("h2 protocol error") {
+        return "--endpoint names a node's gRPC port; a node that uses TLS needs --tls-dir or KONTIKI_TLS_DIR";
+    }
     match failed.code {
         Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled => {
             "are the nodes running, and does `kontiki status` show a leader? \

@@ -164,19 +164,19 @@ async fn add(
     Ok(added)
 }
 
-/// Turns off `default` if anonymous clients were the only administrators before this one.
+/// Turns off `default` if anonymous clients are administrators too.
 async fn close_default(client: &ClientArgs, admin: &User) -> Result<()> {
     let failed = || {
         let hint = format!("run `kontiki user allow default off --user {}`", admin.name);
         Hint::new("the user is added, but anonymous clients may still be administrators", hint)
     };
-    let mut others = committed(client.connect()?.users().await).with_context(failed)?;
-    others.retain(|it| it.name != admin.name && it.on && it.rights == admin.rights);
-    if matches!(&others[..], [only] if only.name == DEFAULT_USER && only.needs_no_password) {
+    let users = committed(client.connect()?.users().await).with_context(failed)?;
+    let is_open = |it: &User| it.on && it.needs_no_password && it.rights == admin.rights;
+    if users.iter().any(|it| it.name == DEFAULT_USER && is_open(it)) {
         change(client, DEFAULT_USER, words(&["off"])).await.with_context(failed)?;
         note!(
             "Every client must now authenticate, also a scheduled backup: pass --user {}, or set \
-             KONTIKI_USER and KONTIKI_PASSWORD_FILE.",
+             KONTIKI_USER and KONTIKI_PASSWORD_FILE, and with TLS also KONTIKI_TLS_DIR.",
             admin.name
         );
     }

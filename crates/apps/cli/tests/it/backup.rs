@@ -155,7 +155,7 @@ async fn a_backup_survives_the_death_of_every_node_that_could_send_it() {
     let file = path(directory.path(), "backup");
     let endpoints = cluster.endpoints();
     let args = ["backup", "--force", &file, "--endpoint", &endpoints].map(str::to_owned);
-    let part = directory.path().join("backup.part");
+    let part = directory.path().join("backup.kontiki-part");
     let mut backup = loop {
         let mut backup = Process::start(&args, &directory.path().join("backup.log"));
         wait_until("it is in progress", || {

@@ -234,7 +234,8 @@ fn the_command_and_its_children_end_when_the_holder_is_killed() {
     let directory = tempfile::tempdir().unwrap();
     let (cluster, shell) = start(directory.path());
     // The first write waits for the cluster, by when the watchdog knows the command.
-    let script = r#"trap '' TERM; "$KONTIKI" put k v; (touch began; exec sleep 600) & wait"#;
+    let script = r#"trap '' TERM; "$KONTIKI" put k v; sleep 600 &
+        setsid sh -c 'touch began; exec sleep 600' & wait"#;
     let holder = shell.spawn(&["lock", "l", "--", "sh", "-c", script]);
     shell.wait_for("began");
     kill_process(pid(&holder), Signal::KILL).unwrap();

@@ -207,7 +207,11 @@ fn a_lost_administrator_password_is_reset_with_a_certificate() {
     };
     let alice = |password| [("KONTIKI_USER", "alice"), ("KONTIKI_PASSWORD", password)];
     let new = |password| [("KONTIKI_NEW_PASSWORD", password)];
+    // Another user with all permissions must not keep `default` open.
+    user(&["add", "app"], &new("other"));
+    user(&["allow", "app", "+@all"], &[]);
     user(&["add", "alice", "--admin"], &new("lost"));
+    assert!(!run(&["user", "list", &endpoint]).status.success());
 
     let rescue = Certificates::new(directory.path(), "rescue");
     cluster.interrupt_node(0);

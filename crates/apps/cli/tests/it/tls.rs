@@ -156,6 +156,20 @@ fn certificates_that_are_no_good_are_refused_at_the_start() {
 }
 
 #[test]
+fn a_certificate_is_put_neither_beside_the_authoritys_key_nor_over_that_of_another_name() {
+    let directory = tempfile::tempdir().unwrap();
+    let ours = Certificates::new(directory.path(), "ours");
+    let ann = ours.client("ann");
+    let (key, ca) = (fs::read(ann.join("tls.key")).unwrap(), ours.authority());
+    for (out, reason) in [(&ann, "another name"), (&ca, "a CA's key")] {
+        let (ca, out) = (format!("--ca={}", ca.display()), format!("--out={}", out.display()));
+        let output = run(&["cert", "node", "db1", &ca, &out]);
+        assert!(!output.status.success() && said(&output).contains(reason), "{output:?}");
+    }
+    assert_eq!(fs::read(ann.join("tls.key")).unwrap(), key);
+}
+
+#[test]
 fn a_renewed_certificate_is_taken_without_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let ours = Certificates::new(directory.path(), "ours");

@@ -244,8 +244,9 @@ fn a_group_without_a_majority_shows_as_lag_and_as_a_gap_at_the_end() {
     let written = cluster.now();
     eventually("a gap", || cluster.periods("archive", "gap").iter().any(|it| it.1 > written));
     eventually("a lag", || (0..2).all(|it| cluster.metric(it, "archive_lag_seconds") > Some(10.0)));
-    let output = cluster.run("restore archive --to latest --output early").unwrap();
-    assert!(output.contains("warning: the archive ends in a gap"), "{output}");
+    let refusal = cluster.run("restore archive --to latest --output early").unwrap_err();
+    let (_, last) = refusal.split_once("pass --to ").expect(&refusal);
+    cluster.run(&format!("restore archive --to {} --output early", last.trim())).unwrap();
     cluster.restart(2);
     cluster.until_archived("archive", written);
     cluster.run("restore archive --to latest --output late").unwrap();
@@ -284,8 +285,8 @@ fn a_backup_after_a_flush_leaves_the_earlier_dated_backups() {
         cluster.run("backup . --keep 2").unwrap();
     }
     let kept = cluster.periods(".", "backup");
-    assert_eq!(kept.len(), 2);
-    cluster.rewind(".", Timestamp(kept[1].0.0 - 1));
+    assert_eq!(kept.len(), 3, "a backup without keys replaces none");
+    cluster.rewind(".", Timestamp(kept[2].0.0 - 1));
     assert_eq!(cluster.ask::<i32>("GET key"), 2);
     cluster.run("backup check other.backup").unwrap();
 }

@@ -196,7 +196,7 @@ impl Folder {
             }
         }
         own.truncate(own.len().saturating_sub(count - 1));
-        self.remove(&names, |name| match name.strip_suffix(".part") {
+        self.remove(&names, |name| match name.strip_suffix(super::place::DRAFT_SUFFIX) {
             Some(unfinished) => date_of(unfinished).is_some_and(|it| it < newest),
             None => date_of(name).is_some_and(|it| own.contains(&it)),
         })

@@ -225,6 +225,9 @@ impl Write for Target {
     }
 }
 
+/// Such a file is overwritten, so no other program may use this suffix.
+pub(super) const DRAFT_SUFFIX: &str = ".kontiki-part";
+
 /// A temporary file that is renamed when complete, and removed if dropped earlier.
 pub(super) struct Draft {
     file: File,
@@ -243,7 +246,7 @@ impl Draft {
         // Replace a symlink's target, not the symlink.
         let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf());
         let mut name = path.file_name().unwrap_or_default().to_owned();
-        name.push(".part");
+        name.push(DRAFT_SUFFIX);
         let draft = path.with_file_name(name);
         // A temporary file left by a crash is reused.
         let file = files::open_private(&draft);

@@ -121,12 +121,14 @@ fn rewind(
     let (folder, catalog, plan) = choose(root, &listing, time)?;
     let end_ms = catalog.span().map_or(0, |it| *it.end());
     if time.is_none() && end_ms > plan.time_ms {
-        note!(
-            "warning: the archive ends in a gap: the cluster ran until {} or later, but its writes \
-             after {} cannot be restored",
-            Timestamp(end_ms),
-            Timestamp(plan.time_ms)
-        );
+        let (end, last) = (Timestamp(end_ms), Timestamp(plan.time_ms));
+        bail!(Hint::new(
+            format!(
+                "the archive ends in a gap: the cluster ran until {end} or later, but its writes \
+                 after {last} cannot be restored"
+            ),
+            format!("to do without them, pass --to {last}")
+        ));
     }
     note!("replaying {} to {}", folder.location(), Timestamp(plan.time_ms));
     let parent = args.scratch_dir.clone().unwrap_or_else(env::temp_dir);

@@ -135,6 +135,7 @@ impl Authority {
 
     /// Puts a certificate, its key and the authority's certificate into a directory.
     pub(crate) fn issue(&self, dir: &Path, holder: &Holder<'_>, validity: Validity) -> Result<()> {
+        check_destination(dir, holder)?;
         let mut params = match holder {
             Holder::Node(hosts) => {
                 let mut params = params(&hosts[0], validity)?;
@@ -185,6 +186,25 @@ impl Authority {
             ],
         )
     }
+}
+
+/// Refuses a directory that has the key of a CA, or of another holder.
+fn check_destination(dir: &Path, holder: &Holder<'_>) -> Result<()> {
+    let elsewhere = |what: String| Hint::new(what, "name another directory with --out");
+    ensure!(
+        !dir.join(AUTHORITY_KEY_FILE).exists(),
+        elsewhere(format!("{} has a CA's key, which no node or client may get", dir.display()))
+    );
+    let name = match holder {
+        Holder::Node(hosts) => &hosts[0],
+        Holder::Client(name) => *name,
+    };
+    let old = fs::read(dir.join(CERTIFICATE_FILE)).ok().and_then(|it| IssuerFields::of_pem(&it));
+    ensure!(
+        old.is_none_or(|old| old.subject.iter().any(|it| it.value == name.as_bytes())),
+        elsewhere(format!("{} has the certificate and key of another name", dir.display()))
+    );
+    Ok(())
 }
 
 /// A CA's subject as the issuer of new certificates. Verifiers compare the two byte for byte, so

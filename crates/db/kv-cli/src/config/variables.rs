@@ -69,7 +69,11 @@ fn unknown(root: &Command, mut names: Vec<String>) -> Vec<(String, Option<String
         let distances = known.iter().map(|it| (damerau_levenshtein(&typed, &letters(it)), it));
         let (distance, nearest) = distances.min()?;
         let distance_max = if typed.len() > SHORT_LETTERS_MAX { 2 } else { 1 };
-        (distance <= distance_max).then(|| format!("{PREFIX}{nearest}"))
+        // As in `USERNAME`, the last word may go on.
+        let rest = |it: &str| name.strip_prefix(PREFIX)?.strip_prefix(it);
+        let begun = known.iter().find(|it| rest(it).is_some_and(|rest| !rest.contains('_')));
+        let meant = Some(nearest).filter(|_| distance <= distance_max).or(begun)?;
+        Some(format!("{PREFIX}{meant}"))
     };
     names.iter().map(|name| (name.clone(), meant(name))).collect()
 }
@@ -97,6 +101,8 @@ mod tests {
             ("KONTIKI_DATADIR", Some("KONTIKI_DATA_DIR")),
             ("kontiki_data_dir", Some("KONTIKI_DATA_DIR")),
             ("KONTIKI_ENGINE_MEMROY", Some("KONTIKI_ENGINE_MEMORY")),
+            ("KONTIKI_DATA_DIRECTORY", Some("KONTIKI_DATA_DIR")),
+            ("KONTIKI_USERNAME", Some("KONTIKI_USER")),
             ("KONTIKI_VERSION", None),
             ("KONTIKI_SERVICE_HOST", None),
         ] {

@@ -46,9 +46,12 @@ pub(super) fn run() -> Result<()> {
     let text = io::read_to_string(io::stdin())?;
     // Without an id, the parent has died before it started the command.
     if let Some(command) = text.parse().ok().and_then(Pid::from_raw) {
-        let is_shared = getpgid(Some(command)).is_ok_and(|group| group != command);
-        let group = if is_shared { Group::Shared } else { Group::Own };
-        group.signal(&group.ids(Some(command)), Signal::KILL);
+        // A descendant may have left the command's group, and a member of that may be an orphan.
+        let descendants = Group::Shared.ids(Some(command));
+        if getpgid(Some(command)).ok().is_none_or(|group| group == command) {
+            Group::Own.signal(&[command], Signal::KILL);
+        }
+        Group::Shared.signal(&descendants, Signal::KILL);
     }
     Ok(())
 }
