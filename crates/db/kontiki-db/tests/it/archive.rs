@@ -111,7 +111,7 @@ fn damaged_and_missing_files_are_named_and_never_restored() {
     }
     fs::remove_file(file).unwrap();
     let (_, lost) = cluster.periods("archive", "gap")[0];
-    assert!(cluster.run("restore archive --to latest --output copy").unwrap().contains("a gap"));
+    cluster.refuses("restore archive --to latest --output copy", "ends in a gap");
     // The next archiver notices, and takes a full backup.
     cluster.restart(0);
     cluster.until_archived("archive", cluster.now());
