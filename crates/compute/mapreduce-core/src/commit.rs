@@ -12,8 +12,8 @@ use crate::planted::planted;
 use crate::record::{Outcome, Record};
 use crate::task::{Print, Tasks};
 
-/// The longest wait before a task whose code failed is tried again.
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
+/// How often a task's wait grows. Code that fails at random soon has many errors in a row.
+const RETRY_GROWTHS_MAX: u32 = 2;
 
 impl Job {
     pub(crate) fn on_finished(&mut self, worker: WorkerId, id: AttemptId, report: Report) {
@@ -153,9 +153,8 @@ impl Job {
         task.failed_on.insert(worker);
         // Waiting cannot help code that fails on a known record.
         if matches!(failure, Failure::User { record: None, certain: false, .. }) {
-            let delay =
-                self.config.retry_delay.saturating_mul(4_u32.saturating_pow(task.user_failures));
-            task.retries_at = Some(self.now.after(delay.min(RETRY_DELAY_MAX)));
+            let factor = 4_u32.pow(task.user_failures.min(RETRY_GROWTHS_MAX));
+            task.retries_at = Some(self.now.after(self.config.retry_delay.saturating_mul(factor)));
         }
         self.queue.push(Record::Failed { task: name, attempt: id, worker, failure });
     }

@@ -39,7 +39,7 @@ pub struct Config {
     /// The number of user-code errors in one task before the task and its job fail.
     pub user_failures_max: u32,
     /// The wait after a task's first such error. Each later wait is four times as long, up to
-    /// five minutes. Later tasks of the stage wait too, so that an outage fails few of them.
+    /// sixteen times. Later tasks of the stage wait too, so that an outage fails few of them.
     #[serde(skip_serializing_if = "Duration::is_zero")]
     pub retry_delay: Duration,
     /// Other failures that workers report for one task before the job fails.

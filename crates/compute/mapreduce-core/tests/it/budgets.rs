@@ -102,11 +102,12 @@ fn errors_say_whose_fault_it_was_and_how_often() {
 fn a_task_and_those_behind_it_wait_longer_after_each_error() {
     let retry_delay = Duration::from_secs(20);
     let lease = Duration::from_secs(600);
-    let config = Config { retry_delay, lease, audit_permille: 0, ..Config::default() };
+    let config =
+        Config { retry_delay, lease, user_failures_max: 5, audit_permille: 0, ..Config::default() };
     let mut bench = Bench::new(config);
     bench.register(1, 1);
     let mut assigned = bench.assigned();
-    for millis in [20_000, 80_000, 300_000] {
+    for millis in [20_000, 80_000, 320_000, 320_000] {
         let [(_, order)] = &assigned[..] else { panic!("{assigned:?}") };
         assert_eq!(order.task, TaskId::map(0));
         bench.say(1, FromWorker::Failed { attempt: order.attempt, failure: user(None, false) });

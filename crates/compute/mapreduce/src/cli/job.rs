@@ -111,8 +111,8 @@ struct LimitArgs {
     /// Fail the job after N user-code errors in one task
     #[arg(long, default_value_t = 4, value_name = "N")]
     max_failures: u32,
-    /// Wait this long after a program's first error in a task, and four times as long after each
-    /// further one
+    /// Wait this long after a program's first error in a task, four times as long after the second,
+    /// and 16 times as long after each further one
     #[arg(long, default_value = "250ms", value_name = "DURATION", value_parser = stdx::duration::seconds)]
     retry_delay: f64,
     /// Fail the job after N failures outside user code in one task

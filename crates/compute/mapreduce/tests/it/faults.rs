@@ -11,7 +11,7 @@ use crate::lab::{Lab, count, eventually, failed, program, succeeded};
 fn half_of_all_answers_are_failures() {
     let lab = Lab::new(6);
     let flags = ["--workers", "2", "--arg", "map-coin=", "--arg", "reduce-coin="];
-    let more = ["--max-failures", "200", "--reduces", "3"];
+    let more = ["--max-failures", "200", "--retry-delay", "10ms", "--reduces", "3"];
     succeeded(&lab.run("words", &[&flags[..], &more[..]].concat()));
     assert_eq!(lab.lines(), lab.expected_words());
 }
