@@ -121,7 +121,7 @@ impl Connection {
         None
     }
 
-    /// Adds a request that [`needs_executor`].
+    /// Adds a request that only the executor can run.
     pub(super) fn add_step(&mut self, command: Command) -> Option<Next> {
         match command.spec.flags.has(Flags::READS_ACCESSES) {
             true => self.add_script(command),
