@@ -230,7 +230,10 @@ async fn a_recovered_cluster_keeps_its_lease_policy_and_its_zone_rules() {
         config.zone = Some(format!("zone-{}", config.node_id.get()).parse().unwrap());
     };
     let mut cluster = with_a_key(in_zones).await;
-    let has_zones = |it: &NodeStatus| it.members.iter().all(|it| it.zone.is_some());
+    // No change of the members may be in progress.
+    let has_zones = |it: &NodeStatus| {
+        it.members.iter().all(|it| it.zone.is_some()) && it.committed == it.last_index
+    };
     cluster.until("all zones", |all| all.iter().all(has_zones)).await;
     let (leader, preferred) =
         (cluster.handle(cluster.leader().await), vec!["zone-1".parse().unwrap()]);

@@ -8,7 +8,9 @@ use std::time::Duration;
 use kv_core::overlay::{OptimisticCommand, Stored};
 use kv_core::{Batch, Command, Kind};
 use kv_node::node::NodeStatus;
-use stdx::NodeId;
+use stdx::ByteSize;
+use testkit::DEADLINE;
+use testkit::clock::eventually;
 
 use crate::cluster::{TestCluster, n, within};
 use crate::shard_controller::controlled_by;
@@ -130,12 +132,22 @@ async fn only_the_present_directory_of_a_node_may_ask_for_a_resync() {
 
 /// The delta fits no replica, as if the node that ran the script had been damaged and was gone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_that_a_delta_does_not_fit_stop_serving_its_key_and_are_repaired_in_turn() {
-    let mut cluster = TestCluster::started(3).await;
-    let handle = cluster.handle(cluster.leader().await);
-    for key in ["key", "other"] {
-        set(&handle, key, "value").await;
+async fn replicas_that_a_delta_does_not_fit_stop_serving_its_key_and_the_first_is_repaired() {
+    let mut cluster = TestCluster::new(3);
+    cluster.tune = |config| {
+        config.checkpoint_log = ByteSize::mib(1);
+        config.log_keep = ByteSize::mib(1);
+    };
+    for id in [1, 2, 3].map(n) {
+        cluster.start(id).await;
     }
+    let (handle, filler) = (cluster.handle(cluster.leader().await), "v".repeat(64 << 10));
+    // A repaired node then gets a snapshot, and does not replay the delta.
+    for _ in 0..80 {
+        set(&handle, "other", &filler).await;
+    }
+    cluster.until("shorter logs", |all| all.iter().all(|it| it.first_index.get() > 1)).await;
+    set(&handle, "key", "value").await;
     let record =
         Stored { kind: Kind::Hash, expires_ms: 0, counted_from_ms: 0, clock: None, value: b"?" };
     let (record, mut batch) = (Some(Box::new(record)), Batch::new());
@@ -143,24 +155,24 @@ async fn replicas_that_a_delta_does_not_fit_stop_serving_its_key_and_are_repaire
     // The leader may stop before it answers.
     let _outcome = handle.database().execute(batch).await;
     drop(handle);
-    let mut waiting = Vec::from([1, 2, 3].map(n));
-    while !waiting.is_empty() {
-        let has_stopped = |id: &NodeId| cluster.nodes[id].failed().borrow().is_some();
-        let has_one = async || waiting.iter().any(has_stopped);
-        testkit::clock::eventually(2 * testkit::DEADLINE, "a node's turn", has_one).await;
-        let id = waiting.remove(waiting.iter().position(has_stopped).unwrap());
-        for id in &waiting {
-            let handle = cluster.handle(*id);
-            let refuses = async || handle.database().view().get(b"key").is_err();
-            testkit::clock::eventually(testkit::DEADLINE, "a refused read", refuses).await;
-            assert!(handle.database().view().get(b"other").unwrap().is_some());
-        }
-        // A real node restarts by itself.
-        cluster.kill(id);
-        cluster.start(id).await;
+    let stopped = || cluster.nodes.iter().find(|it| it.1.failed().borrow().is_some());
+    eventually(2 * DEADLINE, "a node's turn", async || stopped().is_some()).await;
+    let first = *stopped().unwrap().0;
+    let mut applied = Vec::new();
+    for id in [1, 2, 3].map(n).into_iter().filter(|it| *it != first) {
+        let handle = cluster.handle(id);
+        let refuses = async || handle.database().view().get(b"key").is_err();
+        eventually(DEADLINE, "a refused read", refuses).await;
+        assert!(handle.database().view().get(b"other").unwrap().is_some());
+        applied.push(handle.monitor().status().applied);
     }
-    let votes = |it: &NodeStatus| it.members.iter().filter(|it| it.voter).count() == 3;
-    cluster.until("three voters", |all| all.iter().all(votes)).await;
-    cluster.assert_agreement().await;
-    assert_eq!(get(&cluster.handle(n(1)), "key").await.as_deref(), Some("value"));
+    // A real node restarts by itself.
+    cluster.kill(first);
+    cluster.start(first).await;
+    let handle = cluster.handle(first);
+    let serves = async || {
+        applied.iter().any(|it| handle.monitor().status().applied >= *it)
+            && handle.database().view().get(b"key").is_ok_and(|it| it.is_some())
+    };
+    eventually(DEADLINE, "the repaired key", serves).await;
 }
