@@ -1,4 +1,6 @@
 //! Man pages from `--help`: one for `kontiki`, and one for each command with its subcommands.
+//!
+//! `clap_mangen` would need the commands linked into `xtask`, which sees only the built program.
 
 use std::collections::BTreeMap;
 use std::path::Path;

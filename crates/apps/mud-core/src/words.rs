@@ -77,30 +77,11 @@ pub(crate) fn first(text: &str) -> (&str, &str) {
     (word, rest.trim())
 }
 
-/// Edit distance, with a transposition counting as one edit.
-fn distance(one: &str, other: &str) -> usize {
-    let (one, other): (Vec<char>, Vec<char>) = (one.chars().collect(), other.chars().collect());
-    let mut rows: Vec<Vec<usize>> = vec![(0..=other.len()).collect()];
-    for (line, letter) in one.iter().enumerate() {
-        let mut row = vec![line + 1];
-        for (at, wanted) in other.iter().enumerate() {
-            let changed = rows[line][at] + usize::from(letter != wanted);
-            let mut least = changed.min(rows[line][at + 1] + 1).min(row[at] + 1);
-            if line > 0 && at > 0 && one[line - 1] == *wanted && other[at - 1] == *letter {
-                least = least.min(rows[line - 1][at - 1] + 1);
-            }
-            row.push(least);
-        }
-        rows.push(row);
-    }
-    rows[one.len()][other.len()]
-}
-
 /// The known word closest to a misspelled one.
 pub(crate) fn closest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_lowercase();
     let max = if word.chars().count() < 5 { 1 } else { 2 };
-    let near = known.map(|known| (distance(&word, known), known));
+    let near = known.map(|known| (strsim::osa_distance(&word, known), known));
     let (far, known) = near.min()?;
     (far <= max).then_some(known)
 }

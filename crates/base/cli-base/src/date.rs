@@ -19,11 +19,7 @@ impl Date {
 
 impl fmt::Display for Date {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.0 / 1_000;
-        let (days, time) = (seconds / 86_400, seconds % 86_400);
-        let (year, month, day) = stdx::calendar::date_of_day(days.cast_signed());
-        let (hours, minutes, seconds) = (time / 3_600, time / 60 % 60, time % 60);
-        write!(f, "{year}-{month:02}-{day:02} {hours:02}:{minutes:02}:{seconds:02} UTC")
+        stdx::calendar::timestamp(self.0).strftime("%F %T UTC").fmt(f)
     }
 }
 

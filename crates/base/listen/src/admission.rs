@@ -152,7 +152,7 @@ impl Arrivals {
     }
 
     /// The polling form of [`next`](Self::next).
-    pub fn poll_arrival(&mut self, context: &mut Context<'_>) -> Poll<(Stream, SocketAddr)> {
+    pub(crate) fn poll_arrival(&mut self, context: &mut Context<'_>) -> Poll<(Stream, SocketAddr)> {
         loop {
             while let Poll::Ready(Some(greeted)) = self.greeting.poll_join_next(context) {
                 if let Ok(Some(arrived)) = greeted {

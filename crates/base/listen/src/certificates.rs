@@ -16,7 +16,7 @@ use thiserror::Error;
 use webpki::{EndEntityCert, KeyUsage};
 
 use crate::nodes::{self, NODES_FILE, NodeNames};
-use crate::x509::Fields;
+use crate::x509;
 use crate::{Identity, host_of};
 
 /// The file with one or more trusted CA certificates.
@@ -240,7 +240,8 @@ impl Certificates {
             let verified = verify(&self.roots, &self.chain, UnixTime::now(), usage);
             matches!(verified, Err(webpki::Error::RequiredEkuNotFoundContext(_)))
         };
-        let has_names = Fields::parse(&self.chain[0]).is_some_and(|it| it.alt_names().is_some());
+        let has_names =
+            x509::parse(&self.chain[0]).is_some_and(|it| x509::alt_names(&it).is_some());
         let trouble = match address {
             _ if lacks(KeyUsage::server_auth()) => {
                 "is not a server certificate: its extendedKeyUsage must include serverAuth".into()
@@ -361,8 +362,8 @@ fn check(
 ) -> Result<u64, TlsError> {
     let bad =
         |trouble: &str| TlsError::Bad { path: dir.join(CERTIFICATE_FILE), trouble: trouble.into() };
-    let fields = Fields::parse(&chain[0]);
-    let is_self_signed = fields.is_some_and(|it| it.issuer == it.subject);
+    let fields = x509::parse(&chain[0]);
+    let is_self_signed = fields.as_ref().is_some_and(|it| it.issuer() == it.subject());
     // A certificate may be restricted to either usage.
     let verify = |time| {
         let Err(as_client) = verify(roots, chain, time, KeyUsage::client_auth()) else {

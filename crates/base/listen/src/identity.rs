@@ -3,7 +3,7 @@
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
-use crate::x509::{Fields, common_name};
+use crate::x509::{common_name, parse};
 
 /// A peer that presented a certificate from a trusted CA.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -18,8 +18,7 @@ pub enum Identity {
 impl Identity {
     /// The client that a verified certificate names.
     pub(crate) fn client(certificate: &CertificateDer<'_>) -> Option<Self> {
-        let name = common_name(Fields::parse(certificate)?.subject)?;
-        Some(Self::Client(name.into()))
+        Some(Self::Client(common_name(&parse(certificate)?)?.into()))
     }
 }
 
@@ -27,6 +26,7 @@ impl Identity {
 #[must_use]
 pub fn name_in(pem: &[u8]) -> Option<String> {
     let certificate = CertificateDer::from_pem_slice(pem).ok()?;
-    let name = common_name(Fields::parse(&certificate)?.subject)?;
+    let certificate = parse(&certificate)?;
+    let name = common_name(&certificate)?;
     String::from_utf8(name.to_vec()).ok()
 }

@@ -51,4 +51,4 @@ pub use secret::Secret;
 pub use serving::{Boxed, serve_until};
 pub use stream::{ReadHalf, Stream, WriteHalf};
 pub use tls::{Alpn, Demand, Tls};
-pub use x509::{IssuerFields, NameAttribute};
+pub use x509::CertificateFields;

@@ -143,7 +143,7 @@ impl Listener {
     }
 
     /// The polling form of [`accept`](Self::accept).
-    pub fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<Connection> {
+    pub(crate) fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<Connection> {
         loop {
             if let Some(trouble) = &mut self.trouble
                 && !trouble.pause.is_elapsed()

@@ -13,7 +13,7 @@ use std::collections::HashSet;
 use rustls::pki_types::{CertificateDer, ServerName};
 use webpki::EndEntityCert;
 
-use crate::x509::{Fields, common_name};
+use crate::x509::{alt_names, anchor_name, parse};
 
 /// The optional allow-list in a certificate directory: one host name, `*.domain` or IP address per
 /// line. `#` starts a comment.
@@ -79,17 +79,17 @@ impl NodeNames {
 /// Whether two certificates have the same subject and alternative names, as a certificate shared
 /// by several nodes has before and after its renewal.
 pub(crate) fn have_same_names(first: &CertificateDer<'_>, second: &CertificateDer<'_>) -> bool {
-    let both = Fields::parse(first).zip(Fields::parse(second));
+    let both = parse(first).zip(parse(second));
     both.is_some_and(|(first, second)| {
-        first.alt_names().is_some()
-            && (first.subject, first.alt_names()) == (second.subject, second.alt_names())
+        alt_names(&first).is_some()
+            && (first.subject(), alt_names(&first)) == (second.subject(), alt_names(&second))
     })
 }
 
 /// Whether `kontiki cert node` issued a certificate. `root` is the subject of its trust anchor.
 pub(crate) fn is_from_cert_node(certificate: &EndEntityCert<'_>, root: &[u8]) -> bool {
     let is_own_root = |name: &[u8]| name.starts_with(OWN_AUTHORITY_PREFIX.as_bytes());
-    common_name(root).is_some_and(is_own_root)
+    anchor_name(root).is_some_and(is_own_root)
         && (LOOPBACK_NAMES.iter()).all(|host| is_valid_for(certificate, host))
 }
 

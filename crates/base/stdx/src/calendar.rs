@@ -1,7 +1,16 @@
-//! The proleptic Gregorian calendar.
+//! The proleptic Gregorian calendar. The dates of tables exceed `jiff`'s years, which end at 9999.
+
+use jiff::Timestamp;
 
 /// The calendar repeats after this many days: 400 years.
 const CYCLE_DAYS: i64 = 146_097;
+
+/// The instant this many milliseconds after 1970, or the last one that can be displayed.
+#[must_use]
+pub fn timestamp(millis: u64) -> Timestamp {
+    let instant = i64::try_from(millis).ok().and_then(|it| Timestamp::from_millisecond(it).ok());
+    instant.unwrap_or(Timestamp::MAX)
+}
 
 /// The year, month and day of a day counted from 1970-01-01 (Hinnant's `civil_from_days`).
 #[inline]

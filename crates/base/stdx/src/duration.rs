@@ -4,7 +4,7 @@
 
 use core::time::Duration;
 
-const UNITS: [(&str, f64); 4] = [("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3_600.0)];
+use jiff::SignedDuration;
 
 /// Parses a duration, which must have a unit.
 ///
@@ -12,10 +12,7 @@ const UNITS: [(&str, f64); 4] = [("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3_
 ///
 /// A message with examples, if the text is not a duration.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let parsed = UNITS.iter().find_map(|(unit, seconds)| {
-        let number: f64 = text.strip_suffix(unit)?.trim().parse().ok()?;
-        Duration::try_from_secs_f64(number * seconds).ok()
-    });
+    let parsed = text.trim().parse::<SignedDuration>().ok().and_then(|it| it.try_into().ok());
     parsed.ok_or_else(|| format!("not a duration: {text:?} (write 500ms, 2s, 10m or 1h)"))
 }
 

@@ -1,7 +1,5 @@
 //! The `# HELP` lines of the metrics that are counted through the process's recorder.
 
-use kv_node::api::exposition::Exposition;
-
 /// One metric per line: its name after `kontiki_`, then its description.
 const DESCRIPTIONS: &str = "\
 applied_index The last applied index of the home group.
@@ -38,15 +36,9 @@ wal_fsync_seconds Duration of the syncs of the log.
 wal_fsyncs_total Syncs of the log.
 wrong_passwords_total Failed authentications.";
 
-/// Appends the recorder's text to `page`, with a description before each metric.
-pub(crate) fn append_described(page: &mut Exposition, recorded: &str) {
-    for line in recorded.lines() {
-        let typed = line.strip_prefix("# TYPE kontiki_");
-        if let Some(name) = typed.and_then(|rest| rest.split_inclusive(' ').next())
-            && let Some(description) = DESCRIPTIONS.lines().find(|it| it.starts_with(name))
-        {
-            page.line(format_args!("# HELP kontiki_{description}"));
-        }
-        page.line(line);
+/// Describes the metrics to the installed recorder, which finds a description by its name alone.
+pub(crate) fn describe() {
+    for (name, description) in DESCRIPTIONS.lines().filter_map(|it| it.split_once(' ')) {
+        ::metrics::describe_gauge!(format!("kontiki_{name}"), description);
     }
 }

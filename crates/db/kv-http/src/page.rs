@@ -24,7 +24,9 @@ impl Recorder {
     ///
     /// When the process has a recorder already.
     pub fn install() -> Result<Self, BuildError> {
-        PrometheusBuilder::new().install_recorder().map(Self)
+        let recorder = PrometheusBuilder::new().install_recorder()?;
+        help::describe();
+        Ok(Self(recorder))
     }
 }
 
@@ -66,7 +68,7 @@ impl Service for Page {
     fn metrics(&self) -> Reply<'_, Exposition> {
         let mut text = metrics::render(&self.sources);
         if let Some(Recorder(recorder)) = &self.sources.recorder {
-            help::append_described(&mut text, &recorder.render());
+            recorder.render().lines().for_each(|line| text.line(line));
         }
         reply(Ok(text))
     }

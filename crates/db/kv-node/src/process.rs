@@ -4,11 +4,13 @@
 use core::time::Duration;
 use std::fs;
 
+use procfs_core::FromRead as _;
+use procfs_core::process::{Stat, Status};
 use rustix::process::{Resource, getrlimit};
 use stdx::ByteSize;
 
 /// Units of CPU time in `/proc`: always 100 a second, whatever the kernel uses internally.
-const TICK: Duration = Duration::from_millis(10);
+const TICK_MS: u64 = 10;
 
 /// Memory that the process occupies, in bytes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -23,15 +25,8 @@ impl Memory {
     /// Asks the kernel. `None` on a system without `/proc`.
     #[must_use]
     pub fn read() -> Option<Self> {
-        Self::parse(&fs::read_to_string("/proc/self/status").ok()?)
-    }
-
-    fn parse(status: &str) -> Option<Self> {
-        let kib = |name: &str| {
-            let line = status.lines().find_map(|line| line.strip_prefix(name))?;
-            line.trim().strip_suffix(" kB")?.parse::<u64>().ok()
-        };
-        Some(Self { now: kib("VmRSS:")? << 10, peak: kib("VmHWM:")? << 10 })
+        let status = Status::from_file("/proc/self/status").ok()?;
+        Some(Self { now: status.vmrss? << 10, peak: status.vmhwm? << 10 })
     }
 }
 
@@ -48,15 +43,9 @@ impl CpuTime {
     /// Asks the kernel. `None` on a system without `/proc`.
     #[must_use]
     pub fn read() -> Option<Self> {
-        Self::parse(&fs::read_to_string("/proc/self/stat").ok()?)
-    }
-
-    fn parse(stat: &str) -> Option<Self> {
-        // The program name is the second field. It is in parentheses and may contain any character.
-        let (_, rest) = stat.rsplit_once(") ")?;
-        let mut times = rest.split(' ').skip(11);
-        let mut next = || Some(TICK * times.next()?.parse::<u32>().ok()?);
-        Some(Self { user: next()?, system: next()? })
+        let stat = Stat::from_file("/proc/self/stat").ok()?;
+        let time = |ticks| Duration::from_millis(ticks * TICK_MS);
+        Some(Self { user: time(stat.utime), system: time(stat.stime) })
     }
 }
 
@@ -85,19 +74,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_is_read_as_the_kernel_writes_it() {
-        let status = "Name:\tkontiki\nVmHWM:\t  20480 kB\nVmRSS:\t   10240 kB\nThreads:\t9\n";
-        let expected = Memory { now: 10 << 20, peak: 20 << 20 };
-        assert_eq!(Memory::parse(status), Some(expected));
-        assert_eq!(Memory::parse("Name:\tkontiki\n"), None);
-    }
-
-    #[test]
-    fn cpu_time_is_parsed_after_any_process_name() {
-        let stat = "7 (a) b (c) S 1 7 7 0 -1 4194560 100 0 0 0 250 31 0 0 20 0 9 0 100 1 2";
-        let expected =
-            CpuTime { user: Duration::from_millis(2_500), system: Duration::from_millis(310) };
-        assert_eq!(CpuTime::parse(stat), Some(expected));
-        assert_eq!(CpuTime::parse("7 (kontiki) S 1"), None);
+    #[cfg(target_os = "linux")]
+    fn the_process_reads_its_own_memory_and_time() {
+        let memory = Memory::read().unwrap();
+        assert!(memory.now > 1 << 20 && memory.peak > 1 << 20, "{memory:?}");
+        assert!(CpuTime::read().is_some());
     }
 }

@@ -5,8 +5,6 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-const DAY_MS: u64 = 86_400_000;
-
 /// A date and a time of day, in UTC.
 #[derive(
     Clone, Copy, Debug, Default, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize,
@@ -38,16 +36,7 @@ impl Moment {
 /// ISO 8601 with milliseconds, so the text sorts chronologically.
 impl fmt::Display for Moment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (days, millis) = (self.0 / DAY_MS, self.0 % DAY_MS);
-        let (year, month, day) = stdx::calendar::date_of_day(days.cast_signed());
-        let seconds = millis / 1_000;
-        let (hours, minutes) = (seconds / 3_600, seconds / 60 % 60);
-        write!(
-            f,
-            "{year:04}-{month:02}-{day:02}T{hours:02}:{minutes:02}:{:02}.{:03}Z",
-            seconds % 60,
-            millis % 1_000
-        )
+        write!(f, "{:.3}", stdx::calendar::timestamp(self.0))
     }
 }
 

@@ -8,13 +8,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context as _, Result, ensure};
 use files::Staged;
 use listen::{
-    AUTHORITY_FILE, CERTIFICATE_FILE, IssuerFields, KEY_FILE, LOOPBACK_NAMES, NameAttribute,
+    AUTHORITY_FILE, CERTIFICATE_FILE, CertificateFields, KEY_FILE, LOOPBACK_NAMES,
     OWN_AUTHORITY_PREFIX,
 };
-use rcgen::string::BmpString;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, date_time_ymd,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
 };
 
 use super::Validity;
@@ -35,8 +34,8 @@ pub(crate) struct Authority {
     certificate: String,
     /// The certificate has a subject key identifier that issued certificates can refer to.
     has_key_id: bool,
-    /// See [`IssuerFields::last_day`].
-    last_day: Option<String>,
+    /// See [`CertificateFields::last_day`].
+    last_day: String,
 }
 
 /// The subject of a certificate.
@@ -75,7 +74,7 @@ impl Authority {
                 stage(Staged::new, &path, &certificate)?,
             ],
         )?;
-        let last_day = Some(params.not_after.date().to_string());
+        let last_day = params.not_after.date().to_string();
         let issuer = Issuer::new(params, key);
         Ok(Self { issuer, certificate, has_key_id: true, last_day })
     }
@@ -93,7 +92,7 @@ impl Authority {
         };
         let (certificate, key) = (read(AUTHORITY_FILE)?, read(AUTHORITY_KEY_FILE)?);
         let path = dir.join(AUTHORITY_FILE);
-        let fields = IssuerFields::of_pem(certificate.as_bytes()).filter(|it| it.is_ca);
+        let fields = CertificateFields::of_pem(certificate.as_bytes()).filter(|it| it.is_ca);
         let fields = fields.with_context(|| {
             Hint::new(
                 format!("{} does not start with a CA certificate", path.display()),
@@ -107,30 +106,22 @@ impl Authority {
                  converts one",
             )
         })?;
-        let mut params = CertificateParams::default();
-        params.distinguished_name = issuer_name(&fields.subject).with_context(|| {
+        // Verifiers compare an issuer byte for byte, and `rcgen` keeps one attribute of each type.
+        let issuer = Issuer::from_ca_cert_der(&fields.der, key).ok();
+        let issuer = issuer.filter(|_| !fields.repeats_attribute).with_context(|| {
             Hint::new(
                 format!("cannot reproduce the subject of {}", path.display()),
                 "it repeats an attribute or uses a rare string type: issue the certificate with \
                  that CA's own tools",
             )
         })?;
-        let has_key_id = fields.key_id.is_some();
-        if let Some(id) = fields.key_id {
-            params.key_identifier_method = KeyIdMethod::PreSpecified(id);
-        }
-        Ok(Self {
-            issuer: Issuer::new(params, key),
-            certificate,
-            has_key_id,
-            last_day: fields.last_day,
-        })
+        Ok(Self { issuer, certificate, has_key_id: fields.has_key_id, last_day: fields.last_day })
     }
 
     /// The CA's last day, if a certificate that is issued now for `validity` outlives it.
     pub(crate) fn expires_within(&self, validity: Validity) -> Result<Option<&str>> {
         let end = params("any", validity)?.not_after.date().to_string();
-        Ok(self.last_day.as_deref().filter(|day| *day < end.as_str()))
+        Ok(Some(self.last_day.as_str()).filter(|day| *day < end.as_str()))
     }
 
     /// Puts a certificate, its key and the authority's certificate into a directory.
@@ -199,36 +190,13 @@ fn check_destination(dir: &Path, holder: &Holder<'_>) -> Result<()> {
         Holder::Node(hosts) => &hosts[0],
         Holder::Client(name) => *name,
     };
-    let old = fs::read(dir.join(CERTIFICATE_FILE)).ok().and_then(|it| IssuerFields::of_pem(&it));
+    let old =
+        fs::read(dir.join(CERTIFICATE_FILE)).ok().and_then(|it| CertificateFields::of_pem(&it));
     ensure!(
-        old.is_none_or(|old| old.subject.iter().any(|it| it.value == name.as_bytes())),
+        old.is_none_or(|old| old.common_name.as_deref() == Some(name.as_bytes())),
         elsewhere(format!("{} has the certificate and key of another name", dir.display()))
     );
     Ok(())
-}
-
-/// A CA's subject as the issuer of new certificates. Verifiers compare the two byte for byte, so
-/// order and string types are kept. `None` if `rcgen` cannot express it.
-fn issuer_name(attributes: &[NameAttribute]) -> Option<DistinguishedName> {
-    let mut name = DistinguishedName::new();
-    for attribute in attributes {
-        let text = || str::from_utf8(&attribute.value).ok();
-        // The universal tags of ASN.1 (X.680, section 8.6).
-        let value = match attribute.tag {
-            12 => DnValue::Utf8String(text()?.to_owned()),
-            19 => DnValue::PrintableString(text()?.try_into().ok()?),
-            20 => DnValue::TeletexString(text()?.try_into().ok()?),
-            22 => DnValue::Ia5String(text()?.try_into().ok()?),
-            30 => DnValue::BmpString(BmpString::from_utf16be(attribute.value.clone()).ok()?),
-            _ => return None,
-        };
-        let kind = DnType::from_oid(&attribute.oid);
-        if name.get(&kind).is_some() {
-            return None;
-        }
-        name.push(kind, value);
-    }
-    Some(name)
 }
 
 fn params(name: &str, validity: Validity) -> Result<CertificateParams> {
@@ -305,7 +273,7 @@ mod tests {
             let opened = Authority::open(dir.path()).unwrap();
             assert_eq!(opened.expires_within(Validity::days(days - 1)).unwrap(), None);
             let last_day = opened.expires_within(Validity::days(days + 1)).unwrap();
-            assert_eq!(last_day, Some(&*made.last_day.unwrap()));
+            assert_eq!(last_day, Some(&*made.last_day));
         }
     }
 
