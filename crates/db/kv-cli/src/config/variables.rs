@@ -68,11 +68,13 @@ fn unknown(root: &Command, mut names: Vec<String>) -> Vec<(String, Option<String
         let typed = letters(name.get(PREFIX.len()..)?);
         let distances = known.iter().map(|it| (damerau_levenshtein(&typed, &letters(it)), it));
         let (distance, nearest) = distances.min()?;
-        let distance_max = if typed.len() > SHORT_LETTERS_MAX { 2 } else { 1 };
+        let distance_max = if typed.len().max(nearest.len()) > SHORT_LETTERS_MAX { 2 } else { 1 };
         // As in `USERNAME`, the last word may go on.
         let rest = |it: &str| name.strip_prefix(PREFIX)?.strip_prefix(it);
         let begun = known.iter().find(|it| rest(it).is_some_and(|rest| !rest.contains('_')));
-        let meant = Some(nearest).filter(|_| distance <= distance_max).or(begun)?;
+        let path =
+            known.iter().find(|it| it.strip_suffix("_DIR").is_some_and(|it| letters(it) == typed));
+        let meant = Some(nearest).filter(|_| distance <= distance_max).or(begun).or(path)?;
         Some(format!("{PREFIX}{meant}"))
     };
     names.iter().map(|name| (name.clone(), meant(name))).collect()
@@ -103,6 +105,8 @@ mod tests {
             ("KONTIKI_ENGINE_MEMROY", Some("KONTIKI_ENGINE_MEMORY")),
             ("KONTIKI_DATA_DIRECTORY", Some("KONTIKI_DATA_DIR")),
             ("KONTIKI_USERNAME", Some("KONTIKI_USER")),
+            ("KONTIKI_DATA", Some("KONTIKI_DATA_DIR")),
+            ("KONTIKI_PASSWD", Some("KONTIKI_PASSWORD")),
             ("KONTIKI_VERSION", None),
             ("KONTIKI_SERVICE_HOST", None),
         ] {
