@@ -53,7 +53,17 @@ pub(crate) struct Allowance {
     pub(crate) reply_room: usize,
     /// The bytes of replies that this replica may still build, before it pins them.
     pub(crate) inline_room: usize,
+    pub(crate) chain: Chain,
     bytes: usize,
+}
+
+/// The rest of a [chain](crate::Command::Chain).
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct Chain {
+    /// The commands that are yet to come.
+    pub(crate) left: u64,
+    /// An earlier one was refused.
+    pub(crate) is_broken: bool,
 }
 
 /// What is known of the reply to the entry's current command: see [`crate::large_reply`].
@@ -109,6 +119,7 @@ impl Allowance {
             reply,
             reply_room,
             inline_room: ENTRY_ROOM,
+            chain: Chain::default(),
             bytes,
         }
     }

@@ -167,6 +167,13 @@ pub enum Command<'a> {
     Part(Box<Part<'a>>),
     /// Does nothing but carry the entry's time, so that keys expire. Reply: `Ok`.
     Tick,
+    /// Makes the next commands a *chain*: once one of them is refused because its keys are locked or
+    /// have moved, the later ones are refused too, so none overtakes it. Reply: `Ok`. Needs feature
+    /// level 13.
+    Chain {
+        /// The number of those commands, which are in the same entry.
+        count: u64,
+    },
     /// A step of restoring a backup. Reply: see [`crate::RestoreStep`].
     Restore(Restore<'a>),
     /// All keys that match a pattern; answered only from a view. Reply: `Listing`, keys only.

@@ -27,7 +27,7 @@ pub(crate) use self::restore::decode_restorable;
 use self::restore::{Restorer, Restoring};
 use self::shards::Shards;
 pub use self::shards::{staged_bytes, staged_lock_bytes};
-use crate::allowance::{Allowance, ReplyState};
+use crate::allowance::{Allowance, Chain, ReplyState};
 use crate::batch::{Rules, SweptKeys, take_payload_header};
 use crate::collections::{is_reserved, run_length};
 use crate::command::Command;
@@ -285,6 +285,18 @@ impl StateMachine {
         self.locks.next_end()
     }
 
+    /// Recomputes the indexes and sizes of the locks and of the prepared transactions.
+    ///
+    /// # Panics
+    ///
+    /// If one differs from what the state machine has kept, which is a bug.
+    pub fn check_invariants(&self) {
+        self.locks.check_invariants();
+        if let Some(shards) = &self.shards {
+            shards.check_invariants();
+        }
+    }
+
     /// Plants a bug; a snapshot or checkpoint doesn't carry it.
     pub fn plant(&mut self, planted: Planted) {
         Arc::make_mut(&mut self.locks).planted = planted;
@@ -403,6 +415,31 @@ impl StateMachine {
         key: Option<T::Key<'_>>,
         wanted: bool,
     ) -> Result<Reply, T::Error> {
+        if let Command::Chain { count } = *command {
+            self.allowance.chain = Chain { left: count, is_broken: false };
+            return Ok(Reply::Ok);
+        }
+        let Chain { left, is_broken } = self.allowance.chain;
+        if left > 0 && is_broken {
+            self.allowance.chain.left -= 1;
+            return Ok(Reply::Error(ReplyError::Held));
+        }
+        let reply = self.execute_unchained(table, command, key, wanted)?;
+        if left > 0 {
+            let is_broken = matches!(reply, Reply::Error(ReplyError::Held | ReplyError::Elsewhere));
+            self.allowance.chain = Chain { left: left - 1, is_broken };
+        }
+        Ok(reply)
+    }
+
+    #[inline]
+    fn execute_unchained<T: Table>(
+        &mut self,
+        table: &mut T,
+        command: &Command<'_>,
+        key: Option<T::Key<'_>>,
+        wanted: bool,
+    ) -> Result<Reply, T::Error> {
         self.allowance.reply = ReplyState::new(wanted);
         if self.restoring.is_some() || matches!(command, Command::Restore(_)) {
             return Restorer { machine: self, table }.execute(command);
@@ -451,12 +488,14 @@ impl StateMachine {
         let run = &commands[..run_length(commands)];
         // Writes to one key are all refused, or none is.
         if run.len() < 2
+            || self.allowance.chain.left > 0 && self.allowance.chain.is_broken
             || self.allowance.is_full()
             || self.is_restoring()
             || self.execute_sharded(table, &run[0])?.is_some()
         {
             return Ok(0);
         }
+        self.allowance.chain.left = self.allowance.chain.left.saturating_sub(run.len() as u64);
         self.allowance.reply = ReplyState::new(replies.is_some());
         let mut execution = Execution { wanted: replies.is_some(), ..self.execution(table) };
         if Versions::remap(execution.versions.as_ref()).is_some() {

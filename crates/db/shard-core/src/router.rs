@@ -64,6 +64,11 @@ pub trait Router: Coordinator<Error: Clone + Sync> {
     /// Counts a command towards the load of its slots.
     fn observe(&self, command: &Command<'_>);
 
+    /// Whether all groups understand [`Command::Chain`].
+    fn may_chain(&self) -> bool {
+        false
+    }
+
     /// Runs writes with [`route_shared`], together with those of other clients. `None` if they did
     /// not run.
     fn share(

@@ -209,6 +209,11 @@ impl shard_core::Router for Router {
 
     fn observe(&self, _: &Command<'_>) {}
 
+    /// Every other incarnation of a server routes as at feature level 12.
+    fn may_chain(&self) -> bool {
+        self.starts.is_multiple_of(2)
+    }
+
     async fn share(&self, writes: &Batch) -> Option<Result<Vec<Reply>, Lost>> {
         let outcome = route_shared(self, core::slice::from_ref(writes)).await.transpose()?;
         Some(outcome.map(|replies| replies.concat()))

@@ -83,6 +83,11 @@ opcodes! {
             Description::reads("TICK", "tick").permission(Permission::None),
             Ok(Reply::Ok);
 
+        // The state machine acts on it before it gets here.
+        27 => [Command::Chain { count }] (count: Number("a count")),
+            Description::frees("CHAIN", "chain").permission(Permission::None),
+            Ok(Reply::Ok);
+
         20 => [Command::List(query)] (query: QueryField),
             Description::reads("LIST", "list")
                 .keys(Keys::All)

@@ -30,6 +30,7 @@ const OPCODES: &[(Effect, &str, &[u8], &str)] = &[
     (Effect::Writes, "ab", b"\x0e\x01a\x01b\x01", "target: [98], only_if_absent: true"),
     (Effect::Frees, "*", b"\x0f", "Clear"),
     (Effect::Reads, "", b"\x10", "Tick"),
+    (Effect::Frees, "", b"\x1b\x05", "Chain { count: 5"),
     (Effect::Reads, "k", b"\x11\x01k", "Get {"),
     (Effect::Reads, "k", b"\x13\x01k\x01", "Look { key: [107], with_value: true"),
     (Effect::Reads, "*", b"\x14\x01p\x01\x01q\x09\x01", "after: Some([113]), limit: 9, keys_only: true"),

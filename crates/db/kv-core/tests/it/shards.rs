@@ -262,6 +262,25 @@ pub(crate) fn add(key: &str) -> Transaction<'_> {
 }
 
 #[test]
+fn no_command_of_a_chain_overtakes_a_refused_one() {
+    let mut group = Group::new();
+    group.part(PartStep::Hold { decider: 7, part: Box::new(add("a")) });
+    let mut entry = BytesMut::new();
+    kv_core::begin_payload(&mut entry, group.now_ms);
+    Command::Chain { count: 3 }.encode(&mut entry);
+    for key in [b"b", b"a", b"c", b"d"] {
+        Command::Put(Put::new(key, b"new")).encode(&mut entry);
+    }
+    let (mut follower, mut table) = (group.machine.clone(), group.table.clone());
+    let mut replies = Vec::new();
+    group.machine.apply_entry(&mut group.table, &entry, Some(&mut replies)).unwrap();
+    assert_eq!(replies, [Reply::Ok, Reply::Ok, HELD, HELD, Reply::Ok]);
+    follower.apply_entry(&mut table, &entry, None).unwrap();
+    assert_eq!(table, group.table);
+    assert_eq!(["b", "c", "d"].map(|it| group.get(it) == value("new")), [true, false, true]);
+}
+
+#[test]
 fn keys_are_held_from_the_question_to_the_end() {
     let mut group = Group::new();
     group.put("a", "1");

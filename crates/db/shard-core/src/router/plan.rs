@@ -11,7 +11,7 @@ use crate::cross_shard::is_moving;
 
 /// The most commands, and bytes of values, in one bundle.
 const BUNDLE_COMMANDS_MAX: usize = 4_096;
-const BUNDLE_BYTES_MAX: usize = 1 << 20;
+pub(super) const BUNDLE_BYTES_MAX: usize = 1 << 20;
 
 /// The encoding overhead of a key-value pair in a log entry.
 const PAIR_BYTES: usize = 2;
@@ -122,6 +122,26 @@ pub(super) fn group_of_single_key(
     match place(command, configuration, router) {
         Route::Group(group) => Some(group),
         Route::Barrier(_) | Route::Across => None,
+    }
+}
+
+/// The group of a command that may be part of a [chain](Command::Chain); `None` for other commands.
+#[inline]
+pub(super) fn group_in_chain(
+    command: &Command<'_>,
+    configuration: &Configuration,
+    router: &impl Router,
+) -> Option<GroupId> {
+    if let Command::Put(put) = command {
+        return Some(configuration.holder(hash_slot(put.key)));
+    }
+    // A leader recognizes a reservation only at the start of its batch.
+    let is_special = needs_home(command)
+        || command.reads_unnamed_keys()
+        || matches!(command, Command::Optimistic(_));
+    match place(command, configuration, router) {
+        Route::Group(group) if !is_special => Some(group),
+        _ => None,
     }
 }
 

@@ -3,22 +3,29 @@
 //! Such a batch runs in all its groups concurrently. Its commands are distributed to their groups
 //! without re-encoding, and the replies are interleaved. The router keeps state for each command
 //! only once a group has refused one or failed.
+//!
+//! In strict order, a batch that writes needs no plan either if all its keys are in one group. It is
+//! sent as a [chain](Command::Chain).
 
-use kv_core::{Batch, Reply};
+use kv_core::{Batch, Command, Reply};
 use stdx::GroupId;
 
 use super::enqueues::Enqueues;
-use super::plan::group_of_single_key;
+use super::plan::{BUNDLE_BYTES_MAX, group_in_chain, group_of_single_key};
 use super::{Answer, Item, Order, Router};
 use crate::cross_shard::is_moving;
 use crate::join::join_all;
 
-/// A batch whose commands each have one key.
+/// The room for a [`Command::Chain`].
+const CHAIN_BYTES: usize = 4;
+
+/// A batch whose commands each run in one group.
 pub(super) struct Split<'a> {
     /// The group and the encoding of each command.
     commands: Vec<(GroupId, &'a [u8])>,
     /// One for each of those groups, in ascending order.
     shares: Vec<Share>,
+    is_chain: bool,
 }
 
 /// The size of the batch that a group gets.
@@ -31,14 +38,23 @@ struct Share {
 impl<'a> Split<'a> {
     /// `None` if the batch needs a plan. The router observes every command in either case.
     pub(super) fn new(router: &impl Router, batch: &'a Batch, order: Order) -> Option<Self> {
-        let known = router.known().filter(|_| order == Order::PerKey);
-        let mut split = Self { commands: Vec::with_capacity(batch.len()), shares: Vec::new() };
+        let is_chain = order == Order::Strict;
+        let may_chain = || {
+            router.may_chain() && batch.bytes().len() <= BUNDLE_BYTES_MAX && !batch.is_read_only()
+        };
+        let known = router.known().filter(|_| !is_chain || batch.len() > 1 && may_chain());
+        let mut split =
+            Self { commands: Vec::with_capacity(batch.len()), shares: Vec::new(), is_chain };
         let mut configuration = known.as_ref().map(|known| known.at(0));
         let (mut enqueues, mut has_waiting) = (Enqueues::default(), false);
         for Item { command, encoded } in batch.each().map(Item::new) {
             router.observe(&command);
             has_waiting |= enqueues.must_wait(&command);
-            let group = configuration.and_then(|it| group_of_single_key(&command, it, router));
+            let group = configuration.and_then(|it| match is_chain {
+                true => group_in_chain(&command, it, router)
+                    .filter(|it| split.shares.iter().all(|share| share.group == *it)),
+                false => group_of_single_key(&command, it, router),
+            });
             match group.zip(encoded) {
                 Some((group, encoded)) => split.push(group, encoded),
                 None => configuration = None,
@@ -59,7 +75,13 @@ impl<'a> Split<'a> {
     ) -> Result<Vec<Reply>, Vec<Answer<R::Error>>> {
         let asked = self.shares.iter().zip(self.batches());
         let asked = asked.map(|(share, batch)| router.ask(share.group, batch));
-        let outcomes = join_all(asked.collect()).await;
+        let mut outcomes = join_all(asked.collect()).await;
+        if self.is_chain
+            && let [Ok(replies)] = &mut outcomes[..]
+            && !replies.is_empty()
+        {
+            replies.remove(0);
+        }
         let is_done = self.shares.iter().zip(&outcomes).all(|(share, outcome)| {
             outcome.as_ref().is_ok_and(|it| it.len() == share.count && !it.iter().any(is_moving))
         });
@@ -87,8 +109,11 @@ impl<'a> Split<'a> {
     }
 
     fn batches(&self) -> Vec<Batch> {
-        let batches = self.shares.iter().map(|it| Batch::with_capacity(it.bytes));
+        let batches = self.shares.iter().map(|it| Batch::with_capacity(it.bytes + CHAIN_BYTES));
         let mut batches: Vec<_> = batches.collect();
+        if self.is_chain {
+            batches[0].push(&Command::Chain { count: self.commands.len() as u64 });
+        }
         for (group, encoded) in &self.commands {
             batches[self.position(*group)].push_encoded(encoded);
         }

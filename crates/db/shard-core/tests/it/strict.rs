@@ -36,6 +36,7 @@ struct Cluster {
 impl Cluster {
     fn answer(&self, command: &Command<'_>) -> Reply {
         match (command, self.fault) {
+            (Command::Chain { .. }, _) => Reply::Ok,
             (_, Some(Fault::Locked)) if command.first_key() == Some(KEYS[1]) => HELD,
             (Command::Transaction(it), _) => Reply::Transaction(Box::new(TransactionReply {
                 succeeded: true,
@@ -88,6 +89,10 @@ impl Router for Cluster {
 
     fn observe(&self, _: &Command<'_>) {}
 
+    fn may_chain(&self) -> bool {
+        true
+    }
+
     async fn share(&self, writes: &Batch) -> Option<Result<Vec<Reply>, Failure>> {
         let outcome = self.ask(GroupId::new(SHARED), writes.clone()).await;
         Some(if self.fault == Some(Fault::Unknown) { Err(Failure::Unknown) } else { outcome })
@@ -126,6 +131,13 @@ fn only_consecutive_commands_of_one_group_share_a_request() {
     let neighbour = Command::Get { key: b"{b}other" };
     let commands = [write(0), read(0), write(0), neighbour, read(1), write(1), read(0)];
     assert_eq!(requests(&commands, None), [(1, 1), (2, 2), (1, 1)]);
+}
+
+#[test]
+fn a_pipeline_within_one_group_is_one_chain() {
+    let keys = vec![KEYS[0], b"{b}other"];
+    let commands = [read(0), write(0), Command::Delete { keys }, read(0)];
+    assert_eq!(requests(&commands, None), [(1, 1 + commands.len())]);
 }
 
 #[test]
