@@ -49,6 +49,15 @@ fn a_slot_lock_queues_behind_key_locks_and_blocks_later_commands() {
     assert_eq!(group.put("b", "1"), Reply::Ok);
 }
 
+/// `Group::run` compares each state with its decoded checkpoint.
+#[test]
+fn a_key_that_is_read_under_a_slot_lock_has_no_lock_of_its_own_after_a_restart() {
+    let mut group = Group::new();
+    let reads = vec![Command::Count, Command::Get { key: b"a" }];
+    assert_eq!(group.part(prepare(SlotSet::all(), reads)), Reply::Integer(1));
+    assert_eq!(replies(group.part(commit(0))), [Reply::Integer(0), Reply::Value(None)]);
+}
+
 #[test]
 fn keyspace_wide_commands_cover_only_the_locked_slots() {
     let mut group = Group::new();

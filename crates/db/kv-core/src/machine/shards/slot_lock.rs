@@ -97,11 +97,10 @@ impl Shards {
             self.slot_locks.insert(id.into(), SlotLock { slots, request });
         }
         // The parts were decoded first, and locked all of their keys one by one.
-        self.keys.clear();
-        for (id, held) in &self.parts {
-            super::for_each_unlocked_key(&held.transaction(), self.slot_locks.get(id), |key| {
-                self.keys.insert(key.into());
-            });
+        (self.keys, self.read_keys, self.bytes) = Default::default();
+        for (id, held) in core::mem::take(&mut self.parts) {
+            let lock = self.slot_locks.remove(&id);
+            self.keep(&id, held.clone(), &held.transaction(), lock);
         }
         Ok(())
     }
@@ -325,8 +324,8 @@ impl<T: Table> Table for Scoped<'_, T> {
         self.table.reply_pins()
     }
 
-    fn report_divergence(&self, key: &[u8]) {
-        self.table.report_divergence(key);
+    fn report_divergence(&self, key: &[u8], date_ms: u64) {
+        self.table.report_divergence(key, date_ms);
     }
 
     fn id_salt(&self) -> u64 {
