@@ -173,6 +173,7 @@ impl FjallEngine {
         cut: &Cut,
         tombstones: &mut Vec<Changed>,
     ) -> Result<Option<Arc<Disk>>, EngineError> {
+        cut.disk.damage.save_divergence()?;
         let target = if cut.replaces_disk {
             Arc::new(cut.disk.next_generation(&self.dir, &self.options)?)
         } else {

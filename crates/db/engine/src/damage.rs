@@ -14,6 +14,9 @@ use std::{fs, io};
 use kv_core::{SLOT_COUNT, SlotSet, hash_slot};
 use parking_lot::Mutex;
 
+use crate::disk::file_error;
+use crate::error::EngineError;
+
 const MARKER: &str = "VERIFY";
 
 /// The file that exists in the directory of an engine which differs from its peers.
@@ -27,10 +30,14 @@ pub(crate) struct Damage {
     /// Whether `diverged` has any slot, for readers that must take no lock.
     has_diverged: AtomicBool,
     diverged: Mutex<SlotSet>,
+    /// The file lacks some of `diverged`.
+    is_unsaved: AtomicBool,
+    /// See [`crate::Options::created_ms`].
+    created_ms: u64,
 }
 
 impl Damage {
-    pub(crate) fn new(engine_dir: &Path) -> Self {
+    pub(crate) fn new(engine_dir: &Path, created_ms: u64) -> Self {
         let listed = fs::read_to_string(engine_dir.join(DIVERGED)).unwrap_or_default();
         let slots = listed.lines().filter_map(|it| it.parse().ok()).filter(|it| *it < SLOT_COUNT);
         let diverged: SlotSet = slots.collect();
@@ -39,14 +46,16 @@ impl Damage {
             marker: engine_dir.join(MARKER),
             has_diverged: AtomicBool::new(!diverged.is_empty()),
             diverged: Mutex::new(diverged),
+            is_unsaved: AtomicBool::new(false),
+            created_ms,
         }
     }
 
     /// Records that a script's delta does not fit the records of a key.
     #[cold]
-    pub(crate) fn report_divergence(&self, key: &[u8]) {
+    pub(crate) fn report_divergence(&self, key: &[u8], date_ms: u64) {
         let (slot, mut diverged) = (hash_slot(key), self.diverged.lock());
-        if diverged.contains(slot) {
+        if date_ms < self.created_ms || diverged.contains(slot) {
             return;
         }
         diverged.insert(slot);
@@ -55,12 +64,24 @@ impl Damage {
             "a collection differs between this replica and the one that ran a script, so this one \
              serves no reads of that slot until it has copied the data again"
         );
-        let (path, lines) = (self.marker.with_file_name(DIVERGED), diverged.iter());
-        let text = Vec::from_iter(lines.map(|it| it.to_string())).join("\n");
-        if let Err(error) = files::replace(&path, text.as_bytes()) {
-            tracing::warn!(path = %path.display(), %error, "cannot record the difference");
+        self.is_unsaved.store(true, Ordering::Release);
+        drop(diverged);
+        if let Err(error) = self.save_divergence() {
+            tracing::warn!(%error, "cannot record the difference until the next checkpoint");
         }
         self.has_diverged.store(true, Ordering::Release);
+    }
+
+    /// Must succeed before a checkpoint. Until then a restart finds the difference in the log again.
+    pub(crate) fn save_divergence(&self) -> Result<(), EngineError> {
+        let diverged = self.diverged.lock();
+        if self.is_unsaved.load(Ordering::Acquire) {
+            let (path, lines) = (self.marker.with_file_name(DIVERGED), diverged.iter());
+            let text = Vec::from_iter(lines.map(|it| it.to_string())).join("\n");
+            files::replace(&path, text.as_bytes()).map_err(file_error("write", &path))?;
+            self.is_unsaved.store(false, Ordering::Release);
+        }
+        Ok(())
     }
 
     #[inline]

@@ -233,7 +233,7 @@ impl Disk {
             budget: Arc::new(AtomicU64::new(u64::MAX)),
             retired: AtomicBool::new(false),
             reads: AtomicU64::new(0),
-            damage: Damage::new(dir),
+            damage: Damage::new(dir, options.created_ms),
             compacts_from_bytes: AtomicU64::new(0),
             resume_at_free_bytes: None,
             generation,
@@ -556,7 +556,10 @@ fn lsm_error(action: &'static str, path: PathBuf, source: fjall::Error) -> Engin
     EngineError::Lsm { action, path, source }
 }
 
-fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> EngineError {
+pub(crate) fn file_error(
+    action: &'static str,
+    path: &Path,
+) -> impl FnOnce(io::Error) -> EngineError {
     let path = path.to_owned();
     move |source| {
         if says_disk_full(&source) {

@@ -30,6 +30,10 @@ pub struct Options {
     pub history_bytes_max: ByteSize,
     /// Whether a new generation compresses checkpoints and level 1, like the lower levels.
     pub compresses_all_levels: bool,
+    /// The date at which the engine was created, if this process has created it. Older entries are
+    /// replayed on a state that the log alone has produced, so a script's delta that does not fit
+    /// shows no damage here.
+    pub created_ms: u64,
 }
 
 impl Default for Options {
@@ -43,6 +47,7 @@ impl Default for Options {
             cache_bytes: ByteSize::mib(16),
             history_bytes_max: ByteSize::mib(64),
             compresses_all_levels: false,
+            created_ms: 0,
         }
     }
 }

@@ -14,6 +14,7 @@ mod accounting;
 mod answers;
 mod changed;
 mod in_place;
+mod invariants;
 mod saved_replies;
 
 use std::collections::BTreeMap;
@@ -113,6 +114,8 @@ pub(crate) struct Store {
     pub(crate) excess_bytes: u64,
     /// The table at which eviction resumes.
     pub(crate) clock_hand: Position,
+    #[cfg(feature = "planted")]
+    leaks_tombstones: bool,
 }
 
 impl Store {
@@ -161,6 +164,8 @@ impl Store {
             admissions: Mutex::default(),
             excess_bytes: 0,
             clock_hand: Position::default(),
+            #[cfg(feature = "planted")]
+            leaks_tombstones: false,
         }
     }
 
@@ -282,6 +287,10 @@ impl Store {
                 table.find_entry(at.hash(), |entry| entry.is_tombstone() && !entry.is_dirty());
             if let Ok(occupied) = found {
                 let (entry, _) = occupied.remove();
+                #[cfg(feature = "planted")]
+                if self.leaks_tombstones {
+                    continue;
+                }
                 self.resident_keys -= 1;
                 self.resident_bytes -= entry.memory_bytes();
             }
@@ -660,8 +669,8 @@ impl Table for Store {
         Ok(Some(version))
     }
 
-    fn report_divergence(&self, key: &[u8]) {
-        self.disk.damage.report_divergence(key);
+    fn report_divergence(&self, key: &[u8], date_ms: u64) {
+        self.disk.damage.report_divergence(key, date_ms);
     }
 
     fn expire(

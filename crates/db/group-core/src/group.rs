@@ -74,6 +74,9 @@ pub struct Group<H: Host> {
     saturation: Option<Saturation>,
     disk_watch: DiskWatch,
     zone_transfer: ZoneTransfer,
+    /// A planted bug: proposed submissions still count towards the queue's size.
+    #[cfg(feature = "planted")]
+    pub leaks_queue_bytes: bool,
 }
 
 impl<H: Host> Group<H> {
@@ -107,6 +110,8 @@ impl<H: Host> Group<H> {
             saturation: None,
             disk_watch: DiskWatch::default(),
             zone_transfer: ZoneTransfer::default(),
+            #[cfg(feature = "planted")]
+            leaks_queue_bytes: false,
         }
     }
 
@@ -216,6 +221,18 @@ impl<H: Host> Group<H> {
         self.proposals.oldest().is_some()
             || !self.held.submissions.is_empty()
             || self.reservations.waiting().0 > 0
+    }
+
+    /// Checks the Raft core, and recomputes the sizes of the queues.
+    ///
+    /// # Panics
+    ///
+    /// If the state is inconsistent, which is a bug.
+    pub fn check_invariants(&self) {
+        self.raft.check_invariants();
+        self.held.check_invariants();
+        self.reservations.check_invariants();
+        self.retention.check_invariants();
     }
 
     /// Bytes of all entries applied since the start.

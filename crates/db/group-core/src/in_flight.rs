@@ -65,13 +65,13 @@ impl InFlight {
 
     /// Whether a command in flight may change a key.
     #[must_use]
-    pub fn touches_key(&self, key: &[u8]) -> bool {
+    pub(crate) fn touches_key(&self, key: &[u8]) -> bool {
         self.touches_everything() || self.keys.contains_key(key)
     }
 
     /// Whether a command in flight may change a key with this prefix.
     #[must_use]
-    pub fn touches_prefix(&self, prefix: &[u8]) -> bool {
+    pub(crate) fn touches_prefix(&self, prefix: &[u8]) -> bool {
         let from = (Bound::Included(prefix), Bound::Unbounded);
         let next = self.keys.range::<[u8], _>(from).next();
         self.touches_everything() || next.is_some_and(|(key, _)| key.starts_with(prefix))
@@ -85,7 +85,7 @@ impl InFlight {
 
     /// Whether any key may expire by an entry in flight.
     #[must_use]
-    pub fn expires_any_key(&self) -> bool {
+    pub(crate) fn expires_any_key(&self) -> bool {
         !self.is_clear() && self.next_deadline.is_some_and(|it| it <= self.latest_ms)
     }
 

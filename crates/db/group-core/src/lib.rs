@@ -53,7 +53,6 @@ pub use host::{Host, Notice, Outcome};
 pub use in_flight::InFlight;
 pub use keepalives::{Keepalives, ThreadState};
 pub use limbo::Inheritance;
-pub use limbo::index_entry;
 pub use reads::Freshness;
 pub use reads::{Basis, Evidence, ReadSet};
 pub use reservations::Reservations;

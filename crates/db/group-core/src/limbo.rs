@@ -61,7 +61,7 @@ impl Inheritance {
 /// # Errors
 ///
 /// When the payload cannot be decoded. It may then change any key.
-pub fn index_entry(payload: &Bytes, limbo: &mut LimboIndex) -> Result<u64, DecodeError> {
+pub(crate) fn index_entry(payload: &Bytes, limbo: &mut LimboIndex) -> Result<u64, DecodeError> {
     visit_entry(payload, |changes| {
         match changes {
             Changes::Keys(keys) => {

@@ -160,6 +160,13 @@ impl<W> Reservations<W> {
         }
     }
 
+    pub(crate) fn check_invariants(&self) {
+        let bytes: usize = self.waiting.iter().map(|(_, batch, _)| batch.bytes().len()).sum();
+        assert_eq!(self.waiting_bytes, bytes, "the delayed batches know their size");
+        assert_eq!(self.due, self.reserved.values().min().copied(), "every reservation ends");
+        assert!(self.waiting.is_empty() || self.due.is_some(), "a batch waits for a reservation");
+    }
+
     fn is_any_reserved(&self, keys: &[Key]) -> bool {
         keys.iter().any(|key| self.reserved.contains_key(key))
     }

@@ -60,10 +60,11 @@ pub(crate) use self::call::transact;
 pub use self::dump::for_each_element;
 pub use self::failure::{Done, Failure, integer, is};
 pub use self::head::{alarm_date_ms, is_whole};
+pub(crate) use self::keyspace::MAPS_MAX;
 pub(crate) use self::keyspace::strings::{
     Content, begin_fill, fill, length, set_large, with_content, write_large,
 };
-pub use self::keyspace::{Collection, Direction, Keyspace, MAPS_MAX, Map};
+pub use self::keyspace::{Collection, Direction, Keyspace, Map};
 pub use self::op::Blocking;
 pub use self::op::{Args, KeySpec, Op, Run};
 pub use self::output::{Group, Output, Token, take_short_bulk, take_token, tokens};

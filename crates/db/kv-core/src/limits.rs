@@ -148,7 +148,7 @@ pub const PARTS_BYTES_MAX: usize = 64 << 20;
 pub const STREAM_DELIVERY_ENTRIES_MAX: usize = 10_000;
 
 /// Bytes of new entries after which one `XREADGROUP` ends. A reply counts up to nine times as much.
-pub const STREAM_DELIVERY_BYTES_AIM: usize = 3 << 20;
+pub(crate) const STREAM_DELIVERY_BYTES_AIM: usize = 3 << 20;
 
 /// The most bytes that one `BITOP` combines: its longest source times the number of sources.
 pub const BITOP_SOURCE_BYTES_MAX: usize = 512 << 20;

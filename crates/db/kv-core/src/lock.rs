@@ -311,7 +311,9 @@ impl Locks {
         self.ends.remove(&(lock.ends_ms, name.into()));
         self.bytes -= cost(name, &lock.owner);
         while let Some(ticket) = lock.queue.pop_front() {
-            self.bytes -= cost(&[], &ticket.owner);
+            if !planted!(self.planted, WaitersStayCharged) {
+                self.bytes -= cost(&[], &ticket.owner);
+            }
             if ticket.ends_ms <= now_ms && !late_ones_too {
                 continue;
             }
@@ -331,6 +333,20 @@ impl Locks {
         let before = core::mem::replace(&mut lock.ends_ms, ends_ms);
         self.ends.remove(&(before, name.into()));
         self.ends.insert((ends_ms, name.into()));
+    }
+
+    pub(crate) fn check_invariants(&self) {
+        let mut bytes = 0;
+        for (name, lock) in &self.held {
+            assert!(lock.token <= self.last, "a lock's token was issued");
+            assert!(self.ends.contains(&(lock.ends_ms, name.clone())), "every lock expires");
+            let owners = lock.queue.iter().map(|it| &it.owner).chain([&lock.owner]);
+            let owners = BTreeSet::from_iter(owners);
+            assert_eq!(owners.len(), lock.queue.len() + 1, "an owner holds or waits once");
+            bytes += owners.into_iter().map(|owner| cost(&[], owner)).sum::<usize>() + name.len();
+        }
+        assert_eq!(self.ends.len(), self.held.len(), "only held locks expire");
+        assert_eq!(self.bytes, bytes, "the locks are charged their size");
     }
 
     /// The last fencing token issued.

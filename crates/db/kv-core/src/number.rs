@@ -32,7 +32,7 @@ pub fn format_i64(number: i64) -> String {
 /// Parses a double as Redis parses a score: decimal, hexadecimal or `inf`, without leading space.
 /// Refuses NaN, and a number that overflows or rounds to zero.
 #[must_use]
-pub fn parse_f64(text: &[u8]) -> Option<f64> {
+pub(crate) fn parse_f64(text: &[u8]) -> Option<f64> {
     // Most scores are whole numbers, and up to 15 digits are exact.
     let append = |number: u64, byte: &u8| {
         let digit = u64::from(*byte).wrapping_sub(b'0'.into());
@@ -50,7 +50,7 @@ pub fn parse_f64(text: &[u8]) -> Option<f64> {
 /// Parses a double as Redis parses the bound of a score range. Unlike [`parse_f64`], this skips
 /// leading space, reads the empty string as zero, and rounds a number that is out of range.
 #[must_use]
-pub fn parse_f64_lenient(text: &[u8]) -> Option<f64> {
+pub(crate) fn parse_f64_lenient(text: &[u8]) -> Option<f64> {
     if text.is_empty() {
         return Some(0.0);
     }

@@ -382,7 +382,7 @@ impl Overlay {
     /// # Errors
     ///
     /// When the key cannot be read.
-    pub fn has_version(
+    pub(crate) fn has_version(
         &mut self,
         source: &mut dyn Source,
         key: &[u8],

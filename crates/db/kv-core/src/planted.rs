@@ -19,6 +19,8 @@ pub enum PlantedBug {
     OldTokensPass,
     /// A waiter gets the lock although its wait has timed out.
     LateWaiters,
+    /// A waiter that leaves the queue still counts against the limit on locks.
+    WaitersStayCharged,
     /// A snapshot omits the saved replies of idempotent requests.
     SessionsNotInSnapshots,
     /// All sessions share one saved reply.

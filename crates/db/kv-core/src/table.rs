@@ -360,8 +360,8 @@ pub trait Table {
     }
 
     /// Learns that a key's records here differ from those that a script has read on another replica
-    /// at the same version. A table that wraps another must forward it.
-    fn report_divergence(&self, _key: &[u8]) {}
+    /// at the same version, in an entry of this date. A table that wraps another must forward it.
+    fn report_divergence(&self, _key: &[u8], _date_ms: u64) {}
 
     /// Receives an effect that no other method implies. Storage ignores it; [`crate::Recorded`]
     /// collects it, and a table that wraps another must forward it.

@@ -100,6 +100,7 @@ impl Cluster {
                 true_time: options.true_time,
                 watched_drift_ppm: options.drift_ppm_max,
                 planted: options.planted,
+                leaks_queue_bytes: options.leaks_queue_bytes,
                 pulses_to: (0..options.voters + options.spares)
                     .filter(|other| options.dozes && *other != number)
                     .map(node_id)
@@ -190,7 +191,7 @@ impl Cluster {
 
     /// The running node that believes it leads the oldest term.
     #[must_use]
-    pub fn stale_leader(&self) -> Option<NodeId> {
+    pub(crate) fn stale_leader(&self) -> Option<NodeId> {
         let leaders = self.world.processes().filter(|&(id, node)| {
             node.raft().role() == RoleKind::Leader && self.world.liveness(id) == Liveness::Up
         });
@@ -269,7 +270,7 @@ impl Cluster {
 
     /// The nodes that are permanently lost.
     #[must_use]
-    pub fn rotten(&self) -> &[NodeId] {
+    pub(crate) fn rotten(&self) -> &[NodeId] {
         &self.rotten
     }
 
@@ -300,7 +301,7 @@ impl Cluster {
             return;
         };
         if self.options.core_checks {
-            node.raft().check_invariants();
+            node.check_invariants();
         }
         self.coverage.hear(&outputs);
         let seen = Seen { id, node, outputs: &outputs };

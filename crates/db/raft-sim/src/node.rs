@@ -61,6 +61,8 @@ pub struct NodeConfig {
     pub watched_drift_ppm: u32,
     /// A planted bug in the database.
     pub planted: Planted,
+    /// The planted bug of [`group_core::Group`].
+    pub leaks_queue_bytes: bool,
     /// The recipients of this node's heartbeats. Without any, its group never quiesces.
     pub pulses_to: Vec<NodeId>,
     /// The rules of the entries that it proposes.
@@ -168,7 +170,7 @@ impl RaftNode {
     }
 
     /// Takes a snapshot now; the log is compacted once it is durable.
-    pub fn take_snapshot(&mut self, context: &mut NodeContext<'_>) {
+    pub(crate) fn take_snapshot(&mut self, context: &mut NodeContext<'_>) {
         if self.installing || self.batch.snapshot.is_some() {
             return;
         }
@@ -187,8 +189,14 @@ impl RaftNode {
     }
 
     /// The outputs since the last call.
-    pub fn take_outputs(&mut self) -> Outputs {
+    pub(crate) fn take_outputs(&mut self) -> Outputs {
         core::mem::take(&mut self.group.host.outputs)
+    }
+
+    /// The cores' own checks.
+    pub(crate) fn check_invariants(&self) {
+        self.group.check_invariants();
+        self.group.host.machine.database().state().check_invariants();
     }
 
     /// The core.
@@ -386,8 +394,10 @@ impl Process for RaftNode {
         let seed = context.prng.next_u64();
         let raft = Raft::new(valid, context.id, restored, context.now, seed);
         let host = SimHost::new(machine, config.rollout, context);
+        let mut group = Group::new(GROUP, raft, config.group, host);
+        group.leaks_queue_bytes = config.leaks_queue_bytes;
         let mut node = Self {
-            group: Group::new(GROUP, raft, config.group, host),
+            group,
             config: config.clone(),
             store,
             snapshots,

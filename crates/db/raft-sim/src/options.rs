@@ -75,6 +75,8 @@ pub struct Options {
     pub users: u64,
     /// A planted bug in the database.
     pub planted: Planted,
+    /// The planted bug of [`group_core::Group`].
+    pub leaks_queue_bytes: bool,
     /// A client's longest think time after an operation.
     pub think_max: Duration,
     /// A client's timeout.
@@ -151,6 +153,7 @@ impl Options {
             read_percent: prng.range(10..80),
             users: 0,
             planted: Planted::default(),
+            leaks_queue_bytes: false,
             think_max: prng.duration(Duration::from_millis(5)..Duration::from_millis(300)),
             patience: prng.duration(timeout..timeout * 4),
             snapshot_every: prng.chance(2, 3).then(|| prng.range(3..120)),
@@ -229,7 +232,7 @@ impl Options {
     ///
     /// Never: the drawn options are valid.
     #[must_use]
-    pub fn draw_zones(seed: u64) -> Self {
+    pub(crate) fn draw_zones(seed: u64) -> Self {
         let mut options = Self::draw(seed);
         let mut prng = Prng::from_seed(seed ^ 0x0020_4e55);
         options.voters = prng.range(3..6);
@@ -429,7 +432,7 @@ fn draw_disk(prng: &mut Prng) -> DiskOptions {
 
 /// Draws a lease policy, mostly a group-wide one.
 #[must_use]
-pub fn draw_policy(draw: u64, election: Duration, drift_ppm: u32) -> LeasePolicy {
+pub(crate) fn draw_policy(draw: u64, election: Duration, drift_ppm: u32) -> LeasePolicy {
     let mut prng = Prng::from_seed(draw);
     let duration = prng.duration(election / 2..election * 8);
     let duration = duration.max(Duration::from_millis(10));

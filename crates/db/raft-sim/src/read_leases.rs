@@ -9,7 +9,7 @@ use crate::cluster::node_id;
 use crate::options::Options;
 
 /// Simulated members ask for read leases while their own membership puts them in this zone.
-pub const HOLDER_ZONE: &str = "holders";
+pub(crate) const HOLDER_ZONE: &str = "holders";
 
 impl Options {
     /// Draws options for read leases, with all faults of [`Self::draw_leases`]. Nodes also move

@@ -149,6 +149,7 @@ impl Regions {
                 true_time: None,
                 watched_drift_ppm: 500,
                 planted: Planted::default(),
+                leaks_queue_bytes: false,
                 pulses_to: Vec::new(),
                 rollout: kv_core::rollout::Rollout::NEWEST,
             };

@@ -239,7 +239,7 @@ impl LogStore {
 
     /// The last entry that certainly survives a crash, regardless of what the core believes.
     #[must_use]
-    pub fn durable_last(&self) -> LogIndex {
+    pub(crate) fn durable_last(&self) -> LogIndex {
         let count = self.slots.partition_point(|slot| slot.end <= self.synced);
         self.base.index.plus(count as u64)
     }

@@ -25,6 +25,7 @@ mod cross_shard;
 mod error;
 pub mod eviction;
 mod flow;
+mod invariants;
 mod join;
 mod known;
 mod lead;

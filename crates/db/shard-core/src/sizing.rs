@@ -45,7 +45,7 @@ impl Sizing {
     pub const REQUESTS_MIN: u64 = 100;
 
     /// The lowest allowed size threshold.
-    pub const BYTES_MIN: u64 = 16 << 20;
+    pub(crate) const BYTES_MIN: u64 = 16 << 20;
 
     /// A policy for `least` to `most` groups, each full at `requests` per second or at `bytes`.
     ///

@@ -88,6 +88,7 @@ impl Replica {
         let applied =
             self.machine.apply_entry_with(&mut table, entry, sweep.scaled_down(), replies);
         applied.expect("it was encoded here");
+        self.machine.check_invariants();
         // There are no watches.
         drop(self.changes.take());
         self.applied += 1;

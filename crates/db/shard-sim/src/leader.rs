@@ -138,6 +138,13 @@ impl Configurer for Node {
 
     async fn replace(&self, latest: Read, next: &Configuration) -> Result<bool, Lost> {
         queue(&self.world, CONTROLLER).await;
+        let last_handover = latest.as_ref().last_handover;
+        let mistaken = (self.planted() == Some(Planted::IdReused)).then(|| {
+            let mut next = next.clone();
+            next.last_handover = last_handover;
+            next
+        });
+        let next = mistaken.as_ref().unwrap_or(next);
         let replaced = lock(&self.world).replace(self.server, &latest.0, next);
         match replaced {
             Some(is_written) => Ok(is_written),

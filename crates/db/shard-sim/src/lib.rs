@@ -118,6 +118,8 @@ pub enum Planted {
     OneRecordAsked,
     /// A parallel commit neither checks nor writes its decision records.
     CommitUnrecorded,
+    /// A leader starts a migration without counting its id as issued.
+    IdReused,
 }
 
 /// The counters of a run.

@@ -407,6 +407,7 @@ impl World {
                 || Configuration::decode(&record.value).expect("it was encoded here"),
                 |(_, configuration)| configuration,
             );
+            configuration.check_invariants();
             let known = Known::new(record.version, configuration);
             self.record_configuration(&known.configuration);
             self.latest = Arc::new(known);

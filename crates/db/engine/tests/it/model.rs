@@ -182,8 +182,20 @@ impl Pair {
                 992..996 => self.exchange_snapshots(),
                 _ => self.compare_all(),
             }
+            self.real.check_invariants();
         }
         self.compare_all();
+    }
+}
+
+#[test]
+#[should_panic(expected = "memory is accounted")]
+fn the_store_notices_tombstones_that_stay_counted() {
+    let mut pair = Pair::new(0, 300, 1 << 30);
+    for _ in 0..20 {
+        // A reopened engine has no bug.
+        pair.real.plant_tombstone_leak();
+        pair.run(50);
     }
 }
 

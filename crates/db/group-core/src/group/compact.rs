@@ -44,6 +44,12 @@ impl Retention {
         }
     }
 
+    pub(super) fn check_invariants(&self) {
+        assert!(self.marks.iter().is_sorted(), "compaction points follow the log");
+        let last = self.marks.back().map_or(0, |(_, bytes)| *bytes);
+        assert!(last <= self.applied_bytes, "a compaction point was applied");
+    }
+
     /// A snapshot has replaced the log through `index`.
     pub(super) fn on_installed(&mut self, index: LogIndex) {
         self.marks.clear();

@@ -46,6 +46,17 @@ impl<W> Queued<W> {
         }
     }
 
+    pub(super) fn check_invariants(&self) {
+        let batches = || self.submissions.iter().map(|(_, batch)| batch);
+        let bytes: usize = batches().map(|it| it.bytes().len()).sum();
+        assert_eq!(self.bytes, bytes, "the queue knows its size");
+        assert_eq!(self.commands, batches().map(Batch::len).sum(), "the queue counts its commands");
+        assert!(
+            self.due.is_none() || !self.submissions.is_empty(),
+            "an empty queue has no deadline"
+        );
+    }
+
     /// Whether the queue is as long as the inbox may be.
     const fn is_full(&self, config: &Config) -> bool {
         self.submissions.len() >= config.submissions_max
@@ -147,6 +158,10 @@ impl<H: Host> Group<H> {
         }
         self.window = None;
         let held = self.held.take();
+        #[cfg(feature = "planted")]
+        if self.leaks_queue_bytes {
+            self.held.bytes = held.bytes;
+        }
         if refuse {
             let leader = self.other_leader();
             for (writer, batch) in held.submissions {

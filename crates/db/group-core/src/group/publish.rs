@@ -21,7 +21,7 @@ pub struct Leadership {
     /// This replica has stopped, and will learn of no further leader.
     pub over: bool,
     /// This node leads, and the group has quiesced.
-    pub dozes: bool,
+    pub is_quiesced: bool,
 }
 
 /// The state that a group publishes to readers. The state machine may be read while the lease is
@@ -80,7 +80,7 @@ impl<H: Host> Group<H> {
             leader: raft.leader().filter(|_| !self.transferring),
             serves,
             over: false,
-            dozes: leads && raft.is_quiesced(),
+            is_quiesced: leads && raft.is_quiesced(),
         };
         self.known = LastPublished { leadership, leads };
         Publication {

@@ -254,8 +254,8 @@ impl<T: Table> Table for Recorded<'_, T> {
         self.table.reply_pins()
     }
 
-    fn report_divergence(&self, key: &[u8]) {
-        self.table.report_divergence(key);
+    fn report_divergence(&self, key: &[u8], date_ms: u64) {
+        self.table.report_divergence(key, date_ms);
     }
 
     fn id_salt(&self) -> u64 {

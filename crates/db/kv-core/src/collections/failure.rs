@@ -29,7 +29,7 @@ impl Failure {
     /// The key holds another type.
     pub const WRONG_TYPE: Self = Self::Reply(ReplyError::WrongType);
     /// The key does not exist.
-    pub const NO_SUCH_KEY: Self = Self::Reply(ReplyError::NoSuchKey);
+    pub(crate) const NO_SUCH_KEY: Self = Self::Reply(ReplyError::NoSuchKey);
     /// The command exceeds the entry's [allowance](crate::allowance).
     pub(crate) const CREATES_TOO_MUCH: Self = Self::fixed(
         "ERR the writes of one transaction or log entry would create more than 1 GiB; send fewer at once",

@@ -30,7 +30,7 @@ use crate::value::{Kind, Meta};
 pub(crate) use self::commit::Writes;
 
 /// The most maps of one collection.
-pub const MAPS_MAX: u8 = 8;
+pub(crate) const MAPS_MAX: u8 = 8;
 
 /// The longest element in a [long leaf](super::long): the longest string, and room for the names
 /// of its fields.
@@ -224,7 +224,7 @@ impl<'k> Keyspace<'k> {
     }
 
     /// Opens a collection, creating an empty one if the key is absent.
-    pub fn open_or_create(&mut self, key: &[u8], kind: Kind) -> Result<Collection, Failure> {
+    pub(crate) fn open_or_create(&mut self, key: &[u8], kind: Kind) -> Result<Collection, Failure> {
         match self.open(key, kind)? {
             Some(collection) => Ok(collection),
             None => (self.replace(key, Value::Collection(Head::new(kind)))).map(Collection),
@@ -326,7 +326,7 @@ impl<'k> Keyspace<'k> {
     }
 
     /// Replaces whatever the key holds by a string, and keeps its deadline.
-    pub fn set_string(&mut self, key: &[u8], value: Vec<u8>) -> Done {
+    pub(crate) fn set_string(&mut self, key: &[u8], value: Vec<u8>) -> Done {
         if value.len() > VALUE_BYTES_MAX {
             return set_large(self, key, &value).map(drop);
         }
@@ -382,7 +382,7 @@ impl<'k> Keyspace<'k> {
 
     /// Makes the log call `on_alarm` for this collection at a date, in milliseconds since 1970,
     /// or soon if that has passed. This replaces an earlier alarm; 0 cancels it.
-    pub fn set_alarm(&mut self, collection: Collection, at_ms: u64) -> Done {
+    pub(crate) fn set_alarm(&mut self, collection: Collection, at_ms: u64) -> Done {
         if self.alarm(collection) != at_ms {
             self.entries.head_mut(collection)?.alarm_ms = at_ms;
         }
@@ -476,7 +476,7 @@ impl<'k> Keyspace<'k> {
 
     /// Removes a range of ranks, which may exceed the map, and returns the number of elements.
     /// Takes logarithmic time however many there are: their pages are freed later.
-    pub fn remove_range(&mut self, map: Map, ranks: Range<u64>) -> Result<u64, Failure> {
+    pub(crate) fn remove_range(&mut self, map: Map, ranks: Range<u64>) -> Result<u64, Failure> {
         let count = ranks.end.min(self.len(map)).saturating_sub(ranks.start);
         if count > 0 {
             self.splice(map, ranks, None)?;

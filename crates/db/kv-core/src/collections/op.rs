@@ -127,7 +127,7 @@ impl Op {
 
     /// Marks a command that may read keys that it does not name, as `SORT BY` does.
     #[must_use]
-    pub const fn unnamed_keys(self, reads_unnamed_keys: fn(&Args<'_>) -> bool) -> Self {
+    pub(crate) const fn unnamed_keys(self, reads_unnamed_keys: fn(&Args<'_>) -> bool) -> Self {
         Self { reads_unnamed_keys, ..self }
     }
 

@@ -173,7 +173,7 @@ impl Output {
     }
 
     /// Writes null where RESP2 has the null array.
-    pub fn nil_array(&mut self) {
+    pub(crate) fn nil_array(&mut self) {
         self.begin_token(NIL_ARRAY, 0);
     }
 

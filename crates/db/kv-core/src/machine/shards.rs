@@ -348,6 +348,27 @@ impl Shards {
         self.slot_locks.extend(lock.map(|lock| (id.into(), lock)));
     }
 
+    pub(super) fn check_invariants(&self) {
+        let (mut keys, mut bytes) = (BTreeSet::new(), 0);
+        for (id, held) in &self.parts {
+            bytes += id.len() + held.part.len();
+            for_each_unlocked_key(&held.transaction(), self.slot_locks.get(id), |key| {
+                keys.insert(Box::from(key));
+            });
+        }
+        assert_eq!(self.keys, keys, "exactly the keys of prepared transactions are locked");
+        assert!(self.read_keys.is_subset(&self.keys), "a key that is locked for reading is locked");
+        assert_eq!(self.bytes, bytes, "the prepared transactions are charged their size");
+        let is_owned = |id| self.parts.contains_key(id);
+        assert!(
+            self.slot_locks.keys().all(is_owned),
+            "a prepared transaction holds each slot lock"
+        );
+        for migration in self.in_flight.values() {
+            assert!(migration.slots.is_disjoint(&self.here), "a migrating slot is not served");
+        }
+    }
+
     fn let_go(&mut self, id: &[u8]) -> Option<(PreparedPart, Option<SlotLock>)> {
         let held = self.parts.remove(id)?;
         let lock = self.slot_locks.remove(id);

@@ -256,7 +256,7 @@ fn edit<T: Table>(
 ) -> Result<Reply, T::Error> {
     let fit = fit(execution, key, record, pages)?;
     if fit != Fit::Exact {
-        execution.table.report_divergence(key);
+        execution.table.report_divergence(key, execution.time.date_of(execution.time.now_ms()));
     }
     if fit != Fit::None {
         for_each_edited(execution, key, record, pages, |execution, page, edited| {

@@ -24,7 +24,7 @@ impl ReadCheck {
     }
 
     /// Records that a client's write to a key was acknowledged.
-    pub fn tell_key(&mut self, key: Option<u8>, index: LogIndex) {
+    pub(crate) fn tell_key(&mut self, key: Option<u8>, index: LogIndex) {
         if let Some(key) = key {
             let acknowledged = self.keys.entry(key).or_default();
             *acknowledged = index.max(*acknowledged);
@@ -33,7 +33,7 @@ impl ReadCheck {
 
     /// The newest acknowledged write to a key.
     #[must_use]
-    pub fn key_floor(&self, key: u8) -> LogIndex {
+    pub(crate) fn key_floor(&self, key: u8) -> LogIndex {
         self.keys.get(&key).copied().unwrap_or_default()
     }
 

@@ -39,7 +39,7 @@ impl RaftNode {
     /// # Panics
     ///
     /// When they look like commands.
-    pub fn propose_bytes(
+    pub(crate) fn propose_bytes(
         &mut self,
         context: &mut NodeContext<'_>,
         bytes: Bytes,

@@ -53,6 +53,21 @@ fn the_answer_of_another_request() {
 }
 
 #[test]
+#[should_panic(expected = "the locks are charged their size")]
+fn the_state_machine_notices_waiters_that_stay_charged() {
+    for seed in 0..10 {
+        let planted = Planted { bug: Some(PlantedBug::WaitersStayCharged) };
+        run(seed, &Options { planted, ..Options::draw_database(seed) }).unwrap();
+    }
+}
+
+#[test]
+#[should_panic(expected = "the queue knows its size")]
+fn the_group_notices_that_its_queue_leaks_bytes() {
+    run(0, &Options { leaks_queue_bytes: true, ..Options::draw_database(0) }).unwrap();
+}
+
+#[test]
 fn a_token_that_is_compared_the_wrong_way_round() {
     hunt(PlantedBug::OldTokensPass, 20, &["locks"]);
 }

@@ -34,6 +34,12 @@ fn each_planted_mistake_is_found() {
     }
 }
 
+#[test]
+#[should_panic(expected = "a migration's id was issued")]
+fn the_configuration_notices_an_id_that_was_not_issued() {
+    run(0, Some(Planted::IdReused)).unwrap();
+}
+
 /// The leader that drove the migration is gone, and its successor finds all slots at their target.
 #[test]
 fn an_obsolete_migration_is_cancelled_by_the_next_leader() {

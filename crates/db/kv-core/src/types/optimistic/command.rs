@@ -32,8 +32,7 @@ pub enum OptimisticCommand<'a> {
         /// `None` removes the record.
         record: Option<Box<Stored<'a>>>,
     },
-    /// Removes a key and frees its pages, without a keyspace event. Reply: `Ok`. Needs feature
-    /// level 11.
+    /// Removes a key and frees its pages, without a keyspace event. Reply: `Ok`.
     Discard {
         /// The key.
         key: &'a [u8],
