@@ -16,6 +16,7 @@ use crate::modules::Workspace;
 
 mod cycles;
 mod files;
+mod folders;
 mod layers;
 mod manifests;
 mod markdown;
@@ -191,7 +192,10 @@ fn check(tree: &Tree) -> Vec<Finding> {
         check(tree, &mut report);
     }
     match Workspace::parse(&tree.rust_sources()) {
-        Ok(workspace) => cycles::check(&workspace, &mut report),
+        Ok(workspace) => {
+            cycles::check(&workspace, &mut report);
+            folders::check(&workspace, &mut report);
+        }
         Err(error) => report.add("crates", 0, format!("cannot be parsed: {error:#}")),
     }
     report.findings.sort();

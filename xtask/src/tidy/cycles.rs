@@ -11,7 +11,7 @@ use crate::tidy::Report;
 /// The files of one cycle can only be understood together.
 const CYCLE_FILES_MAX: usize = 10;
 
-type Graph<'w> = BTreeMap<&'w str, BTreeSet<&'w str>>;
+pub(super) type Graph<'w> = BTreeMap<&'w str, BTreeSet<&'w str>>;
 
 pub(crate) fn check(workspace: &Workspace, report: &mut Report) {
     let graph = imports(workspace);
@@ -31,7 +31,7 @@ pub(crate) fn check(workspace: &Workspace, report: &mut Report) {
 }
 
 /// For each file, the files that define what it uses. A re-export is not a use.
-fn imports(workspace: &Workspace) -> Graph<'_> {
+pub(super) fn imports(workspace: &Workspace) -> Graph<'_> {
     let mut graph = Graph::new();
     for (id, module) in workspace.modules.iter().enumerate() {
         let mut paths = Paths { workspace, module: id, used: Vec::new() };

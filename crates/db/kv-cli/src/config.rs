@@ -246,7 +246,7 @@ enum PipelineOrder {
     Strict,
 }
 
-impl From<PipelineOrder> for kv_node::shards::Order {
+impl From<PipelineOrder> for kv_node::api::shards::Order {
     fn from(order: PipelineOrder) -> Self {
         match order {
             PipelineOrder::PerKey => Self::PerKey,
@@ -464,7 +464,7 @@ fn cluster(
 #[cfg(test)]
 mod tests {
     use clap::{FromArgMatches as _, Parser as _};
-    use kv_node::shards::Order;
+    use kv_node::api::shards::Order;
 
     use super::*;
     use crate::absent::Absent;

@@ -3,33 +3,51 @@
 //! A [`Handle`] gives access to its four parts: [`Database`] for data, [`Admin`] for changes to
 //! the cluster, [`Monitor`] for status, and [`Admission`] for accepting and authenticating clients.
 
+pub mod accounts;
 pub(crate) mod admin;
 pub(crate) mod admission;
+mod archive;
 mod backup;
+mod clients;
 mod conditions;
 pub(crate) mod database;
+mod group_health;
+pub(crate) mod grpc_queue;
+mod large_keys;
 mod leased_reads;
 mod local_reads;
+pub mod locks;
 pub(crate) mod monitor;
+pub(crate) mod node_reports;
 mod pinned_replies;
 mod pipeline;
 mod problems;
+pub mod push;
 mod reads;
 mod reply_stream;
 mod reserve;
 mod resources;
+mod rounds;
 mod slot_stats;
 mod staging;
-mod tokens;
+pub(crate) mod survey;
+mod topology;
+mod verification;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
+use crate::api::clients::Clients;
+use crate::archive::handle::ArchiveHandle;
 pub use crate::archive::{
     ArchiveError, ArchiveSource, ArchivedBackup, Cut, GroupSnapshot, GroupState, Upload,
     UploadTask, Uploaded, Uploader,
 };
-use crate::node::handle::ReplicaHandle;
-pub use crate::node::working_memory::WorkingMemory;
+use crate::clock;
+use crate::diagnosis::state::Recorder;
+use crate::push::handle::Bus;
+pub use crate::replica::working_memory::WorkingMemory;
+pub use crate::reports::{GroupStatus, NodeReport};
+use crate::shards::handle::NodeHandle;
 pub use crate::shards::supply::SupplyError;
 pub use crate::transport::reply::{ReplyBatch, ReplySender};
 pub use crate::verify::Comparison;
@@ -40,7 +58,7 @@ pub use database::{ANSWER_KEPT, Database};
 pub use group_core::{Freshness, ReadSet};
 pub use leased_reads::LeasedReads;
 pub use local_reads::LocalReads;
-pub use monitor::{GroupStatus, Monitor, NodeReport};
+pub use monitor::Monitor;
 pub use pinned_replies::PinnedReplies;
 pub use pipeline::Pipeline;
 pub use reads::{Fallback, PipelineGuard, QueryError, Reads};
@@ -51,6 +69,16 @@ pub use staging::{ScriptLocks, Staging};
 #[derive(Clone, Debug)]
 pub struct Handle(Arc<Parts>);
 
+/// A [`Handle`] that does not keep the node's data directory open.
+#[derive(Debug)]
+pub(crate) struct WeakHandle(Weak<Parts>);
+
+impl WeakHandle {
+    pub(crate) fn upgrade(&self) -> Option<Handle> {
+        self.0.upgrade().map(Handle)
+    }
+}
+
 #[derive(Debug)]
 struct Parts {
     database: Database,
@@ -60,17 +88,30 @@ struct Parts {
 }
 
 impl Handle {
-    pub(crate) fn new(home: ReplicaHandle) -> Self {
-        Self(Arc::new(Parts {
-            database: Database::from(&home),
-            admin: Admin { home: home.clone() },
-            monitor: Monitor { home: home.clone() },
-            admission: Admission { home },
-        }))
+    pub(crate) fn new(bus: Bus, archive: ArchiveHandle, recorder: Arc<Recorder>) -> Self {
+        let (node, database) = (bus.node.clone(), Database::new(bus));
+        let clients = Arc::new(Clients::new(&node));
+        let monitor = Monitor {
+            reports: Arc::default(),
+            large_keys: Arc::default(),
+            has_caught_up: Arc::default(),
+            started: clock::now(),
+            recorder: Arc::clone(&recorder),
+            archive: Arc::clone(&archive.state),
+            clients: Arc::clone(&clients),
+            database: database.clone(),
+            node: node.clone(),
+        };
+        let admin = Admin { recorder, archive, database: database.clone(), node: node.clone() };
+        Self(Arc::new(Parts { database, admin, monitor, admission: Admission { clients, node } }))
     }
 
-    pub(crate) fn home(&self) -> &ReplicaHandle {
-        &self.0.database.home
+    pub(crate) fn node(&self) -> &NodeHandle {
+        &self.0.database.node
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakHandle {
+        WeakHandle(Arc::downgrade(&self.0))
     }
 
     /// Reads, writes, locks and watches.
@@ -102,7 +143,7 @@ impl Handle {
     /// Drops this handle to a stopped node and waits until all others are dropped too. The data
     /// directory may then be opened again.
     pub async fn released(self) {
-        let mut alive = self.home().node().alive.subscribe();
+        let mut alive = self.node().shared().alive.subscribe();
         drop(self);
         // Nothing is ever sent: this returns only when the sender is dropped.
         drop(alive.changed().await);
@@ -112,25 +153,19 @@ impl Handle {
 // What else the frontends use. Each item is documented where it is defined.
 
 pub use crate::condition::{Condition, ConditionKind};
-pub use crate::node::watches::{Watch, WatchError, is_watched};
-pub use crate::node::{
-    ASTRAY_MS, AdminError, ExecuteError, Feature, HOME_GROUP, LineStatus, LockError, MemberStatus,
-    NodeStatus, ReadError, Role, Scope, describe_error, locks,
-};
-
-/// Users and their permissions.
-pub mod accounts {
-    pub use crate::accounts::{
-        AGE_MAX, Applicant, Bounds, Busy, Caller, DEFAULT_USER, Denied, Forbidden, Known,
-        Permissions, Place, Scope, UNAUTHENTICATED_REQUEST_BYTES_MAX, UserError, random_hex, users,
-    };
-
-    pub use super::tokens::scope_tokens;
-}
+pub use crate::error::{AdminError, ExecuteError, ReadError};
+pub use crate::ids::HOME_GROUP;
+pub use crate::levels::Feature;
+pub use crate::replica::inheritance::Scope;
+pub use crate::replica::status::{LineStatus, MemberStatus, NodeStatus, Role};
+pub use crate::replica::timekeeping::describe_error;
+pub use crate::replica::watches::{Watch, WatchError, is_watched};
+pub use kv_core::timekeeper::ASTRAY_MS;
+pub use locks::LockError;
 
 /// What the frontends report about their clients.
 pub mod activity {
-    pub use crate::activity::{ClientDetails, Reporter, SlowCommand, Traffic};
+    pub use crate::activity::{Activity, ClientDetails, Reporter, SlowCommand, Traffic};
 }
 
 /// Checks of settings.
@@ -140,16 +175,16 @@ pub mod config {
 
 /// Slow commands, hot keys and other findings.
 pub mod diagnosis {
+    pub use crate::api::survey::Viewer;
     pub use crate::diagnosis::report::{
         Diagnosis, ErrorCount, Event, Flush, HotKey, LargeKey, NodeLoad, SlowCommand,
     };
     pub use crate::diagnosis::state::Recorder;
-    pub use crate::diagnosis::survey::Viewer;
 }
 
 /// Metrics in Prometheus's text format.
 pub mod exposition {
-    pub use crate::exposition::{Collector, Exposition};
+    pub use ::exposition::{Collector, Exposition};
 }
 
 /// A cluster's problems, as derived from the status of its nodes.
@@ -164,23 +199,15 @@ pub mod process {
     pub use crate::process::{CpuTime, Memory};
 }
 
-/// Messages, invalidations and wake-ups for waiting clients.
-pub mod push {
-    pub use crate::eviction::state::{Eviction, OverLimit};
-    pub use crate::node::push::{PushLimits, PushQueue};
-    pub use crate::push::{
-        Awaited, Cluster, Invitation, Kind, Mailbox, Message, Notice, Outages, Round, Waiting,
-    };
-}
-
 /// The slot configuration, and changes to it.
 pub mod shards {
     pub use shard_core::is_shareable;
 
+    pub use crate::api::group_health::{DegradedGroup, Health};
     pub use crate::shards::follow::{FollowError, Following, Places};
     pub use crate::shards::topology::{Place, Topology};
     pub use crate::shards::{
-        Configuration, DegradedGroup, Departure, Health, Order, Progress, ShardError,
+        CONTROLLER, ChangeError, Configuration, Departure, Order, Progress, ShardError, Sizing,
     };
 }
 

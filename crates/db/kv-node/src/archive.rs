@@ -4,8 +4,9 @@
 //! [`upload`] their data, and pulls from any replica what they cannot. Writes never wait for it:
 //! nodes only retain a bounded amount of log ([`state`]).
 
-mod client;
+pub(crate) mod client;
 mod cut;
+pub(crate) mod handle;
 mod idle;
 mod on_demand;
 pub(crate) mod request;
@@ -18,16 +19,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use exposition::Exposition;
 use stdx::{ByteSize, GroupId, LogIndex, NodeId};
 use tokio::runtime;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::api::admin::Admin;
-use crate::api::monitor::Monitor;
+use crate::archive::handle::ArchiveHandle;
 use crate::config::Cluster;
 use crate::diagnosis::report::Flush;
+use crate::diagnosis::state::Recorder;
 use client::{Client, Link};
 pub use request::{ArchiveError, ArchivedBackup, Cut, GroupState, Upload, UploadTask, Uploaded};
 use request::{Progress, Request};
@@ -36,6 +36,7 @@ pub use upload::Uploader;
 /// The cluster, for an archiver. Calls block, so they must be made outside the runtime.
 #[derive(Clone, Debug)]
 pub struct ArchiveSource {
+    recorder: Arc<Recorder>,
     client: Client,
     runtime: runtime::Handle,
     /// Whether cuts are allowed. Locked during one.
@@ -50,40 +51,22 @@ pub struct GroupSnapshot {
     link: Arc<Mutex<Link>>,
 }
 
-impl Admin {
-    /// Makes this node retain up to `backlog_max` of log that is not archived yet.
-    #[must_use]
-    pub fn archive_source(&self, backlog_max: ByteSize) -> ArchiveSource {
-        self.home.node().archive.enable(backlog_max);
-        ArchiveSource {
-            client: Client::new(self.home.clone()),
+impl ArchiveSource {
+    /// Makes this node retain its log for the archive, up to `backlog_max`.
+    pub(crate) fn new(
+        archive: ArchiveHandle,
+        recorder: Arc<Recorder>,
+        backlog_max: ByteSize,
+    ) -> Self {
+        archive.state.enable(backlog_max);
+        Self {
+            recorder,
+            client: Client::new(archive),
             runtime: runtime::Handle::current(),
             is_open: Arc::new(Mutex::new(true)),
         }
     }
 
-    /// Has the archiver take a full backup now, and waits until it can be restored. It has every
-    /// write that was acknowledged before.
-    ///
-    /// # Errors
-    ///
-    /// When the cluster has no archive, or the backup fails.
-    pub async fn backup_to_archive(&self) -> Result<ArchivedBackup, ArchiveError> {
-        Client::new(self.home.clone()).backup().await
-    }
-}
-
-impl Monitor {
-    /// Appends the archive's lag, if this node has an archive.
-    pub fn collect_archive(&self, text: &mut Exposition) {
-        if let Some(lag) = self.home.node().archive.lag() {
-            let help = "Age of the latest restore point that this node knows, or else its uptime.";
-            text.one("kontiki_archive_lag_seconds", "gauge", help, lag.as_secs_f64());
-        }
-    }
-}
-
-impl ArchiveSource {
     /// Whether this node should archive now.
     #[must_use]
     pub fn is_leader(&self) -> bool {
@@ -93,7 +76,7 @@ impl ArchiveSource {
     /// The cluster's unique id, once it has one.
     #[must_use]
     pub fn cluster_id(&self) -> Option<u64> {
-        let node = self.client.home.node();
+        let node = self.client.archive.node.shared();
         // A cluster that grew from a single node has a random number instead of a name.
         let is_named = matches!(node.config.cluster, Cluster::Static { .. });
         let number = (!is_named).then_some(node.identity.cluster);
@@ -103,7 +86,7 @@ impl ArchiveSource {
     /// The name of the latest restore point that this node was told of.
     #[must_use]
     pub fn last_point(&self) -> Option<Bytes> {
-        self.client.home.node().archive.last_point()
+        self.client.archive.state.last_point()
     }
 
     /// The groups that a cut must include now.
@@ -135,8 +118,8 @@ impl ArchiveSource {
     /// Keeps a cut until it can be stored. If others are waiting, all nodes keep it, for the next
     /// archiver.
     pub fn queue(&self, cut: Cut) {
-        let node = self.client.home.node();
-        if node.archive.queue(cut.clone(), node.applied_bytes.load(Ordering::Relaxed)) > 1 {
+        let (node, state) = (&self.client.archive.node, &self.client.archive.state);
+        if state.queue(cut.clone(), node.shared().applied_bytes.load(Ordering::Relaxed)) > 1 {
             self.client.tell_peers(&Request::Cut(cut));
         }
     }
@@ -144,17 +127,17 @@ impl ArchiveSource {
     /// The latest queued cut up to a date, or else the earliest.
     #[must_use]
     pub fn next_cut(&self, until_ms: u64) -> Option<Cut> {
-        self.client.home.node().archive.next_cut(until_ms)
+        self.client.archive.state.next_cut(until_ms)
     }
 
     /// Removes the queued cuts up to a date.
     pub fn discard_cuts(&self, until_ms: u64) {
-        self.client.home.node().archive.discard_cuts(until_ms);
+        self.client.archive.state.discard_cuts(until_ms);
     }
 
     /// Sets or clears the problem of one part of the archiver, for the node's status.
     pub fn report(&self, part: &'static str, problem: Option<String>) {
-        let mut problems = self.client.home.node().archive.problems.lock();
+        let mut problems = self.client.archive.state.problems.lock();
         problems.remove(part);
         problems.extend(problem.map(|problem| (part, problem)));
     }
@@ -162,13 +145,13 @@ impl ArchiveSource {
     /// The flushes that this node has learnt of, from a number on, with their numbers.
     #[must_use]
     pub fn flushes_from(&self, first: u64) -> Vec<(u64, Flush)> {
-        self.client.home.node().recorder.flushes_from(first)
+        self.recorder.flushes_from(first)
     }
 
     /// The cluster's date.
     #[must_use]
     pub fn date_ms(&self) -> u64 {
-        self.client.home.replica.date_ms()
+        self.client.archive.node.home.replica.date_ms()
     }
 
     /// The payloads of at least one of the committed entries `from..=to`. `None` if every live
@@ -204,13 +187,13 @@ impl ArchiveSource {
     ///
     /// When the link to the replica fails.
     pub fn chunk(&self, snapshot: &GroupSnapshot) -> Result<Bytes, ArchiveError> {
-        let (home, link) = (self.client.home.clone(), Arc::clone(&snapshot.link));
-        self.run(async move { link.lock().await.ask(&home, Request::Chunk).await })
+        let (archive, link) = (self.client.archive.clone(), Arc::clone(&snapshot.link));
+        self.run(async move { link.lock().await.ask(&archive, Request::Chunk).await })
     }
 
     /// Lets archivers ask this node for uploads, for as long as the caller keeps the uploader.
     pub fn serve_uploads(&self, uploader: &Arc<dyn Uploader>) {
-        self.client.home.node().archive.uploads.uploader.get_or_init(|| Arc::downgrade(uploader));
+        self.client.archive.state.uploads.uploader.get_or_init(|| Arc::downgrade(uploader));
     }
 
     /// The nodes that can upload a group's data, its leader first.
@@ -232,17 +215,17 @@ impl ArchiveSource {
     /// The date after which a full backup must begin, if a client waits for one.
     #[must_use]
     pub fn backup_wanted_after(&self) -> Option<u64> {
-        self.client.home.node().archive.on_demand.lock().wanted_after(self.date_ms())
+        self.client.archive.state.on_demand.lock().wanted_after(self.date_ms())
     }
 
     /// Answers the clients that asked for a full backup before this one began.
     pub fn complete_backups(&self, began_ms: u64, backup: ArchivedBackup) {
-        self.client.home.node().archive.on_demand.lock().complete(began_ms, backup);
+        self.client.archive.state.on_demand.lock().complete(began_ms, backup);
     }
 
     /// Tells the clients that wait for a full backup why there is none.
     pub fn fail_backups(&self, reason: &str) {
-        self.client.home.node().archive.on_demand.lock().fail(reason);
+        self.client.archive.state.on_demand.lock().fail(reason);
     }
 
     /// Tells all nodes of a stored point, so that they may compact their logs up to it.
@@ -250,15 +233,15 @@ impl ArchiveSource {
         let indexes: BTreeMap<_, _> = cut.groups.iter().map(|(id, it)| (*id, it.index)).collect();
         let age_ms = self.date_ms().saturating_sub(cut.date_ms);
         let progress = Progress { point: point.into(), is_restorable, age_ms, indexes };
-        let node = self.client.home.node();
-        node.archive.advance(progress.clone(), node.applied_bytes.load(Ordering::Relaxed));
+        let (node, state) = (&self.client.archive.node, &self.client.archive.state);
+        state.advance(progress.clone(), node.shared().applied_bytes.load(Ordering::Relaxed));
         self.client.announce(&progress);
     }
 
     /// Waits for the current cut and refuses others, so that a shutdown leaves no group paused.
     pub async fn close(&self) {
         // A pause has expired by then.
-        let limit = self.client.home.node().config.leader_wait / 2;
+        let limit = self.client.archive.node.config().leader_wait / 2;
         if let Ok(mut is_open) = timeout(limit, self.is_open.lock()).await {
             *is_open = false;
         }

@@ -4,6 +4,7 @@
 //! lease must expire even while the machine sleeps. The wall clock is used only to agree on a date;
 //! see `timekeeping`.
 
+pub(crate) mod bounded;
 pub(crate) mod watch;
 
 use core::time::Duration;

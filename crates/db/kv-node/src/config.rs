@@ -1,5 +1,6 @@
 //! A node's configuration: one plain struct, validated once.
 
+mod memory;
 mod threads;
 
 use core::ops::Deref;
@@ -15,7 +16,7 @@ use stdx::{ByteSize, NodeId};
 use thiserror::Error;
 
 use crate::error::StartError;
-use crate::features::level::{FULL_STOP, Feature};
+use crate::levels::{FULL_STOP, Feature};
 use crate::node::{BoundedClock, KernelClock};
 pub use listen::{Allowance, Demand, Reach, Tls, TlsError};
 pub use raft::Zone;

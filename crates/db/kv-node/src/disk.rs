@@ -30,8 +30,8 @@ use rustix::fs::{FlockOperation, flock};
 use stdx::{GroupId, NodeId};
 
 use crate::error::StartError;
-use crate::features::Levels;
 use crate::ids::HOME_GROUP;
+use crate::levels::negotiation::Levels;
 
 /// The version of the directory's layout.
 const LAYOUT_VERSION: u32 = 2;

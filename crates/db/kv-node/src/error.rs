@@ -3,11 +3,11 @@
 use std::io;
 use std::path::PathBuf;
 
-pub use group_core::{AdminError, ExecuteError, ReadError};
-pub(crate) use stdx::error::describe;
 use thiserror::Error;
 
-use crate::features::level::Feature;
+use crate::levels::Feature;
+pub use group_core::{AdminError, ExecuteError, ReadError};
+pub(crate) use stdx::error::describe;
 
 /// Why a node could not start. Each message says what to do.
 #[derive(Debug, Error)]

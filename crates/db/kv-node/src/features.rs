@@ -3,9 +3,6 @@
 //! [`negotiation`] has the rules. This file makes their outcome durable, publishes it, and drives
 //! them at the leader. `docs/operations/upgrades.md` describes a rolling upgrade.
 
-pub(crate) mod level;
-mod negotiation;
-
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -17,9 +14,8 @@ use crate::clock;
 use crate::config::Config;
 use crate::disk::{Identity, IdentityFile};
 use crate::error::{StartError, describe};
-use crate::features::level::{Feature, FeatureLevels};
-use crate::features::negotiation::Negotiation;
-pub(crate) use negotiation::{Advertisement, Levels};
+use crate::levels::negotiation::{Advertisement, Levels, Negotiation};
+use crate::levels::{Feature, FeatureLevels};
 
 /// A node's side of the negotiation.
 #[derive(Debug)]

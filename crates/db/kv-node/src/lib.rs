@@ -3,8 +3,8 @@
 //!
 //! Start one with [`node::Node`], and use it through [`api`]. The frontends are separate crates.
 
-pub mod accounts;
-pub mod activity;
+mod accounts;
+mod activity;
 pub mod api;
 mod archive;
 mod bootstrap;
@@ -15,24 +15,28 @@ mod diagnosis;
 mod disk;
 mod error;
 mod eviction;
+mod evictor;
 mod features;
+mod fuzz;
 mod health;
 mod ids;
+mod levels;
 mod log_entry;
 pub mod log_lines;
 pub mod log_text;
+mod membership;
 pub mod node;
-pub mod process;
-pub mod push;
-pub mod shards;
-mod snapshot;
+mod process;
+mod push;
+mod replica;
+mod reports;
+mod shards;
 mod streamed;
 mod supervision;
 pub mod survivor;
 mod trace;
 mod transport;
 mod verify;
-pub mod visitors;
+mod visitors;
 
-pub use exposition;
-pub use transport::{fuzz_frames, fuzz_frames_samples};
+pub use fuzz::{fuzz_frames, fuzz_frames_samples};

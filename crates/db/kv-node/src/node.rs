@@ -1,67 +1,17 @@
-//! The node: Raft driver, log thread, reads, membership, shutdown.
-//!
-//! See `docs/internals/node.md` for the threads, the loop and what is durable when.
+//! Assembles a node from the layers below, starts its threads and tasks, and stops them.
 
 mod abandon;
-pub(crate) mod blocking_permits;
-mod bounded_clock;
-mod budget;
-mod checkpointer;
-mod clocks;
-pub(crate) mod cold;
-pub(crate) mod disk_watch;
 mod enrol;
-mod fetcher;
-pub(crate) mod full_disk;
-mod group;
-mod groups;
-pub(crate) mod grpc_queue;
-pub(crate) mod handle;
-pub(crate) mod hosting;
-pub(crate) mod inbox;
-pub(crate) mod inheritance;
-mod join;
-mod leaving;
-mod left;
+mod heartbeats;
 mod links_thread;
-pub(crate) mod listings;
-pub mod locks;
-mod log_keep;
-pub(crate) mod log_writer;
-mod offload;
 mod peer_endpoint;
-mod pool;
 mod promotion;
-pub(crate) mod publish;
-pub mod push;
-pub(crate) mod read_lease;
-pub(crate) mod reads;
-mod reclaim;
-pub(crate) mod recovery;
-mod repair;
-pub(crate) mod replica;
-pub(crate) mod reports;
-mod resync;
-mod roster;
+pub(crate) mod repair;
 pub(crate) mod runner;
-pub(crate) mod shared;
-mod show;
-mod staged_throttle;
-pub(crate) mod staleness;
-pub(crate) mod start;
-pub(crate) mod status;
-pub(crate) mod summary;
-mod sweeper;
-mod telemetry;
-pub(crate) mod timekeeping;
+mod start;
+mod states;
+mod tasks;
 mod upgrade;
-mod views;
-pub(crate) mod voters;
-mod waiters;
-pub mod watches;
-mod worker;
-pub(crate) mod working_memory;
-pub(crate) mod zones;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -70,20 +20,20 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 
 pub use crate::api::Handle;
+pub use crate::api::locks::LockError;
+pub use crate::clock::bounded::{BoundedClock, KernelClock};
 use crate::config::{Config, Valid};
 pub use crate::error::{AdminError, ExecuteError, ReadError, StartError};
-pub use crate::features::level::{Feature, FeatureLevels};
 pub use crate::ids::HOME_GROUP;
-pub use bounded_clock::{BoundedClock, KernelClock};
-pub use group_core::Freshness;
-pub use handle::ReadGuard;
-pub use inheritance::{InheritedGuard, Scope};
-pub use kv_core::timekeeper::ASTRAY_MS;
-pub use locks::LockError;
-pub use status::{
+pub use crate::levels::{Feature, FeatureLevels};
+pub use crate::replica::handle::ReadGuard;
+pub use crate::replica::inheritance::Scope;
+pub use crate::replica::status::{
     DataStatus, DiskStatus, LineStatus, MemberStatus, NodeStatus, Role, Saved, lease_policy_name,
 };
-pub use timekeeping::describe_error;
+pub use crate::replica::timekeeping::describe_error;
+pub use group_core::Freshness;
+pub use kv_core::timekeeper::ASTRAY_MS;
 
 /// A running node.
 ///
@@ -128,7 +78,7 @@ impl Node {
     /// Becomes `Some` with the reason when the node fails.
     #[must_use]
     pub fn failed(&self) -> watch::Receiver<Option<Arc<str>>> {
-        self.handle.home().node().failed.subscribe()
+        self.handle.node().shared().failed.subscribe()
     }
 }
 

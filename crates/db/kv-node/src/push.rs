@@ -1,5 +1,5 @@
 //! Pub/sub, blocked clients, keyspace notifications and client-side caching: the drivers of
-//! `push_core`. The API is on [`crate::api::Database`].
+//! `push_core`. Its tasks share a [`handle::Bus`].
 //!
 //! | Module | Job |
 //! | --- | --- |
@@ -18,34 +18,30 @@
 //!
 //! Nothing here connects to a peer until a client uses it. `docs/internals/push.md` has the design.
 
-mod api;
 mod blocked;
-mod broker;
+pub(crate) mod broker;
 pub(crate) mod bus;
-mod directory;
+pub(crate) mod directory;
 pub(crate) mod feed;
+pub(crate) mod handle;
 pub(crate) mod hub;
-mod invitation;
+pub(crate) mod invitation;
 mod layout;
-mod link;
+pub(crate) mod link;
 pub(crate) mod mailbox;
 pub(crate) mod outage;
 mod outbox;
-mod publisher;
+pub(crate) mod publisher;
 mod registration;
 mod registry;
-mod round;
+pub(crate) mod round;
+mod subscribers;
 pub(crate) mod upkeep;
-mod waiting;
+pub(crate) mod waiting;
 
-pub use crate::node::push::Notice;
-pub use api::Cluster;
 pub use broker::Broker;
 pub use invitation::Invitation;
 pub use link::BusTraffic;
 pub use mailbox::Mailbox;
-pub use outage::Outages;
-pub use push_core::Awaited;
-pub use push_core::{Kind, Message, Wanted};
 pub use round::Round;
 pub use waiting::Waiting;

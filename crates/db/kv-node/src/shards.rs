@@ -9,7 +9,8 @@
 //!
 //! | Module | Job |
 //! | --- | --- |
-//! | [`state`] | this node's view of the configuration |
+//! | [`handle`], [`state`] | the node as a whole, and its view of the configuration |
+//! | [`hosting`], [`leaving`], [`resync`] | start, remove and renew this node's replicas |
 //! | [`client`] | requests to one group, local or remote |
 //! | [`controller`], [`controller_sync`] | create group 0, and keep its members those of the cluster |
 //! | [`metadata`], [`metadata_copy`] | group 0's copy of the users and the code |
@@ -22,7 +23,7 @@
 //! | [`requests`], [`load`] | request counts per slot, and balancing by load |
 //! | [`barrier`], [`supply`], [`restore`] | a consistent backup of all groups, and its restore |
 //! | [`follow`] | watches across groups |
-//! | [`health`], [`topology`] | degraded groups; the layout that cluster clients are shown |
+//! | [`topology`] | the layout that cluster clients are shown |
 //!
 //! `docs/internals/sharding.md` has the protocols.
 
@@ -36,9 +37,11 @@ mod conflicts;
 pub(crate) mod controller;
 pub(crate) mod controller_sync;
 mod error;
-pub mod follow;
-mod health;
+pub(crate) mod follow;
+pub(crate) mod handle;
+mod hosting;
 mod leaders;
+mod leaving;
 mod load;
 pub(crate) mod maintenance;
 mod members;
@@ -47,35 +50,21 @@ pub(crate) mod metadata_copy;
 mod migration;
 mod migration_source;
 mod parts;
-mod progress;
+pub(crate) mod progress;
 mod queues;
 mod requests;
 mod restore;
+pub(crate) mod resync;
 pub(crate) mod router;
 mod rules;
 pub(crate) mod state;
 pub(crate) mod supply;
 mod throttle;
-pub mod topology;
+pub(crate) mod topology;
 
-use crate::node::handle::ReplicaHandle;
+use shard_core::Known;
+
 pub use error::ShardError;
-pub use health::{DegradedGroup, Health};
 pub use progress::Departure;
-pub use shard_core::Known;
 pub(crate) use shard_core::is_moving;
-pub use shard_core::{
-    CONTROLLER, ChangeError, Configuration, Group, Order, Progress, Sizing, SlotMigration,
-};
-
-impl ReplicaHandle {
-    /// Whether there were ever several groups. The home group's state may then be incomplete.
-    pub(crate) fn was_sharded(&self) -> bool {
-        self.node().shards.was_sharded()
-    }
-
-    /// Whether keys are in several groups. Then this replica has only some of them.
-    pub(crate) fn is_sharded(&self) -> bool {
-        self.node().shards.is_sharded()
-    }
-}
+pub use shard_core::{CONTROLLER, ChangeError, Configuration, Order, Progress, Sizing};

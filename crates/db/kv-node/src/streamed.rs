@@ -17,8 +17,9 @@ use stdx::{GroupId, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::node::handle::ReplicaHandle;
-use crate::node::shared::Shared;
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::shared::Shared;
+use crate::shards::handle::NodeHandle;
 use crate::transport::frame::{FrameError, HEADER_BYTES, ITEM_BYTES_MAX, Kind, take_u64};
 use crate::transport::peers::Transport;
 use crate::transport::session::{Connection, PeerSession, SessionError};
@@ -179,15 +180,16 @@ fn repeat(claimed: Vec<Option<(Batch, PinnedView)>>, sink: &Sink) {
 
 /// Serves the claim of a peer until it disconnects.
 pub(crate) async fn answer_claim(
-    home: &ReplicaHandle,
+    node: &NodeHandle,
     hello: Bytes,
     connection: Connection,
 ) -> Result<(), FrameError> {
-    let mut peer = PeerSession::accept(&home.transport, hello, connection).await?;
+    let mut peer = PeerSession::accept(node.transport(), hello, connection).await?;
     let serving = async {
         let mut request = peer.receive().await?;
         let ids: Vec<_> = core::iter::from_fn(|| request.try_get_u64_le().ok()).collect();
-        let stream = PieceStream::claim_local(home.node(), &ids).map_err(SessionError::Refused)?;
+        let stream =
+            PieceStream::claim_local(node.shared(), &ids).map_err(SessionError::Refused)?;
         send_pieces(stream, &mut peer).await
     };
     let outcome = serving.await;
@@ -196,23 +198,23 @@ pub(crate) async fn answer_claim(
 
 /// Serves the reads of a peer until it disconnects.
 pub(crate) async fn answer_read(
-    home: &ReplicaHandle,
+    node: &NodeHandle,
     mut body: Bytes,
     connection: Connection,
 ) -> Result<(), FrameError> {
     let group = GroupId::new(take_u64(&mut body)?);
-    let mut peer = PeerSession::accept(&home.transport, body, connection).await?;
-    let outcome = serve(home, group, &mut peer).await;
+    let mut peer = PeerSession::accept(node.transport(), body, connection).await?;
+    let outcome = serve(node, group, &mut peer).await;
     peer.close(outcome).await
 }
 
 async fn serve(
-    home: &ReplicaHandle,
+    node: &NodeHandle,
     group: GroupId,
     peer: &mut PeerSession,
 ) -> Result<(), SessionError> {
     let reads = Batch::decode(peer.receive().await?).map_err(SessionError::refused)?;
-    let replica = home.near(group).ok_or_else(|| SessionError::refused("the group has moved"))?;
+    let replica = node.near(group).ok_or_else(|| SessionError::refused("the group has moved"))?;
     let opened = PieceStream::local(&replica, reads, Freshness::Linearizable).await;
     send_pieces(opened.map_err(SessionError::Refused)?, peer).await
 }

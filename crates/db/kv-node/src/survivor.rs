@@ -29,9 +29,9 @@ use crate::disk::{DataDir, Identity, group_dir};
 use crate::ids::HOME_GROUP;
 use crate::log_entry::{KIND_MEMBERSHIP, decode_entry};
 use crate::log_lines::LogLines;
-use crate::node::hosting;
-use crate::node::recovery::write_base;
-use crate::snapshot::pending_installation;
+use crate::replica::hosting;
+use crate::replica::recovery::write_base;
+use crate::replica::snapshot::pending_installation;
 pub use error::SurvivorError;
 
 /// Bytes of entries that are applied at once.

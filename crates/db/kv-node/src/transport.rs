@@ -26,40 +26,37 @@ mod dial;
 pub(crate) mod enrolment;
 pub(crate) mod fragments;
 pub(crate) mod frame;
-mod fuzz;
 mod inbound;
-mod join;
-mod link;
+pub(crate) mod join;
+pub(crate) mod link;
 mod load;
 mod mesh;
 mod outbox;
 pub(crate) mod peers;
-mod probe;
+pub(crate) mod probe;
 pub(crate) mod read_leases;
 pub(crate) mod received;
 mod relay;
 pub(crate) mod reply;
 mod routes;
 pub(crate) mod session;
-mod standing;
+pub(crate) mod standing;
 mod stores;
 pub(crate) mod stream;
 pub(crate) mod submission;
 mod tasks;
 mod witnesses;
 
+use stdx::NodeId;
+
 pub(crate) use accept::{GrpcQueues, serve};
 pub(crate) use book::Book;
 pub(crate) use frame::{FrameBuilder, FrameError, ITEM_BYTES_MAX};
-pub use fuzz::{fuzz_frames, fuzz_frames_samples};
 pub(crate) use inbound::{Inbound, PeerQueue, serve_inbound};
 pub(crate) use join::{Joined, Recipient, Welcome, declare_home, join, promote, replace};
 pub(crate) use outbox::Outbox;
-pub(crate) use peers::{Owner, Parts, PeerRequest, Transport, WeakTransport};
-
+pub(crate) use peers::{Owner, Parts, PeerRequest, Transport};
 pub(crate) use stores::Stores;
-
-use stdx::NodeId;
 
 /// The identity that a node presents to its peers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

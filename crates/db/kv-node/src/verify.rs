@@ -13,23 +13,16 @@
 
 pub(crate) mod remote;
 mod session;
-pub(crate) mod state;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use engine::{Digest, Divergence};
-use exposition::Exposition;
-use shard_core::CONTROLLER;
 use stdx::{GroupId, LogIndex, NodeId};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::api::admin::Admin;
-use crate::api::monitor::Monitor;
-use crate::ids::HOME_GROUP;
-use crate::node::handle::ReplicaHandle;
-use crate::shards::ShardError;
+use crate::shards::handle::NodeHandle;
 use crate::transport::session::PeerSession;
 use session::{Session, Step, StepReply};
 
@@ -42,64 +35,29 @@ pub struct Comparison {
     pub replicas: BTreeMap<NodeId, Result<(u64, Divergence), String>>,
 }
 
-impl Admin {
-    /// The nodes of every group.
-    ///
-    /// # Errors
-    ///
-    /// When the slot configuration cannot be read.
-    pub async fn replica_nodes(&self) -> Result<BTreeMap<GroupId, Vec<NodeId>>, ShardError> {
-        let placed = self.shards(None).await?.groups.into_iter();
-        let mut groups: BTreeMap<_, _> = placed.map(|(id, group)| (id, group.nodes)).collect();
-        // These two follow the cluster's membership.
-        for local in [CONTROLLER, HOME_GROUP].iter().filter_map(|id| self.home.of_group(*id)) {
-            let members = local.replica.published.snapshot().membership.members();
-            groups.insert(local.replica.group, Vec::from_iter(members));
+/// Compares the replicas of a group on these nodes.
+pub(crate) async fn verify(own: &NodeHandle, group: GroupId, nodes: &[NodeId]) -> Comparison {
+    let mut round = Round::begin(own, group, nodes).await;
+    round.step(|_| Some(Step::Prepare)).await;
+    round.step(|_| Some(Step::Arm)).await;
+    // If a failed attempt commits too, every replica takes the first marker.
+    for proposer in nodes {
+        if !round.step(|node| (node == *proposer).then_some(Step::Mark)).await.is_empty() {
+            break;
         }
-        groups.retain(|_, nodes| !nodes.is_empty());
-        Ok(groups)
     }
-
-    /// Compares the replicas that these nodes have of a group.
-    pub async fn verify(&self, group: GroupId, nodes: &[NodeId]) -> Comparison {
-        let mut round = Round::begin(&self.home, group, nodes).await;
-        round.step(|_| Some(Step::Prepare)).await;
-        round.step(|_| Some(Step::Arm)).await;
-        // If a failed attempt commits too, every replica takes the first marker.
-        for proposer in nodes {
-            if !round.step(|node| (node == *proposer).then_some(Step::Mark)).await.is_empty() {
-                break;
-            }
-        }
-        let mut comparison = compare(&round.step(|_| Some(Step::Digest)).await);
-        comparison.replicas.extend(round.failures.drain(..).map(|(node, why)| (node, Err(why))));
-        let is_complete = comparison.replicas.values().all(Result::is_ok);
-        let verdict = |node| match comparison.replicas.get(&node)? {
-            Ok((_, divergence)) if !divergence.is_empty() => Some(Step::Diverged),
-            _ => is_complete.then_some(Step::Agreed),
-        };
-        round.step(verdict).await;
-        for (node, why) in round.failures {
-            tracing::warn!("{node} did not get the result of verifying {group}: {why}");
-        }
-        comparison
+    let mut comparison = compare(&round.step(|_| Some(Step::Digest)).await);
+    comparison.replicas.extend(round.failures.drain(..).map(|(node, why)| (node, Err(why))));
+    let is_complete = comparison.replicas.values().all(Result::is_ok);
+    let verdict = |node| match comparison.replicas.get(&node)? {
+        Ok((_, divergence)) if !divergence.is_empty() => Some(Step::Diverged),
+        _ => is_complete.then_some(Step::Agreed),
+    };
+    round.step(verdict).await;
+    for (node, why) in round.failures {
+        tracing::warn!("{node} did not get the result of verifying {group}: {why}");
     }
-}
-
-impl Monitor {
-    /// Appends the last verdict on each local replica.
-    pub fn collect_verdicts(&self, text: &mut Exposition) {
-        let replicas = self.home.node().replicas.all();
-        let verdicts = Vec::from_iter(replicas.iter().filter_map(|it| {
-            Some((format!("group=\"{}\"", it.group.get()), (*it.verification.verdict.lock())?))
-        }));
-        let name = "kontiki_replica_diverged";
-        text.head(name, "gauge", "1 if the last verification found that this replica differs.");
-        verdicts.iter().for_each(|(group, it)| text.sample(name, group, u8::from(it.has_diverged)));
-        let name = "kontiki_replica_verified_timestamp_seconds";
-        text.head(name, "gauge", "The last verification of this replica, as Unix time.");
-        verdicts.iter().for_each(|(group, it)| text.sample(name, group, it.at_seconds));
-    }
+    comparison
 }
 
 fn compare(encoded: &BTreeMap<NodeId, Bytes>) -> Comparison {
@@ -135,13 +93,13 @@ struct Round {
 }
 
 impl Round {
-    async fn begin(home: &ReplicaHandle, group: GroupId, nodes: &[NodeId]) -> Self {
+    async fn begin(own: &NodeHandle, group: GroupId, nodes: &[NodeId]) -> Self {
         let (id, mut round) = (stdx::random_id(), Self::default());
         for node in nodes.iter().copied() {
-            let opened = if node == home.node().identity.node {
-                Session::open(home, group, id).await.map(Participant::Local)
+            let opened = if node == own.id() {
+                Session::open(own, group, id).await.map(Participant::Local)
             } else {
-                let opened = remote::open(&home.transport, node, group, id).await;
+                let opened = remote::open(own.transport(), node, group, id).await;
                 opened.map(|it| Participant::Remote(Box::new(it))).map_err(|it| it.to_string())
             };
             match opened {

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use kv::client::{Configuration, Sizing};
-use kv_node::shards;
+use kv_node::api::shards;
 use serde::Serialize;
 
 /// The minimum and maximum number of groups: `1-8`, or `3` for a fixed number.

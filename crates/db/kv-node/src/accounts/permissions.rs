@@ -34,7 +34,7 @@ pub struct Known {
     /// The user's name.
     pub name: Box<[u8]>,
     /// The record's version; 0 if there is no record.
-    pub(super) version: u64,
+    pub(crate) version: u64,
     /// Its rules.
     pub user: User,
     hashes: Vec<Arc<str>>,
@@ -62,14 +62,14 @@ pub struct Permissions {
     /// predate the first user.
     is_settled: AtomicBool,
     /// The latest barrier for refused clients. It is locked during the next one.
-    pub(super) catch_up: Mutex<Option<CatchUp>>,
+    pub(crate) catch_up: Mutex<Option<CatchUp>>,
 }
 
 /// A read barrier that refused clients have shared.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct CatchUp {
-    pub(super) began: Instant,
-    pub(super) has_succeeded: bool,
+pub(crate) struct CatchUp {
+    pub(crate) began: Instant,
+    pub(crate) has_succeeded: bool,
 }
 
 /// Whether a client's network is trusted.

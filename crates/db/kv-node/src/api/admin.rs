@@ -1,5 +1,7 @@
 //! Membership, shard and zone changes, backup, restore and shutdown.
 
+use std::sync::Arc;
+
 use kv_core::{Batch, Command, Reply, Restore, RestoreStep};
 use raft::{Lease, LeaseClock, LeasePolicy, Zone, ZoneChange};
 use shard_core::{ChangeError, Configuration};
@@ -7,28 +9,33 @@ use stdx::NodeId;
 
 use crate::api::backup::{BackupSource, Data};
 use crate::api::database::Database;
+use crate::archive::handle::ArchiveHandle;
+use crate::diagnosis::state::Recorder;
 use crate::error::{AdminError, ExecuteError};
-use crate::node::handle::ReplicaHandle;
-use crate::node::inbox::Control;
-use crate::node::runner::transfer_leaderships;
-use crate::node::shared::ShutdownMode;
+use crate::replica::inbox::Control;
+use crate::replica::shared::ShutdownMode;
+use crate::replica::transfer::transfer_leaderships;
 use crate::shards::ShardError;
 use crate::shards::controller::Controller;
 use crate::shards::controller_sync::dismiss;
+use crate::shards::handle::NodeHandle;
 use crate::shards::router::Router;
 use crate::shards::supply::SupplyError;
 
 /// The administrative API of a node.
 #[derive(Clone, Debug)]
 pub struct Admin {
-    pub(crate) home: ReplicaHandle,
+    pub(super) recorder: Arc<Recorder>,
+    pub(crate) archive: ArchiveHandle,
+    pub(super) database: Database,
+    pub(super) node: NodeHandle,
 }
 
 impl Admin {
     /// Calls a short function soon on the Raft thread and on the log thread. An allocator releases
     /// the memory that a thread has cached only on that thread.
     pub fn run_on_threads(&self, task: fn()) {
-        self.home.node().inbox.control(Control::Run(task));
+        self.node.shared().inbox.control(Control::Run(task));
     }
 
     /// Removes a node from the cluster, learner or voter.
@@ -39,7 +46,7 @@ impl Admin {
     /// [controller](crate::shards::CONTROLLER), a leader that is to remove itself transfers
     /// leadership, and names the new leader.
     pub async fn remove_member(&self, node: NodeId) -> Result<(), AdminError> {
-        let unplaced = Controller::new(&self.home).do_without(node).await;
+        let unplaced = Controller::new(&self.node).do_without(node).await;
         unplaced.map_err(|error| match error {
             // Another node may have a leader. The step is idempotent, and the member stays.
             ShardError::Read(_)
@@ -48,7 +55,7 @@ impl Admin {
             ) => AdminError::NotLeader { leader: None, address: None },
             error => AdminError::Refused { reason: error.to_string().into() },
         })?;
-        dismiss(&self.home, node).await
+        dismiss(&self.node, node).await
     }
 
     /// Sets the lease policy, by which leaders serve linearizable reads locally. Does nothing if it
@@ -58,7 +65,7 @@ impl Admin {
     ///
     /// See [`AdminError`]; only the leader can do it.
     pub async fn set_lease(&self, policy: LeasePolicy) -> Result<(), AdminError> {
-        self.home.set_lease(policy, None).await
+        self.node.members.set_lease(policy, None).await
     }
 
     /// Chooses the policy `everywhere`: [`LeasePolicy::Log`], and read leases for the nodes in
@@ -75,7 +82,7 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let policy = LeasePolicy::Log(lease, LeaseClock::Drift);
         let roster = zones.into_iter().collect();
-        self.home.set_lease(policy, Some(roster)).await
+        self.node.members.set_lease(policy, Some(roster)).await
     }
 
     /// Shuts the node down gracefully: transfers leadership, finishes or refuses writes in flight,
@@ -91,12 +98,12 @@ impl Admin {
 
     /// The first step of [`Self::shutdown`], after which the node still serves.
     pub async fn transfer_leaderships(&self) {
-        transfer_leaderships(&self.home).await;
+        transfer_leaderships(&self.node.home).await;
     }
 
     async fn end(&self, mode: ShutdownMode) {
-        self.home.node().stop.send_replace(Some(mode));
-        let mut stopped = self.home.node().stopped.subscribe();
+        self.node.shared().stop.send_replace(Some(mode));
+        let mut stopped = self.node.shared().stopped.subscribe();
         // An error means that the node is gone already.
         drop(stopped.wait_for(|stopped| *stopped).await);
     }
@@ -113,10 +120,10 @@ impl Admin {
         commit: Option<u8>,
     ) -> Result<(), AdminError> {
         if let Some(zones) = preferred {
-            self.home.change_zone(ZoneChange::Prefer(zones)).await?;
+            self.node.members.change_zone(ZoneChange::Prefer(zones)).await?;
         }
         match commit {
-            Some(zones) => self.home.set_span(zones).await,
+            Some(zones) => self.node.members.set_span(zones).await,
             None => Ok(()),
         }
     }
@@ -127,7 +134,7 @@ impl Admin {
     ///
     /// See [`AdminError`]; only the leader can do it.
     pub async fn add_member(&self, node: NodeId, address: &str) -> Result<(), AdminError> {
-        self.home.add_member(node, address).await
+        self.node.members.add_member(node, address).await
     }
 
     /// Promotes a learner that has caught up to voter. In a cluster of more than 16 nodes it becomes
@@ -137,7 +144,7 @@ impl Admin {
     ///
     /// See [`AdminError`]; only the leader can do it.
     pub async fn promote(&self, node: NodeId) -> Result<(), AdminError> {
-        self.home.promote(node).await
+        self.node.members.promote(node).await
     }
 
     /// Transfers leadership to the voter `to`. `None` chooses the most up-to-date of the recently
@@ -147,7 +154,7 @@ impl Admin {
     ///
     /// See [`AdminError`]; only the leader can do it.
     pub async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, AdminError> {
-        self.home.transfer(to).await
+        self.node.home.transfer(to).await
     }
 
     /// The shard configuration with this number, or the latest, read linearizably.
@@ -156,7 +163,7 @@ impl Admin {
     ///
     /// When it cannot be read, or is no longer kept.
     pub async fn shards(&self, number: Option<u64>) -> Result<Configuration, ShardError> {
-        Controller::new(&self.home).shards(number).await
+        Controller::new(&self.node).shards(number).await
     }
 
     /// Changes the shard configuration. `change` runs again after a concurrent change.
@@ -168,13 +175,13 @@ impl Admin {
         &self,
         change: impl Fn(&Configuration) -> Result<Configuration, ChangeError>,
     ) -> Result<Configuration, ShardError> {
-        Controller::new(&self.home).change_shards(change).await
+        Controller::new(&self.node).change_shards(change).await
     }
 
     /// The node's directory, which also takes large temporary files.
     #[must_use]
     pub fn data_dir(&self) -> &std::path::Path {
-        &self.home.node().config.data_dir
+        &self.node.config().data_dir
     }
 
     /// The data for a backup: of all groups at one instant, if the cluster is sharded.
@@ -183,10 +190,10 @@ impl Admin {
     ///
     /// When a group's snapshot is not available.
     pub async fn backup(&self) -> Result<BackupSource, SupplyError> {
-        Ok(BackupSource(if self.home.is_sharded() {
-            Data::Groups(Router::new(&self.home).supplies().await?)
+        Ok(BackupSource(if self.node.is_sharded() {
+            Data::Groups(Router::new(&self.node).supplies().await?)
         } else {
-            Data::Home(self.home.clone(), tokio::runtime::Handle::current())
+            Data::Home(self.node.clone(), tokio::runtime::Handle::current())
         }))
     }
 
@@ -196,17 +203,17 @@ impl Admin {
     ///
     /// Every error but [`ExecuteError::Unknown`] means that the step was not executed.
     pub async fn restore(&self, id: u64, step: RestoreStep<'_>) -> Result<Reply, ExecuteError> {
-        if self.home.was_sharded() {
+        if self.node.was_sharded() {
             let is_last = matches!(step, RestoreStep::End { .. });
-            let reply = Router::new(&self.home).restore_anywhere(id, step).await?;
+            let reply = Router::new(&self.node).restore_anywhere(id, step).await?;
             if is_last && reply == Reply::Ok {
-                Database::from(&self.home).publish_metadata().await?;
+                self.database.publish_metadata().await?;
             }
             return Ok(reply);
         }
         let mut batch = Batch::new();
         batch.push(&Command::Restore(Restore { id, step }));
-        let mut replies = Database::from(&self.home).execute(batch).await?;
+        let mut replies = self.database.execute(batch).await?;
         Ok(replies.pop().unwrap_or(Reply::Nil))
     }
 }

@@ -2,22 +2,25 @@
 
 use core::sync::atomic::Ordering;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use listen::{Alpn, ClientQuotas, ListenerPolicy, Reach, Stream, Tls};
 use parking_lot::MutexGuard;
 use tokio::sync::mpsc;
 
-use crate::accounts::Permissions;
+use crate::accounts::permissions::Permissions;
 use crate::activity::Activity;
-use crate::node::handle::ReplicaHandle;
-use crate::node::status::LineStatus;
+use crate::api::clients::Clients;
+use crate::replica::status::LineStatus;
+use crate::shards::handle::NodeHandle;
 use crate::shards::topology::client_host;
 use crate::visitors::Connections;
 
 /// The connection and authentication API of a node.
 #[derive(Clone, Debug)]
 pub struct Admission {
-    pub(crate) home: ReplicaHandle,
+    pub(crate) clients: Arc<Clients>,
+    pub(super) node: NodeHandle,
 }
 
 impl Admission {
@@ -25,84 +28,84 @@ impl Admission {
     #[must_use]
     pub fn entrance(&self, speech: Alpn, refusal: &'static str) -> ListenerPolicy {
         ListenerPolicy {
-            reach: self.home.node().config.reach,
-            tls: self.home.node().config.tls.clone(),
+            reach: self.node.config().reach,
+            tls: self.node.config().tls.clone(),
             speech,
             refusal,
-            guests: self.home.node().quotas.clone(),
+            guests: self.clients.quotas.clone(),
         }
     }
 
     /// The addresses that may connect without TLS or authentication.
     #[must_use]
     pub fn reach(&self) -> Reach {
-        self.home.node().config.reach
+        self.node.config().reach
     }
 
     /// The node's TLS configuration, if any.
     #[must_use]
     pub fn tls(&self) -> Option<&Tls> {
-        self.home.node().config.tls.as_ref()
+        self.node.config().tls.as_ref()
     }
 
     /// The per-client quotas, if any are configured.
     #[must_use]
     pub fn quotas(&self) -> Option<&ClientQuotas> {
-        self.home.node().quotas.as_ref()
+        self.clients.quotas.as_ref()
     }
 
     /// The users and their permissions.
     #[inline]
     #[must_use]
     pub fn permissions(&self) -> &Permissions {
-        &self.home.node().permissions
+        &self.node.permissions
     }
 
     /// Whether this node's view of the users is at most a second old, without asking a peer.
     #[must_use]
     pub fn users_are_fresh_now(&self) -> bool {
-        self.home.users_are_fresh_now()
+        self.node.users_are_fresh_now()
     }
 
     /// As [`Self::users_are_fresh_now`], but asks the leader if necessary.
     pub async fn users_are_fresh(&self) -> bool {
-        self.home.users_are_fresh().await
+        self.node.users_are_fresh().await
     }
 
     /// The registry of client connections on all frontends.
     #[must_use]
     pub fn connections(&self) -> &Connections {
-        &self.home.node().connections
+        &self.clients.connections
     }
 
     /// The traffic, clients and slow commands of all frontends.
     #[must_use]
     pub fn activity(&self) -> &Activity {
-        &self.home.node().activity
+        &self.clients.activity
     }
 
     /// The line protocol's counters, which the node's status includes.
     pub fn line_counters(&self) -> MutexGuard<'_, LineStatus> {
-        self.home.node().line.lock()
+        self.clients.line.lock()
     }
 
     /// Records the RESP address that cluster clients are given. Only the first call counts.
     pub fn announce_resp(&self, address: SocketAddr) {
-        self.home.node().resp_address.get_or_init(|| address);
-        let host = client_host(&self.home, address.ip());
-        let announced = &self.home.transport.routes().resp_address;
+        self.node.resp_address.get_or_init(|| address);
+        let host = client_host(&self.node, address.ip());
+        let announced = &self.node.transport().routes().resp_address;
         announced.get_or_init(|| format!("{host}:{}", address.port()).into());
     }
 
     /// Records the port of the listener for Sentinel clients. Only the first call counts.
     pub fn announce_sentinel(&self, port: u16) {
-        self.home.transport.routes().sentinel_port.get_or_init(|| port);
+        self.node.transport().routes().sentinel_port.get_or_init(|| port);
     }
 
     /// Gives clients this `host:port` instead of the listener's address, which a port mapping
     /// hides. Call it before the frontend starts.
     pub fn advertise_resp(&self, address: &str) {
-        let routes = self.home.transport.routes();
+        let routes = self.node.transport().routes();
         routes.resp_address.get_or_init(|| address.into());
         routes.is_resp_mapped.store(true, Ordering::Relaxed);
     }
@@ -110,6 +113,6 @@ impl Admission {
     /// The encrypted or metered gRPC connections that arrive on the peer port. `Some` only once.
     #[must_use]
     pub fn take_grpc_streams(&self) -> Option<mpsc::Receiver<Stream>> {
-        self.home.node().other_grpc.take()
+        self.clients.other_grpc.take()
     }
 }

@@ -9,7 +9,7 @@ use engine::{EngineError, SnapshotSource, Union};
 use kv_core::SLOT_COUNT;
 use tokio::runtime::Handle;
 
-use crate::node::handle::ReplicaHandle;
+use crate::shards::handle::NodeHandle;
 use crate::shards::router::Router;
 use crate::shards::supply::Supply;
 
@@ -18,7 +18,7 @@ pub struct BackupSource(pub(super) Data);
 
 pub(super) enum Data {
     /// The home group had all slots when the backup began.
-    Home(ReplicaHandle, Handle),
+    Home(NodeHandle, Handle),
     Groups(Vec<Supply>),
 }
 
@@ -33,7 +33,7 @@ impl BackupSource {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         match &self.0 {
-            Data::Home(home, _) => home.replica.engine.stats().data_bytes,
+            Data::Home(node, _) => node.home.replica.engine.stats().data_bytes,
             Data::Groups(supplies) => supplies.iter().map(|it| it.data_bytes).sum(),
         }
     }
@@ -46,11 +46,11 @@ impl BackupSource {
     pub fn snapshot(self) -> Result<Box<dyn SnapshotSource>, EngineError> {
         let supplies = match self.0 {
             Data::Groups(supplies) => supplies,
-            Data::Home(home, runtime) => {
-                if let Some(snapshot) = whole_snapshot(&home, &runtime)? {
+            Data::Home(node, runtime) => {
+                if let Some(snapshot) = whole_snapshot(&node, &runtime)? {
                     return Ok(snapshot);
                 }
-                let supplies = runtime.block_on(Router::new(&home).supplies());
+                let supplies = runtime.block_on(Router::new(&node).supplies());
                 supplies.map_err(|error| EngineError::SnapshotRead(io::Error::other(error)))?
             }
         };
@@ -60,14 +60,15 @@ impl BackupSource {
 
 /// The home group's snapshot, unless slots have left the group while it waited for a checkpoint.
 fn whole_snapshot(
-    home: &ReplicaHandle,
+    node: &NodeHandle,
     runtime: &Handle,
 ) -> Result<Option<Box<dyn SnapshotSource>>, EngineError> {
-    let snapshot = settled::snapshot(home, runtime)?;
-    let has_all = home.replica.summary().slot_count.map(|count| count == usize::from(SLOT_COUNT));
+    let snapshot = settled::snapshot(node, runtime)?;
+    let has_all =
+        node.home.replica.summary().slot_count.map(|count| count == usize::from(SLOT_COUNT));
     Ok(match has_all {
         Some(false) => None,
-        None if !home.was_sharded() => Some(snapshot),
+        None if !node.was_sharded() => Some(snapshot),
         // This verifies the snapshot's own slots, and omits the sharding records.
         _ => Some(Box::new(Union::open([snapshot])?)),
     })

@@ -3,28 +3,29 @@
 use super::Monitor;
 use crate::condition::{Condition, ConditionKind as Kind};
 use crate::disk::origin;
-use crate::node::full_disk::Finder;
-use crate::node::handle::ReplicaHandle;
-use crate::node::publish::Snapshot;
-use crate::node::status::Role;
+use crate::replica::full_disk::Finder;
+use crate::replica::publish::Snapshot;
+use crate::replica::status::Role;
+use crate::shards::handle::NodeHandle;
 use crate::transport::enrolment::describe_lost_data;
 
 impl Monitor {
     /// All conditions that local state shows, given a snapshot of the home group.
     pub(super) fn conditions(&self, snapshot: &Snapshot) -> Vec<Condition> {
-        let (home, node) = (&self.home, self.home.node());
-        let witness = home.transport.witness_of_lost_data();
+        let node = &self.node;
+        let witness = node.transport().witness_of_lost_data();
         let conditions = [
-            Kind::DiskFull.with(disk_trouble(home, snapshot.role)),
-            Kind::PeerDisksFull.with(peer_disk_trouble(home)),
+            Kind::DiskFull.with(disk_trouble(node, snapshot.role)),
+            Kind::PeerDisksFull.with(peer_disk_trouble(node)),
             Kind::LostData.with(witness.map(|peer| describe_lost_data(self.node_id(), peer))),
-            Kind::OutsideCluster.with(node.enrolment.trouble().or_else(|| copy_trouble(home))),
+            Kind::OutsideCluster
+                .with(node.shared().enrolment.trouble().or_else(|| copy_trouble(node))),
             Kind::OutdatedMember
-                .with(node.features.outdated_member(&snapshot.membership.members())),
+                .with(node.shared().features.outdated_member(&snapshot.membership.members())),
             Kind::ZonesMissing.with(self.missing_zones(snapshot)),
             Kind::LinkDown.with(self.link_trouble()),
-            Kind::Diverged.with(divergence(home)),
-            Kind::ArchiveFailing.with(node.archive.trouble().filter(|_| self.is_leading())),
+            Kind::Diverged.with(divergence(node)),
+            Kind::ArchiveFailing.with(self.archive.trouble().filter(|_| self.is_leading())),
             Kind::VotersInOneZone.with(self.voter_trouble()),
         ];
         conditions.into_iter().flatten().collect()
@@ -33,7 +34,7 @@ impl Monitor {
     /// Whether a group that this node leads cannot commit, because too few zones are available.
     #[must_use]
     pub fn lacks_zones(&self) -> bool {
-        let home = self.home.replica.published.snapshot();
+        let home = self.node.home.replica.published.snapshot();
         self.missing_zones(&home).is_some()
     }
 
@@ -43,7 +44,7 @@ impl Monitor {
             return None;
         }
         let live = self.live_nodes();
-        let replicas = self.home.node().replicas.all();
+        let replicas = self.node.shared().replicas.all();
         let mut led = replicas.iter().filter(|it| it.published.is_leading());
         led.find_map(|replica| {
             let members = replica.published.snapshot().membership;
@@ -58,13 +59,13 @@ impl Monitor {
 }
 
 /// Describes the consequences of a full disk, for `kontiki status`.
-fn disk_trouble(home: &ReplicaHandle, role: Role) -> Option<Box<str>> {
-    let full_disk = &home.node().full_disk;
+fn disk_trouble(node: &NodeHandle, role: Role) -> Option<Box<str>> {
+    let full_disk = &node.shared().full_disk;
     if !full_disk.is_full() {
         return None;
     }
-    let own = home.node().identity.node.get();
-    let dir = home.node().config.data_dir.display();
+    let own = node.id().get();
+    let dir = node.config().data_dir.display();
     let meaning = match role {
         Role::Leader if full_disk.is_alone() => {
             "it refuses writes, and no other node can take them"
@@ -79,8 +80,8 @@ fn disk_trouble(home: &ReplicaHandle, role: Role) -> Option<Box<str>> {
     Some(text.into())
 }
 
-fn peer_disk_trouble(home: &ReplicaHandle) -> Option<Box<str>> {
-    let replicas = home.node().replicas.all();
+fn peer_disk_trouble(node: &NodeHandle) -> Option<Box<str>> {
+    let replicas = node.shared().replicas.all();
     let mut led = replicas.iter().filter(|it| it.published.is_leading());
     let group = led.find(|it| it.needs_full_peer())?.group.get();
     let text = format!(
@@ -89,23 +90,22 @@ fn peer_disk_trouble(home: &ReplicaHandle) -> Option<Box<str>> {
     Some(text.into())
 }
 
-fn copy_trouble(home: &ReplicaHandle) -> Option<Box<str>> {
-    let node = home.node();
+fn copy_trouble(node: &NodeHandle) -> Option<Box<str>> {
     let text = || {
         format!(
             "node {} has started from a copy of its directory, so it does not vote until it has \
              caught up with a leader, or all other nodes run; if the copy has the node's latest \
              state, you can delete {} and restart the node",
-            node.identity.node.get(),
-            node.config.data_dir.join(origin::FILE).display()
+            node.id().get(),
+            node.config().data_dir.join(origin::FILE).display()
         )
     };
-    node.enrolment.is_copy().then(|| text().into())
+    node.shared().enrolment.is_copy().then(|| text().into())
 }
 
 /// Names a local replica that failed its last verification.
-fn divergence(home: &ReplicaHandle) -> Option<Box<str>> {
-    let (own, replicas) = (home.node().identity.node.get(), home.node().replicas.all());
+fn divergence(node: &NodeHandle) -> Option<Box<str>> {
+    let (own, replicas) = (node.id().get(), node.shared().replicas.all());
     let group = replicas.iter().find(|it| it.verification.has_diverged())?.group.get();
     Some(format!("node {own} differs from the rest of group {group}: see `kontiki verify`").into())
 }

@@ -15,12 +15,14 @@ use super::staging::Staging;
 use crate::clock;
 use crate::config::LogFormat;
 use crate::error::{ExecuteError, ReadError, describe};
-use crate::features::level::Feature;
-use crate::node::handle::{ReadGuard, ReplicaHandle, execute_error};
-use crate::node::inheritance::{InheritedGuard, Scope};
-use crate::node::watches::{Subject, Watch};
+use crate::levels::Feature;
+use crate::push::handle::Bus;
+use crate::replica::handle::{ReadGuard, execute_error};
+use crate::replica::inheritance::Scope;
+use crate::replica::watches::{Subject, Watch};
 use crate::shards::backoff::Backoff;
 use crate::shards::follow::{FollowError, Following, Places, begin_here};
+use crate::shards::handle::NodeHandle;
 use crate::shards::router::Router;
 use crate::shards::{Order, is_moving};
 use crate::trace::Record;
@@ -31,20 +33,19 @@ pub const ANSWER_KEPT: Duration = Duration::from_secs(600);
 /// The data API of a node. It routes each request to the groups that own its keys.
 #[derive(Clone, Debug)]
 pub struct Database {
-    pub(crate) home: ReplicaHandle,
+    pub(crate) bus: Bus,
+    pub(crate) node: NodeHandle,
     pub(super) router: Router,
     /// For pipelines that write: see [`Router::logs_large_reads`].
     pub(super) pipeline_router: Router,
 }
 
-impl From<&ReplicaHandle> for Database {
-    fn from(home: &ReplicaHandle) -> Self {
-        let router = Router::new(home);
-        Self { home: home.clone(), pipeline_router: router.clone().logging_large_reads(), router }
-    }
-}
-
 impl Database {
+    pub(super) fn new(bus: Bus) -> Self {
+        let (node, router) = (bus.node.clone(), Router::new(&bus.node));
+        Self { bus, node, pipeline_router: router.clone().logging_large_reads(), router }
+    }
+
     /// Runs encoded commands and returns one reply per command once they are durable on a quorum
     /// and applied. A node that is not the leader forwards them. In a sharded cluster, commands
     /// that share no key may overlap: see [`Self::execute_ordered`].
@@ -80,18 +81,18 @@ impl Database {
         if Staging(self).is_needed_by(&batch) {
             return Staging(self).execute(batch.into()).await;
         }
-        self.home.node().push.eviction.count_write(batch.bytes().len());
-        if self.home.node().shards.is_routed() || batch.is_foreseen() {
+        self.bus.hub.eviction.count_write(batch.bytes().len());
+        if self.node.shards.is_routed() || batch.is_foreseen() {
             return router.execute_anywhere(batch, order).await;
         }
         // Only a leader with a lease knows for certain that the cluster is not sharded.
         if self.try_read().is_none()
-            && !self.home.is_all_at_home(&batch).await.map_err(execute_error)?
+            && !self.node.is_all_at_home(&batch).await.map_err(execute_error)?
         {
             return router.execute_anywhere(batch, order).await;
         }
         // Even there, a staged transaction may lock some keys before the batch is applied.
-        let replies = self.home.execute_in_group(batch.clone()).await?;
+        let replies = self.node.home.execute_in_group(batch.clone()).await?;
         if replies.iter().any(is_moving) {
             return router.execute_moved(&batch, replies, order).await;
         }
@@ -101,33 +102,18 @@ impl Database {
     /// Whether reads may go into the log. False for the text format, which they would clutter.
     #[must_use]
     pub fn logs_reads(&self) -> bool {
-        self.home.node().config.log_format == LogFormat::Binary
-    }
-
-    /// As [`Self::try_read`], for keys unaffected by log entries whose outcome is still unknown: at
-    /// a new leader that has no lease yet, and at a follower that holds a read lease.
-    #[must_use]
-    pub fn try_inherited(&self) -> Option<InheritedGuard<'_>> {
-        InheritedGuard::begin(&self.home.replica)
+        self.node.config().log_format == LogFormat::Binary
     }
 
     /// Whether the lease policy gives this node read leases, so that its clients need not be
     /// directed to the leader.
     #[must_use]
     pub fn takes_read_leases(&self) -> bool {
-        self.home.node().is_on_roster()
+        self.node.shared().is_on_roster()
     }
 
-    /// Whether a read lease makes [`Self::view`] linearizable for these keys, as a
-    /// [`Self::read_barrier`] would for all.
-    pub fn has_read_lease_for<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> bool {
-        let replica = &self.home.replica;
-        replica.published.read_lease.begin_read().is_some()
-            && replica.fresh_view_now(Freshness::Linearizable, || keys.collect()).is_some()
-    }
-
-    /// Serves a linearizable read without waiting, under the leader's lease or through
-    /// [`Self::try_inherited`]. On `None`, fall back to [`Self::read_barrier`].
+    /// Serves a linearizable read without waiting, under a lease that covers its keys.
+    /// On `None`, fall back to [`Self::read_barrier`].
     ///
     /// # Errors
     ///
@@ -137,7 +123,7 @@ impl Database {
         scope: Scope<'_>,
         read: impl FnOnce(&ReadView<'_>) -> Result<T, EngineError>,
     ) -> Result<Option<T>, EngineError> {
-        let view = self.home.replica.fresh_view_now(Freshness::Linearizable, || scope.into());
+        let view = self.node.home.replica.fresh_view_now(Freshness::Linearizable, || scope.into());
         view.map(|view| read(&view)).transpose()
     }
 
@@ -153,7 +139,7 @@ impl Database {
         read: impl FnOnce(&ReadView<'_>) -> Result<T, E>,
     ) -> Result<Option<T>, E> {
         let view =
-            self.home.replica.fresh_view_now(Freshness::Within(bound), || ReadSet::Everything);
+            self.node.home.replica.fresh_view_now(Freshness::Within(bound), || ReadSet::Everything);
         view.map(|view| read(&view)).transpose()
     }
 
@@ -162,10 +148,10 @@ impl Database {
     #[must_use]
     pub fn time_of_day(&self) -> Duration {
         let own = Duration::from_nanos(clock::wall_nanos());
-        let error_ms = self.home.replica.time.error_ms.load(Ordering::Relaxed);
-        let errors = self.home.clock_errors();
+        let error_ms = self.node.home.replica.time.error_ms.load(Ordering::Relaxed);
+        let errors = self.node.home.clock_errors();
         let wrong_ms = errors
-            .get(&self.home.replica.time.node)
+            .get(&self.node.home.replica.time.node)
             .filter(|ahead_ms| ahead_ms.unsigned_abs() > ASTRAY_MS);
         let ahead_ms = wrong_ms.map_or(0, |ahead_ms| *ahead_ms) - error_ms;
         let size = Duration::from_millis(ahead_ms.unsigned_abs());
@@ -176,7 +162,7 @@ impl Database {
     #[inline]
     #[must_use]
     pub fn try_read(&self) -> Option<ReadGuard<'_>> {
-        self.home.try_read()
+        self.node.home.try_read()
     }
 
     /// Waits until every write acknowledged before this call is applied here. [`Self::view`] is
@@ -186,7 +172,7 @@ impl Database {
     ///
     /// When no leader confirms that in time.
     pub async fn read_barrier(&self) -> Result<(), ReadError> {
-        self.home.read_barrier().await
+        self.node.home.read_barrier().await
     }
 
     /// Waits until every node will find a change of the users or the code that has just been
@@ -196,7 +182,7 @@ impl Database {
     ///
     /// [`ExecuteError::Unknown`]: the change may take effect later.
     pub async fn publish_metadata(&self) -> Result<(), ExecuteError> {
-        self.home.publish_metadata().await.map_err(|error| {
+        self.node.publish_metadata().await.map_err(|error| {
             tracing::debug!("cannot publish a change of users or code: {}", describe(&error));
             ExecuteError::Unknown
         })
@@ -233,7 +219,7 @@ impl Database {
     ///
     /// [`ReadError::TooOld`] when the leader does not answer in time.
     pub async fn wait_for_proof(&self, bound: Duration) -> Result<(), ReadError> {
-        self.home.wait_for_proof(bound).await
+        self.node.home.wait_for_proof(bound).await
     }
 
     /// The home group's applied state: linearizable right after [`Self::read_barrier`]. It ignores
@@ -241,7 +227,7 @@ impl Database {
     #[inline]
     #[must_use]
     pub fn view(&self) -> ReadView<'_> {
-        self.home.replica.data.blocking_view()
+        self.node.home.replica.data.blocking_view()
     }
 
     /// Builds the key index and loads evicted records ahead of a listing, so that it holds its view
@@ -255,7 +241,7 @@ impl Database {
         query: &ListQuery<'_>,
     ) -> Result<Option<Preparation>, EngineError> {
         let needed = self.complete_view().and_then(|view| view.prepare([Command::List(*query)]));
-        self.home.run_preparation(needed).await
+        self.node.home.run_preparation(needed).await
     }
 
     /// Answers a read-only command from one instant of the applied state: linearizable after
@@ -277,14 +263,14 @@ impl Database {
         &self,
         read: impl Future<Output = T> + Send + 'static,
     ) -> T {
-        self.home.run_bulk_read(read).await
+        self.node.home.run_bulk_read(read).await
     }
 
     /// The group that owns a key, as far as this node knows; `None` if the cluster has never been
     /// sharded.
     #[must_use]
     pub fn group_of(&self, key: &[u8]) -> Option<GroupId> {
-        let known = self.home.node().shards.known()?;
+        let known = self.node.shards.known()?;
         Some(known.at(0).holder(kv_core::hash_slot(key)))
     }
 
@@ -292,7 +278,7 @@ impl Database {
     /// cluster has never been sharded.
     #[must_use]
     pub fn slots_around(&self, key: &[u8]) -> Option<core::ops::RangeInclusive<u16>> {
-        let known = self.home.node().shards.known()?;
+        let known = self.node.shards.known()?;
         Some(known.at(0).held_with(kv_core::hash_slot(key)))
     }
 
@@ -310,18 +296,18 @@ impl Database {
     #[inline]
     #[must_use]
     pub fn is_sharded(&self) -> bool {
-        self.home.is_sharded()
+        self.node.is_sharded()
     }
 
     /// Whether the cluster has ever had several groups.
     #[must_use]
     pub fn was_sharded(&self) -> bool {
-        self.home.was_sharded()
+        self.node.was_sharded()
     }
 
     /// Returns once the keys are in several groups, or the node has stopped.
     pub async fn until_sharded(&self) {
-        let mut changes = self.home.node().shards.watch();
+        let mut changes = self.node.shards.watch();
         while !self.is_sharded() && changes.changed().await.is_ok() {}
     }
 
@@ -332,19 +318,19 @@ impl Database {
     #[inline]
     #[must_use]
     pub fn supports(&self, feature: Feature) -> bool {
-        self.home.node().features.supports(feature)
+        self.node.shared().features.supports(feature)
     }
 
     /// The cluster's time in milliseconds, by which keys and locks expire: see [`kv_core::time`].
     #[must_use]
     pub fn now_ms(&self) -> u64 {
-        self.home.now_ms()
+        self.node.home.now_ms()
     }
 
     /// The longest time for which a write waits for its outcome.
     #[must_use]
     pub fn execute_timeout(&self) -> Duration {
-        self.home.node().config.execute_timeout
+        self.node.config().execute_timeout
     }
 
     /// Watches a prefix in the home group, from a revision or from now.
@@ -353,7 +339,7 @@ impl Database {
     ///
     /// When the revision is no longer kept or does not exist yet, or there are too many watches.
     pub async fn watch(&self, prefix: Bytes, from: Option<LogIndex>) -> Result<Watch, FollowError> {
-        begin_here(self.home.clone(), Subject::Prefix(prefix), from).await
+        begin_here(self.node.home.clone(), Subject::Prefix(prefix), from).await
     }
 
     /// Watches a prefix in all groups, from a revision of each or from now.
@@ -366,12 +352,12 @@ impl Database {
         prefix: Bytes,
         from: Option<Places>,
     ) -> Result<Following, FollowError> {
-        Following::begin(self.home.clone(), Subject::Prefix(prefix), from).await
+        Following::begin(self.node.clone(), Subject::Prefix(prefix), from).await
     }
 
     /// Notes a read in the node's trace file, if it has one.
     pub fn trace_read(&self, key: &Bytes) {
-        if let Some(trace) = &self.home.node().trace {
+        if let Some(trace) = &self.node.shared().trace {
             trace.tell([Record::Read(key.clone())]);
         }
     }
@@ -381,11 +367,11 @@ pub(super) async fn answer_batch(
     database: &Database,
     batch: &Batch,
 ) -> Result<Option<Vec<Reply>>, EngineError> {
-    let _prepared = database.home.prepare(batch).await?;
-    let engine = &database.home.replica.engine;
+    let _prepared = database.node.home.prepare(batch).await?;
+    let engine = &database.node.home.replica.engine;
     let replies = database.complete_view().map(|view| view.answer_batch_briefly(engine, batch));
     match replies.transpose()? {
-        Some(replies) => database.home.finish(replies).await.map(Some),
+        Some(replies) => database.node.home.finish(replies).await.map(Some),
         None => Ok(None),
     }
 }

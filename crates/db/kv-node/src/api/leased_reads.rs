@@ -8,8 +8,8 @@ use kv_core::hash_slot;
 use shard_core::Known;
 
 use crate::api::Database;
-use crate::node::cold::is_cold;
-use crate::node::replica::Replica;
+use crate::replica::cold::is_cold;
+use crate::replica::state::Replica;
 
 /// A batch of local reads, each under a lease of its key's group.
 ///
@@ -27,10 +27,10 @@ pub struct LeasedReads<'a> {
 impl Database {
     /// Starts a series of reads. `None` until this node has a shard configuration.
     #[must_use]
-    pub fn leased_reads(&self) -> Option<LeasedReads<'_>> {
+    pub(crate) fn leased_reads(&self) -> Option<LeasedReads<'_>> {
         Some(LeasedReads {
             database: self,
-            known: self.home.node().shards.routing()?,
+            known: self.node.shards.routing()?,
             replicas: Vec::new(),
         })
     }
@@ -70,7 +70,7 @@ impl LeasedReads<'_> {
         }
         let found = read(&view);
         drop(view);
-        database.home.node().shards.requests.seen_in(slot);
+        database.node.shards.requests.seen_in(slot);
         Some(found)
     }
 
@@ -87,7 +87,7 @@ impl LeasedReads<'_> {
         if let Some(at) = self.replicas.iter().position(|it| it.0.group == group) {
             return Some(at);
         }
-        let replica = self.database.home.node().replicas.get(group)?;
+        let replica = self.database.node.shared().replicas.get(group)?;
         let basis = replica.basis(Freshness::Linearizable);
         self.replicas.push((replica, basis));
         Some(self.replicas.len() - 1)

@@ -9,8 +9,8 @@ use stdx::GroupId;
 
 use crate::api::Database;
 use crate::ids::HOME_GROUP;
-use crate::node::cold::{Fetching, is_cold};
-use crate::node::handle::ReplicaHandle;
+use crate::replica::cold::{Fetching, is_cold};
+use crate::replica::handle::ReplicaHandle;
 
 /// Reads that see at least every write that was acknowledged before the first read of their group.
 /// They may miss later writes, so they suit an optimistic transaction, which validates its reads at
@@ -62,7 +62,7 @@ impl LocalReads {
         };
         let replica = match self.replicas.entry(group) {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => entry.insert(match database.home.near(group) {
+            Entry::Vacant(entry) => entry.insert(match database.node.near(group) {
                 Some(replica) => replica.read_barrier().await.ok().map(|()| replica),
                 None => None,
             }),

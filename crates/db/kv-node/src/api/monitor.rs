@@ -1,6 +1,6 @@
 //! The status of a node and its cluster.
 
-use core::sync::atomic::Ordering;
+use core::sync::atomic::{AtomicBool, Ordering};
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,16 +11,22 @@ use group_core::Leadership;
 use kv_core::SlotSet;
 use kv_core::database::Counts;
 use shard_core::{CONTROLLER, Known};
-use stdx::{GroupId, LogIndex, NodeId, Term};
+use stdx::{GroupId, LogIndex, NodeId};
 use tokio::sync::watch;
 
+use crate::api::clients::Clients;
+use crate::api::database::Database;
+use crate::api::large_keys::LargeKeys;
+use crate::archive::state::ArchiveState;
 use crate::clock;
 use crate::condition::{Condition, ConditionKind};
+use crate::diagnosis::state::Recorder;
 use crate::error::ReadError;
-use crate::features::level::FeatureLevels;
 use crate::health::{Problem, problems};
-use crate::node::handle::ReplicaHandle;
-use crate::node::status::{DataStatus, DiskStatus, MemberStatus, NodeStatus};
+use crate::levels::FeatureLevels;
+use crate::replica::status::{DataStatus, DiskStatus, MemberStatus, NodeStatus};
+use crate::reports::{GroupStatus, NodeReport, Reports};
+use crate::shards::handle::NodeHandle;
 
 /// How long a readiness probe waits for the node to catch up.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
@@ -28,39 +34,16 @@ const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
 /// The read-only status API of a node. Its methods answer from local state unless they are `async`.
 #[derive(Clone, Debug)]
 pub struct Monitor {
-    pub(crate) home: ReplicaHandle,
-}
-
-/// One group's replica at this node.
-#[derive(Clone, Debug, Eq, PartialEq)]
-#[non_exhaustive]
-pub struct GroupStatus {
-    /// The group.
-    pub group: GroupId,
-    /// Its current term.
-    pub term: Term,
-    /// The last index that is applied here.
-    pub applied: LogIndex,
-    /// The number of its keys.
-    pub keys: u64,
-    /// Whether this node leads it with a valid lease.
-    pub has_lease: bool,
-    /// The number of entries that each follower lacks; empty unless this node leads.
-    pub lags: Vec<(NodeId, u64)>,
-}
-
-/// The load and size of a node, and the state of the groups that it leads.
-#[derive(Clone, Debug, Eq, PartialEq)]
-#[non_exhaustive]
-pub struct NodeReport {
-    /// Client requests per second, over all protocols.
-    pub requests_per_second: u64,
-    /// The memory that its keys and values take.
-    pub memory_bytes: u64,
-    /// The size of its log and storage engine.
-    pub disk_bytes: u64,
-    /// The groups that it leads.
-    pub led_groups: Vec<GroupStatus>,
+    pub(crate) reports: Arc<Reports>,
+    pub(super) large_keys: Arc<tokio::sync::Mutex<LargeKeys>>,
+    /// See [`Self::check_caught_up`].
+    pub(super) has_caught_up: Arc<AtomicBool>,
+    pub(super) started: stdx::Instant,
+    pub(super) recorder: Arc<Recorder>,
+    pub(super) archive: Arc<ArchiveState>,
+    pub(super) clients: Arc<Clients>,
+    pub(super) database: Database,
+    pub(crate) node: NodeHandle,
 }
 
 impl Monitor {
@@ -68,7 +51,7 @@ impl Monitor {
     /// the first calls lack them, for up to two seconds.
     #[must_use]
     pub fn reports(&self) -> BTreeMap<NodeId, NodeReport> {
-        if self.home.node().push.is_large() {
+        if self.database.bus.hub.is_large() {
             self.fetch_reports();
         }
         self.reports_at_hand()
@@ -78,29 +61,30 @@ impl Monitor {
     /// peer, so it has their reports only while another caller does.
     #[must_use]
     pub fn reports_at_hand(&self) -> BTreeMap<NodeId, NodeReport> {
-        let (node, now) = (self.home.node(), clock::now());
-        if !node.push.is_large() {
-            node.reports.want(now);
+        let now = clock::now();
+        if !self.database.bus.hub.is_large() {
+            self.reports.want(now);
         }
-        let mut reports = node.reports.read(now);
+        let mut reports = self.reports.read(now);
         reports.insert(self.node_id(), self.own_report());
         reports
     }
 
     /// Samples the request rate, and returns the report section of this node's next heartbeat.
     pub(crate) fn heartbeat_report(&self) -> Bytes {
-        let (node, now) = (self.home.node(), clock::now());
-        let traffic = node.activity.traffic();
-        let requests = traffic.resp_commands + traffic.grpc_operations + node.line.lock().requests;
-        node.reports.sample(now, requests);
-        node.reports.encode(now, node.full_disk.is_full(), || self.own_report())
+        let (node, now) = (&self.node, clock::now());
+        let traffic = self.clients.activity.traffic();
+        let requests =
+            traffic.resp_commands + traffic.grpc_operations + self.clients.line.lock().requests;
+        self.reports.sample(now, requests);
+        self.reports.encode(now, node.shared().full_disk.is_full(), || self.own_report())
     }
 
     pub(crate) fn own_report(&self) -> NodeReport {
         let (status, mut led_groups) = (self.status(), self.groups());
         led_groups.retain(|it| self.leader_of(it.group) == Some(status.node_id));
         NodeReport {
-            requests_per_second: self.home.node().reports.requests_per_second(),
+            requests_per_second: self.reports.requests_per_second(),
             memory_bytes: status.data.memory_bytes,
             disk_bytes: status.disk.wal_bytes + status.disk.engine_bytes,
             led_groups,
@@ -110,7 +94,7 @@ impl Monitor {
     /// The status of each replica on this node.
     #[must_use]
     pub fn groups(&self) -> Vec<GroupStatus> {
-        let replicas = self.home.node().replicas.all().into_iter();
+        let replicas = self.node.shared().replicas.all().into_iter();
         let groups = replicas.filter(|it| !it.is_retired()).map(|replica| {
             let snapshot = replica.published.snapshot();
             let peers = snapshot.progress.iter();
@@ -129,36 +113,36 @@ impl Monitor {
     /// This node, and the peers that it, or else a voter, has heard from recently.
     #[must_use]
     pub fn live_nodes(&self) -> BTreeSet<NodeId> {
-        self.home.transport.live_nodes()
+        self.node.transport().live_nodes()
     }
 
     /// The learners that host groups, and replace a voter that fails.
     #[must_use]
     pub fn standbys(&self) -> BTreeSet<NodeId> {
-        self.home.standbys()
+        self.node.members.standbys()
     }
 
     /// The peers that this node has a link to.
     #[must_use]
     pub fn linked_nodes(&self) -> BTreeSet<NodeId> {
-        self.home.transport.linked()
+        self.node.transport().linked()
     }
 
     /// The peers that have recently reported a full disk.
     #[must_use]
     pub fn full_disks(&self) -> BTreeSet<NodeId> {
-        self.home.node().reports.full_disks(clock::now())
+        self.reports.full_disks(clock::now())
     }
 
     /// A snapshot of this node's status.
     #[must_use]
     pub fn status(&self) -> NodeStatus {
-        let shared = &*self.home.replica;
+        let shared = &*self.node.home.replica;
         let snapshot = shared.published.snapshot();
         let leader = shared.published.leadership().leader;
-        let stats = all_stats(&self.home);
+        let stats = all_stats(&self.node);
         let own = shared.node.identity.node;
-        let clocks = self.home.clock_errors();
+        let clocks = self.node.home.clock_errors();
         // The snapshot may be 20 ms older than this. An applied entry is committed and in the log.
         let applied = shared.engine.applied();
         let peers: BTreeMap<_, _> = snapshot.progress.iter().map(|it| (it.id, it)).collect();
@@ -166,7 +150,7 @@ impl Monitor {
             let progress = peers.get(&node_id);
             MemberStatus {
                 node_id,
-                address: self.home.transport.address(node_id),
+                address: self.node.transport().address(node_id),
                 voter: snapshot.membership.is_voter(node_id),
                 matched: progress.map_or_else(
                     || {
@@ -192,7 +176,7 @@ impl Monitor {
             role: snapshot.role,
             term: snapshot.term,
             leader,
-            leader_address: leader.and_then(|leader| self.home.transport.address(leader)),
+            leader_address: leader.and_then(|leader| self.node.transport().address(leader)),
             last_index: snapshot.last_index.max(applied),
             durable: snapshot.durable,
             committed: snapshot.committed.max(applied),
@@ -207,15 +191,15 @@ impl Monitor {
             },
             data: DataStatus::of(&stats),
             watches: shared.waiters.watch_count() as u64,
-            uptime: clock::now().since(shared.node.started),
+            uptime: clock::now().since(self.started),
             has_lease: shared.published.has_lease()
                 || shared.published.read_lease.begin_read().is_some(),
             lease_policy: snapshot.membership.lease,
             preferred_zones: snapshot.membership.zones.preferred.clone(),
             commit_zones: snapshot.membership.zones.commit,
             conditions: self.conditions(&snapshot),
-            line: *shared.node.line.lock(),
-            doors: shared.node.connections.doors(),
+            line: *self.clients.line.lock(),
+            doors: self.clients.connections.doors(),
         }
     }
 
@@ -223,15 +207,15 @@ impl Monitor {
     /// nodes. [`NodeStatus::lease_policy`] then has the leaders' part of that policy.
     #[must_use]
     pub fn read_lease_zones(&self) -> Option<Vec<raft::Zone>> {
-        self.home.roster()
+        self.node.members.roster()
     }
 
     /// The name of the lease policy, as commands and metrics have it.
     #[must_use]
     pub fn lease_policy_name(&self) -> &'static str {
-        let members = self.home.replica.published.snapshot().membership;
+        let members = self.node.home.replica.published.snapshot().membership;
         let leaders = crate::node::lease_policy_name(members.lease);
-        self.home.roster().map_or(leaders, |_| "everywhere")
+        self.node.members.roster().map_or(leaders, |_| "everywhere")
     }
 
     /// For each database, the number of keys in this node's replicas, and of those that expire.
@@ -241,7 +225,7 @@ impl Monitor {
     /// When the storage cannot be read.
     pub fn database_sizes(&self) -> Result<[Counts; 2], EngineError> {
         let mut sums = [Counts::default(); 2];
-        let replicas = self.home.node().replicas.all();
+        let replicas = self.node.shared().replicas.all();
         for replica in replicas.iter().filter(|it| !it.is_retired()) {
             let sizes = replica.data.database_sizes()?;
             let pairs = sums.iter_mut().flatten().zip(sizes.into_iter().flatten());
@@ -252,10 +236,10 @@ impl Monitor {
 
     /// The slots of the groups that this node leads, as far as it knows.
     #[must_use]
-    pub fn led_slots(&self) -> SlotSet {
+    pub(crate) fn led_slots(&self) -> SlotSet {
         let mut slots = SlotSet::default();
-        if let Some(known) = self.home.node().shards.known() {
-            for group in self.home.node().led_groups() {
+        if let Some(known) = self.node.shards.known() {
+            for group in self.node.led_groups() {
                 slots.add(&known.configuration.held_by(group));
             }
         }
@@ -266,13 +250,13 @@ impl Monitor {
     /// of the groups that it leads or that have no leader, including slots that are moving there.
     #[must_use]
     pub fn scanned_slots(&self) -> SlotSet {
-        let Some(known) = self.home.node().shards.known().filter(|_| self.home.is_sharded()) else {
+        let Some(known) = self.node.shards.known().filter(|_| self.node.is_sharded()) else {
             return SlotSet::all();
         };
-        let (configuration, own) = (&known.configuration, self.home.node().identity.node);
+        let (configuration, own) = (&known.configuration, self.node.id());
         let groups = configuration.groups.keys().copied();
         let groups =
-            groups.filter(|it| self.home.node().leader_of(*it).is_none_or(|leader| leader == own));
+            groups.filter(|it| self.node.leader_of(*it).is_none_or(|leader| leader == own));
         let groups: BTreeSet<_> = groups.collect();
         let is_covered = |slot: &u16| {
             groups.contains(&configuration.holder(*slot))
@@ -284,43 +268,43 @@ impl Monitor {
     /// This node's id.
     #[must_use]
     pub fn node_id(&self) -> NodeId {
-        self.home.node().identity.node
+        self.node.id()
     }
 
     /// The cluster's id. It is the hash of the cluster's name until the cluster  has drawn one.
     #[must_use]
     pub fn cluster_id(&self) -> u64 {
-        let node = self.home.node();
-        node.enrolment.id.get().unwrap_or(node.identity.cluster)
+        let node = &self.node;
+        node.shared().enrolment.id.get().unwrap_or_else(|| node.shared().identity.cluster)
     }
 
     /// Whether this node leads the home group.
     #[must_use]
     pub fn is_leading(&self) -> bool {
-        self.home.replica.published.is_leading()
+        self.node.home.replica.published.is_leading()
     }
 
     /// The home group's leader and its gRPC address, if known.
     #[must_use]
     pub fn leader(&self) -> Option<(NodeId, Option<Arc<str>>)> {
-        self.home.leader()
+        self.node.home.leader()
     }
 
     /// A group's leader, if known.
     #[must_use]
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        self.home.node().leader_of(group)
+        self.node.leader_of(group)
     }
 
     /// Subscribes to changes of the home group's leadership.
     #[must_use]
     pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {
-        self.home.replica.published.watch_leadership()
+        self.node.home.replica.published.watch_leadership()
     }
 
     /// Waits until a leader is known and, if it is this node, serves.
     pub async fn wait_ready(&self) {
-        self.home.wait_ready().await;
+        self.node.home.wait_ready().await;
     }
 
     /// Checks that a leader is known and serves, and that every slot is available. A group that is
@@ -349,44 +333,44 @@ impl Monitor {
     ///
     /// The group that is still behind.
     pub async fn check_caught_up(&self) -> Result<(), Condition> {
-        let node = self.home.node();
-        if node.has_caught_up.load(Ordering::Acquire) {
+        let node = &self.node;
+        if self.has_caught_up.load(Ordering::Acquire) {
             return Ok(());
         }
         let (deadline, mut is_whole) = (tokio::time::Instant::now() + CATCH_UP_WAIT, true);
         let lost = self.health().degraded.into_iter();
         let lost: BTreeSet<_> = lost.filter(|it| !it.is_available).map(|it| it.group).collect();
-        for replica in node.replicas.all() {
+        for replica in node.shared().replicas.all() {
             is_whole &= !lost.contains(&replica.group);
             let is_needed = replica.group != CONTROLLER && !lost.contains(&replica.group);
             let is_open = is_needed && replica.staleness.proof().is_none();
-            let Some(handle) = self.home.of_group(replica.group).filter(|_| is_open) else {
+            let Some(handle) = self.node.of_group(replica.group).filter(|_| is_open) else {
                 continue;
             };
             // A node that cannot write its log never catches up, but forwards requests.
             let barrier = tokio::time::timeout_at(deadline, handle.read_barrier()).await;
             if !matches!(barrier, Ok(Ok(()) | Err(ReadError::Behind))) {
-                let (own, group) = (node.identity.node.get(), replica.group.get());
+                let (own, group) = (node.id().get(), replica.group.get());
                 let text =
                     format!("node {own} is catching up with group {group}: stop no other node yet");
                 return Err(Condition { kind: ConditionKind::CatchingUp, text: text.into() });
             }
         }
-        node.has_caught_up.fetch_or(is_whole, Ordering::AcqRel);
+        self.has_caught_up.fetch_or(is_whole, Ordering::AcqRel);
         Ok(())
     }
 
     fn check_slots(&self, unavailable_max: u64) -> Result<(), String> {
-        if self.home.node().enrolment.is_removed() {
+        if self.node.shared().enrolment.is_removed() {
             return Err("this node was removed from the cluster".to_owned());
         }
-        let leadership = self.home.replica.published.leadership();
+        let leadership = self.node.home.replica.published.leadership();
         let serves = |leader| leader != self.node_id() || leadership.serves;
         let problems = problems(&self.availability(leadership.leader.is_some_and(serves)));
         if problems.contains(&Problem::NoLeader) {
             return Err("no leader is known".to_owned());
         }
-        if self.home.node().permissions.are_unheard_of() && self.home.is_left_behind() {
+        if self.node.permissions.are_unheard_of() && self.node.home.is_left_behind() {
             return Err("its disk is full or stalled, so it cannot confirm its ACLs".to_owned());
         }
         match problems.iter().map(Problem::unavailable_slots).sum::<u64>() {
@@ -398,45 +382,45 @@ impl Monitor {
     /// The feature level in use, and the newest that this node supports.
     #[must_use]
     pub fn feature_levels(&self) -> FeatureLevels {
-        self.home.node().features.levels()
+        self.node.shared().features.levels()
     }
 
     /// The latest shard configuration that this node has applied.
     #[must_use]
     pub fn known_shards(&self) -> Option<Arc<Known>> {
-        self.home.node().shards.known()
+        self.node.shards.known()
     }
 
     /// The data groups that this node leads.
     #[must_use]
     pub fn led_groups(&self) -> Vec<GroupId> {
-        self.home.node().led_groups()
+        self.node.led_groups()
     }
 
     /// The random ids of the members' data directories.
     #[must_use]
     pub fn data_directory_ids(&self) -> Vec<u64> {
-        self.home.transport.stores().into_iter().collect()
+        self.node.transport().stores().into_iter().collect()
     }
 
     /// Whether a member has returned with a different data directory.
     #[must_use]
     pub fn has_lost_data(&self, node: NodeId) -> bool {
-        self.home.transport.has_lost_data(node)
+        self.node.transport().has_lost_data(node)
     }
 
     /// Bytes of log entries that the groups with data have applied here since the node started.
     #[must_use]
     pub fn applied_bytes(&self) -> u64 {
-        self.home.node().applied_bytes.load(Ordering::Relaxed)
+        self.node.shared().applied_bytes.load(Ordering::Relaxed)
     }
 }
 
 /// The sizes and counters of all engines on this node.
-fn all_stats(home: &ReplicaHandle) -> EngineStats {
-    let mut stats = home.replica.engine.stats();
-    let replicas = home.node().replicas.all();
-    let others = replicas.iter().filter(|it| it.group != home.replica.group);
+fn all_stats(node: &NodeHandle) -> EngineStats {
+    let mut stats = node.home.replica.engine.stats();
+    let replicas = node.shared().replicas.all();
+    let others = replicas.iter().filter(|it| it.group != node.home.replica.group);
     for other in others.map(|other| other.engine.stats()) {
         stats.keys += other.keys;
         stats.expiring_keys += other.expiring_keys;

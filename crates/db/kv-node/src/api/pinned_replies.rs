@@ -99,7 +99,7 @@ impl PinnedReplies {
     /// For tests: the number of pins on this node that wait to be claimed.
     #[must_use]
     pub fn unclaimed_count(database: &Database) -> usize {
-        let replicas = database.home.node().replicas.all();
+        let replicas = database.node.shared().replicas.all();
         replicas.iter().filter_map(|it| it.unclaimed.as_ref()).map(|it| it.count()).sum()
     }
 
@@ -159,14 +159,14 @@ async fn open_stream(
     owner: Option<NodeId>,
     ids: &[u64],
 ) -> Result<PieceStream, String> {
-    let (home, own) = (&database.home, database.home.node().identity.node);
-    let others = || home.transport.live_nodes().into_iter().filter(|node| *node != own);
+    let (node, own) = (&database.node, database.node.id());
+    let others = || node.transport().live_nodes().into_iter().filter(|it| *it != own);
     let nodes = owner.map_or_else(|| [own].into_iter().chain(others()).collect(), |it| vec![it]);
     let mut opened = Err(String::new());
-    for node in nodes {
-        opened = match node == own {
-            true => PieceStream::claim_local(home.node(), ids),
-            false => PieceStream::claim_remote(&home.transport, node, ids).await,
+    for holder in nodes {
+        opened = match holder == own {
+            true => PieceStream::claim_local(node.shared(), ids),
+            false => PieceStream::claim_remote(node.transport(), holder, ids).await,
         };
         if opened.is_ok() {
             break;

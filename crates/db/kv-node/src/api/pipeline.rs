@@ -24,7 +24,7 @@ impl<'a> Pipeline<'a> {
     ///
     /// As [`Database::execute`].
     pub async fn execute(self, batch: Batch, order: Order) -> Outcome {
-        let may_be_refused = batch.len() > 1 && self.0.home.node().full_disk.is_any_full();
+        let may_be_refused = batch.len() > 1 && self.0.node.shared().full_disk.is_any_full();
         let kept = may_be_refused.then(|| batch.clone());
         let outcome = self.0.execute_pinned(self.router_for(&batch), batch, order).await;
         match kept {

@@ -14,10 +14,10 @@ use crate::api::database::answer_batch;
 use crate::api::{Database, LeasedReads, PinnedReplies, Staging};
 use crate::error::{ExecuteError, ReadError};
 use crate::ids::HOME_GROUP;
-use crate::node::cold::{Fetching, is_cold};
-use crate::node::handle::ReplicaHandle;
-use crate::node::inbox::ReadScope;
-use crate::node::replica::Replica;
+use crate::replica::cold::{Fetching, is_cold};
+use crate::replica::inbox::ReadScope;
+use crate::replica::state::Replica;
+use crate::shards::handle::NodeHandle;
 
 /// Reads of one freshness. In a sharded cluster all of them are linearizable.
 #[derive(Clone, Copy, Debug)]
@@ -41,17 +41,17 @@ impl Database {
         if self.is_sharded() {
             return None;
         }
-        Some(self.view()).filter(|view| is_complete(&self.home, view))
+        Some(self.view()).filter(|view| is_complete(&self.node, view))
     }
 }
 
 /// Whether a view of the home group serves every key. If not, [`Database::execute`] routes.
 #[inline]
-fn is_complete(home: &ReplicaHandle, view: &ReadView<'_>) -> bool {
+fn is_complete(node: &NodeHandle, view: &ReadView<'_>) -> bool {
     view.slots().is_none() || {
         // The Raft thread may have given up slots, and not have published that yet.
-        home.node().shards.home_applied(view);
-        !home.node().shards.is_routed()
+        node.shards.home_applied(view);
+        !node.shards.is_routed()
     }
 }
 
@@ -63,11 +63,11 @@ impl<'a> Reads<'a> {
     /// When none of them can be served that way.
     pub fn guard(self) -> Result<PipelineGuard<'a>, Fallback> {
         let Self { database, freshness } = self;
-        if database.home.node().shards.is_routed() {
+        if database.node.shards.is_routed() {
             let groups = database.leased_reads().ok_or(Fallback::Route)?;
             return Ok(PipelineGuard(Source::Groups(groups)));
         }
-        let replica = &*database.home.replica;
+        let replica = &*database.node.home.replica;
         let basis = replica.basis(freshness).ok_or(Fallback::Wait)?;
         let view = database.complete_view().ok_or(Fallback::Route)?;
         Ok(PipelineGuard(Source::Home { replica, basis, view }))
@@ -83,14 +83,14 @@ impl<'a> Reads<'a> {
     #[inline]
     #[must_use]
     pub fn are_cold(self) -> bool {
-        is_cold(&self.database.home.replica) && !self.database.is_sharded()
+        is_cold(&self.database.node.home.replica) && !self.database.is_sharded()
     }
 
     /// Waits until a local view can answer these commands without waiting for the disk.
     pub async fn fetch(self, batch: &Batch) {
         if self.are_cold()
             && let Some(fetching) =
-                Fetching::of_commands(&self.database.home.replica, batch.bytes())
+                Fetching::of_commands(&self.database.node.home.replica, batch.bytes())
         {
             fetching.wait().await;
         }
@@ -100,7 +100,7 @@ impl<'a> Reads<'a> {
     #[must_use]
     pub fn paged_kind(self, key: &[u8]) -> Option<kv_core::Kind> {
         let group = self.database.group_of(key).unwrap_or(HOME_GROUP);
-        let replica = self.database.home.node().replicas.get(group)?;
+        let replica = self.database.node.shared().replicas.get(group)?;
         replica.data.try_view()?.paged_kind(key)
     }
 
@@ -108,35 +108,36 @@ impl<'a> Reads<'a> {
     #[must_use]
     pub fn is_remote(self, key: &[u8]) -> bool {
         let group = self.database.group_of(key).unwrap_or(HOME_GROUP);
-        self.database.home.node().replicas.get(group).is_none()
+        self.database.node.shared().replicas.get(group).is_none()
     }
 
     /// Whether this node's replica of a key's group, or else of the home group, applies a command
     /// that may take long.
     #[must_use]
     pub fn is_busy(self, key: Option<&[u8]>) -> bool {
-        let home = &self.database.home;
-        let group = key.and_then(|key| self.database.group_of(key)).unwrap_or(home.replica.group);
-        home.node().replicas.get(group).is_some_and(|it| it.data.is_applying_long())
+        let node = &self.database.node;
+        let group =
+            key.and_then(|key| self.database.group_of(key)).unwrap_or(node.home.replica.group);
+        node.shared().replicas.get(group).is_some_and(|it| it.data.is_applying_long())
     }
 
     /// The home group's applied time and system records. Unlike a view, they wait for no long command.
     #[must_use]
     pub fn home_state(self) -> (kv_core::ClusterTime, kv_core::SystemRecords) {
-        let replica = &self.database.home.replica;
+        let replica = &self.database.node.home.replica;
         (replica.time.published(), replica.system_records())
     }
 
     /// The system records of users and code, as far as this node knows.
     #[must_use]
     pub fn metadata(self) -> kv_core::SystemRecords {
-        self.database.home.metadata()
+        self.database.node.metadata()
     }
 
     /// Whether this node's replica of the home group is restoring a backup.
     #[must_use]
     pub fn is_restoring(self) -> bool {
-        self.database.home.replica.summary().is_restoring
+        self.database.node.home.replica.summary().is_restoring
     }
 
     /// Waits until [`Self::metadata`] is linearizable, which no group's long command or replay
@@ -146,7 +147,7 @@ impl<'a> Reads<'a> {
     ///
     /// As [`Self::wait`].
     pub async fn wait_for_system(self) -> Result<(), ReadError> {
-        self.database.home.confirm_metadata(ReadScope::SystemRecords).await
+        self.database.node.confirm_metadata(ReadScope::SystemRecords).await
     }
 
     /// Waits for a read barrier. [`Freshness::Any`] then suffices for the reads that had arrived.
@@ -155,7 +156,7 @@ impl<'a> Reads<'a> {
     ///
     /// When no leader confirms it in time.
     pub async fn wait(self) -> Result<(), ReadError> {
-        self.database.home.barrier_for(self.freshness).await
+        self.database.node.home.barrier_for(self.freshness).await
     }
 
     /// One view that serves some reads, as does every later [`Database::complete_view`]; `None` if
@@ -171,7 +172,7 @@ impl<'a> Reads<'a> {
         if self.database.is_sharded() {
             return Ok(None);
         }
-        Ok(Some(self.home_view(reads).await?).filter(|view| is_complete(&self.database.home, view)))
+        Ok(Some(self.home_view(reads).await?).filter(|view| is_complete(&self.database.node, view)))
     }
 
     /// As [`Self::view`], for state that never leaves the home group.
@@ -183,20 +184,20 @@ impl<'a> Reads<'a> {
         self,
         reads: impl FnOnce() -> ReadSet<'k>,
     ) -> Result<ReadView<'a>, ReadError> {
-        let home = &self.database.home;
-        if !is_cold(&home.replica) {
-            return home.fresh_view(self.freshness, reads).await;
+        let node = &self.database.node;
+        if !is_cold(&node.home.replica) {
+            return node.home.fresh_view(self.freshness, reads).await;
         }
         let reads = reads();
         let fetching = match &reads {
-            ReadSet::Key(key) => Fetching::of_keys(&home.replica, &[*key]),
-            ReadSet::Keys(keys) => Fetching::of_keys(&home.replica, keys),
+            ReadSet::Key(key) => Fetching::of_keys(&node.home.replica, &[*key]),
+            ReadSet::Keys(keys) => Fetching::of_keys(&node.home.replica, keys),
             ReadSet::Prefix(_) | ReadSet::Everything => None,
         };
         if let Some(fetching) = fetching {
             fetching.wait().await;
         }
-        home.fresh_view(self.freshness, move || reads).await
+        node.home.fresh_view(self.freshness, move || reads).await
     }
 
     /// Runs read-only commands outside the log, wherever their keys are. Returns their replies, and

@@ -15,7 +15,7 @@ use stdx::GroupId;
 
 use crate::api::Database;
 use crate::ids::HOME_GROUP;
-use crate::node::handle::check_size;
+use crate::replica::handle::check_size;
 use crate::shards::backoff::Backoff;
 use crate::streamed::{PieceStream, text};
 
@@ -69,9 +69,9 @@ impl ReplyStream {
 
     /// For tests: this node and its present replicas stream longer replies than this, from now on.
     pub fn scale_down(database: &Database, bytes: usize) {
-        let node = database.home.node();
+        let node = &database.node;
         node.shards.reply_bytes_max.get_or_init(|| bytes);
-        for replica in node.replicas.all() {
+        for replica in node.shared().replicas.all() {
             replica.unclaimed.iter().for_each(|it| it.scale_down(bytes));
         }
     }
@@ -80,7 +80,7 @@ impl ReplyStream {
     #[inline]
     #[must_use]
     pub fn scaled_bytes_max(database: &Database) -> usize {
-        database.home.node().shards.reply_bytes_max.get().copied().unwrap_or(usize::MAX)
+        database.node.shards.reply_bytes_max.get().copied().unwrap_or(usize::MAX)
     }
 
     /// The next piece.
@@ -109,7 +109,7 @@ impl ReplyStream {
         freshness: Freshness,
         attempt: usize,
     ) -> Result<Self, String> {
-        let known = database.home.node().shards.known().filter(|_| database.is_sharded());
+        let known = database.node.shards.known().filter(|_| database.is_sharded());
         let freshness = if known.is_some() { Freshness::Linearizable } else { freshness };
         let mut shares = BTreeMap::<GroupId, (BTreeSet<&[u8]>, Batch)>::new();
         let mut order = VecDeque::new();
@@ -183,19 +183,19 @@ async fn open_group(
     reads: Batch,
     freshness: Freshness,
 ) -> Result<PieceStream, String> {
-    let home = &database.home;
-    if let Some(replica) = home.near(group).filter(|it| !it.is_left_behind()) {
+    let node = &database.node;
+    if let Some(replica) = node.near(group).filter(|it| !it.is_left_behind()) {
         return PieceStream::local(&replica, reads, freshness).await;
     }
     check_size(&reads).map_err(text)?;
-    let mut nodes: Vec<_> = match home.node().shards.known() {
+    let mut nodes: Vec<_> = match node.shards.known() {
         Some(known) => {
             known.configuration.groups.get(&group).into_iter().flat_map(Group::hosts).collect()
         }
-        None => home.replica.published.leadership().leader.into_iter().collect(),
+        None => node.home.replica.published.leadership().leader.into_iter().collect(),
     };
-    let live = home.transport.live_nodes();
-    nodes.retain(|node| *node != home.node().identity.node && live.contains(node));
-    let node = nodes.get(attempt % nodes.len().max(1)).ok_or("no replica is reachable")?;
-    PieceStream::remote(&home.transport, (*node, group), &reads).await
+    let live = node.transport().live_nodes();
+    nodes.retain(|it| *it != node.id() && live.contains(it));
+    let peer = nodes.get(attempt % nodes.len().max(1)).ok_or("no replica is reachable")?;
+    PieceStream::remote(node.transport(), (*peer, group), &reads).await
 }

@@ -9,7 +9,7 @@ impl Monitor {
     /// Appends those that are available on this system. The process's have Prometheus's standard
     /// names, which existing dashboards use.
     pub fn collect_resources(&self, text: &mut Exposition) {
-        let config = &self.home.node().config;
+        let config = self.node.config();
         let disk = rustix::fs::statvfs(&config.data_dir).ok();
         for (name, help, value) in [
             (
@@ -49,7 +49,7 @@ impl Monitor {
             let seconds = (user + system).as_secs_f64();
             text.value("process_cpu_seconds_total", "User and system CPU time.", seconds);
         }
-        let relayed = self.home.transport.routes().relayed().len();
+        let relayed = self.node.transport().routes().relayed().len();
         text.value("kontiki_peers_relayed", "Peers reached only through a third node.", relayed);
     }
 }

@@ -7,7 +7,7 @@ use engine::EngineError;
 use shard_core::CONTROLLER;
 
 use super::Monitor;
-use crate::node::blocking_permits::run_blocking;
+use crate::replica::blocking_permits::run_blocking;
 
 impl Monitor {
     /// The number of keys in those of some slots that have a replica on this node.
@@ -19,7 +19,7 @@ impl Monitor {
         &self,
         slots: RangeInclusive<u16>,
     ) -> Result<BTreeMap<u16, u64>, EngineError> {
-        let mut replicas = self.home.node().replicas.all();
+        let mut replicas = self.node.shared().replicas.all();
         replicas.retain(|it| it.group != CONTROLLER && !it.is_retired());
         let count = move || {
             let mut counts = BTreeMap::new();
@@ -34,6 +34,6 @@ impl Monitor {
             }
             Ok(counts)
         };
-        run_blocking(&self.home.replica.blocking_permits.bulk_reads, count).await
+        run_blocking(&self.node.home.replica.blocking_permits.bulk_reads, count).await
     }
 }

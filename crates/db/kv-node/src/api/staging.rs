@@ -17,8 +17,8 @@ use tokio::time::timeout;
 use super::Database;
 use super::local_reads::LocalReads;
 use crate::error::ExecuteError;
-use crate::node::blocking_permits::run_blocking;
-use crate::node::working_memory::WorkingMemory;
+use crate::replica::blocking_permits::run_blocking;
+use crate::replica::working_memory::WorkingMemory;
 use crate::shards::router::Router;
 
 /// The interval at which [`ScriptLocks`] are renewed.
@@ -76,7 +76,7 @@ impl<'a> Staging<'a> {
 
     /// For tests: this node stages small changes too, from now on.
     pub fn scale_down(self) {
-        self.0.home.node().shards.staging_limits.get_or_init(|| StagingLimits::SCALED_DOWN);
+        self.0.node.shards.staging_limits.get_or_init(|| StagingLimits::SCALED_DOWN);
     }
 
     #[inline]
@@ -95,13 +95,13 @@ impl<'a> Staging<'a> {
     #[must_use]
     pub fn is_active(self) -> bool {
         // A long command may be the first step of one.
-        let replicas = self.0.home.node().replicas.all();
+        let replicas = self.0.node.shared().replicas.all();
         replicas.iter().any(|it| it.data.is_applying_long() || it.summary().is_staging)
     }
 
     /// Waits until no other overlay of this node is large.
     pub async fn admit_overlay(self) -> WorkingMemory {
-        self.0.home.node().large_operations.admit_growing().await
+        self.0.node.shared().large_operations.admit_growing().await
     }
 
     /// Locks the keys of a script, or else the whole keyspace, after [`Self::admit_overlay`].
@@ -123,7 +123,7 @@ impl<'a> Staging<'a> {
             for group in groups {
                 let (router, renewal) = (self.0.router.clone(), renewal.clone());
                 let mut alive = alive.subscribe();
-                self.0.home.transport.spawn(async move {
+                self.0.node.transport().spawn(async move {
                     while timeout(RENEWAL_PERIOD, alive.changed()).await.is_err() {
                         if let Err(error) = router.ask(group, renewal.clone()).await {
                             tracing::debug!("{group} did not renew a script's locks: {error}");
@@ -198,10 +198,12 @@ impl<'a> Staging<'a> {
         work: impl Future<Output = T> + Send + 'static,
     ) -> Boxed<'a, T> {
         Box::pin(async move {
-            let node = self.0.home.node();
-            node.push.eviction.count_write(bytes);
-            let memory = node.large_operations.admit(node.config.engine_memory, bytes).await;
-            let (runtime, threads) = (Handle::current(), &self.0.home.replica.blocking_permits);
+            let node = &self.0.node;
+            self.0.bus.hub.eviction.count_write(bytes);
+            let memory =
+                node.shared().large_operations.admit(node.config().engine_memory, bytes).await;
+            let (runtime, threads) =
+                (Handle::current(), &self.0.node.home.replica.blocking_permits);
             let work = move || {
                 let _memory = memory;
                 runtime.block_on(work)
@@ -217,7 +219,7 @@ async fn until_stopped<T>(
     work: Boxed<'_, Result<T, ExecuteError>>,
 ) -> Result<T, ExecuteError> {
     database.router.wait_for_configuration().await?;
-    let mut stopped = database.home.node().stopped.subscribe();
+    let mut stopped = database.node.shared().stopped.subscribe();
     tokio::select! {
         biased;
         () = async { drop(stopped.wait_for(|it| *it).await) } => Err(ExecuteError::Unknown),

@@ -12,13 +12,13 @@ use stdx::{GroupId, LogIndex, NodeId};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::archive::handle::ArchiveHandle;
 use crate::archive::request::{
     ArchiveError, ArchivedBackup, BackupProgress, GroupState, Progress, Request, Upload, Uploaded,
     take_all, take_index,
 };
 use crate::archive::session::Session;
 use crate::ids::HOME_GROUP;
-use crate::node::handle::ReplicaHandle;
 use crate::transport::frame::{Kind, take_chunk};
 use crate::transport::session::PeerSession;
 
@@ -44,29 +44,30 @@ impl Link {
     /// After an error the link must be dropped, because the reply may still arrive.
     pub(super) fn ask<'a>(
         &'a mut self,
-        home: &'a ReplicaHandle,
+        archive: &'a ArchiveHandle,
         request: Request,
     ) -> Boxed<'a, Result<Bytes, ArchiveError>> {
         let limit = match request {
             Request::Entries { .. } | Request::Upload(_) | Request::UploadResult => {
-                home.node().config.execute_timeout
+                archive.node.config().execute_timeout
             }
             Request::Snapshot { .. } | Request::Chunk => SNAPSHOT_TIMEOUT,
-            _ => home.node().config.leader_wait,
+            _ => archive.node.config().leader_wait,
         };
-        Box::pin(async move { timeout(limit, self.exchange(home, request)).await? })
+        Box::pin(async move { timeout(limit, self.exchange(archive, request)).await? })
     }
 
     async fn exchange(
         &mut self,
-        home: &ReplicaHandle,
+        archive: &ArchiveHandle,
         request: Request,
     ) -> Result<Bytes, ArchiveError> {
         let peer = match self {
-            Self::Local(session) => return session.answer(home, request).await,
+            Self::Local(session) => return session.answer(archive, request).await,
             Self::Remote(_, Some(peer)) => peer,
             Self::Remote(node, none) => {
-                let opened = PeerSession::open(&home.transport, *node, Kind::Archive, |_| ());
+                let opened =
+                    PeerSession::open(archive.node.transport(), *node, Kind::Archive, |_| ());
                 none.insert(Box::new(opened.await?))
             }
         };
@@ -75,19 +76,20 @@ impl Link {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Client {
-    pub(super) home: ReplicaHandle,
+pub(crate) struct Client {
+    pub(super) archive: ArchiveHandle,
     idle: Arc<Mutex<BTreeMap<NodeId, Link>>>,
 }
 
 impl Client {
-    pub(super) fn new(home: ReplicaHandle) -> Self {
-        Self { home, idle: Arc::default() }
+    pub(crate) fn new(archive: ArchiveHandle) -> Self {
+        Self { archive, idle: Arc::default() }
     }
 
     pub(super) fn is_leader(&self) -> bool {
-        let home = &self.home;
-        home.replica.published.is_leading() && !home.node().shutting_down.load(Ordering::Acquire)
+        let archive = &self.archive;
+        archive.node.home.replica.published.is_leading()
+            && !archive.node.shared().shutting_down.load(Ordering::Acquire)
     }
 
     /// Reads each group's state linearizably, with one request per node.
@@ -146,7 +148,7 @@ impl Client {
         let mut failure = down(group);
         for node in self.hosts(group) {
             let mut link = self.link(node);
-            let reply = link.ask(&self.home, Request::Snapshot { group, from }).await;
+            let reply = link.ask(&self.archive, Request::Snapshot { group, from }).await;
             match reply {
                 Ok(mut reply) => return Ok((take_index(&mut reply)?, link)),
                 Err(error) => failure = at(node, &error),
@@ -162,22 +164,22 @@ impl Client {
         upload: Upload,
     ) -> Result<Uploaded, ArchiveError> {
         let mut link = self.take_link(node);
-        let mut reply = link.ask(&self.home, Request::Upload(upload)).await?;
+        let mut reply = link.ask(&self.archive, Request::Upload(upload)).await?;
         while reply.is_empty() {
             if !self.is_leader() {
                 return Err(ArchiveError::new("another node has become the archiver"));
             }
-            reply = link.ask(&self.home, Request::UploadResult).await?;
+            reply = link.ask(&self.archive, Request::UploadResult).await?;
         }
         self.idle.lock().insert(node, link);
         Ok(Uploaded::decode(&mut reply)?)
     }
 
     /// Asks the archiver for a full backup, and waits until that can be restored.
-    pub(super) async fn backup(&self) -> Result<ArchivedBackup, ArchiveError> {
+    pub(crate) async fn backup(&self) -> Result<ArchivedBackup, ArchiveError> {
         let (mut asked_ms, mut answered_at) = (u64::MAX, Instant::now());
         loop {
-            let reply = match self.home.node().leader_of(HOME_GROUP) {
+            let reply = match self.archive.node.leader_of(HOME_GROUP) {
                 Some(leader) => self.ask(leader, Request::Backup { asked_ms }).await,
                 None => Err(ArchiveError::new("the cluster has no leader")),
             };
@@ -214,9 +216,9 @@ impl Client {
 
     /// Does not wait for the peer: one that misses this retains more log, or knows fewer cuts.
     fn tell(&self, node: NodeId, request: Request) {
-        if node != self.home.node().identity.node {
+        if node != self.archive.node.id() {
             let client = self.clone();
-            self.home.transport.spawn(async move {
+            self.archive.node.transport().spawn(async move {
                 if let Err(error) = client.ask(node, request).await {
                     tracing::debug!("cannot announce a restore point: {error}");
                 }
@@ -226,7 +228,7 @@ impl Client {
 
     async fn ask(&self, node: NodeId, request: Request) -> Result<Bytes, ArchiveError> {
         let mut link = self.take_link(node);
-        let reply = link.ask(&self.home, request).await.map_err(|error| at(node, &error))?;
+        let reply = link.ask(&self.archive, request).await.map_err(|error| at(node, &error))?;
         self.idle.lock().insert(node, link);
         Ok(reply)
     }
@@ -237,28 +239,28 @@ impl Client {
     }
 
     fn link(&self, node: NodeId) -> Link {
-        let is_own = node == self.home.node().identity.node;
+        let is_own = node == self.archive.node.id();
         if is_own { Link::Local(Box::default()) } else { Link::Remote(node, None) }
     }
 
     /// As [`Self::hosts`], but the group's leader comes before this node.
     pub(super) fn leader_first(&self, group: GroupId) -> Vec<NodeId> {
-        let (mut hosts, leader) = (self.hosts(group), self.home.node().leader_of(group));
+        let (mut hosts, leader) = (self.hosts(group), self.archive.node.leader_of(group));
         hosts.sort_by_key(|node| Some(*node) != leader);
         hosts
     }
 
     /// The live nodes with a replica of a group, this node first.
     fn hosts(&self, group: GroupId) -> Vec<NodeId> {
-        let known = self.home.node().shards.known();
+        let known = self.archive.node.shards.known();
         let placed = known.as_ref().and_then(|it| it.configuration.groups.get(&group));
         let mut hosts = match group {
-            HOME_GROUP => {
-                Vec::from_iter(self.home.replica.published.snapshot().membership.members())
-            }
+            HOME_GROUP => Vec::from_iter(
+                self.archive.node.home.replica.published.snapshot().membership.members(),
+            ),
             _ => placed.into_iter().flat_map(shard_core::Group::hosts).collect(),
         };
-        let (own, live) = (self.home.node().identity.node, self.home.transport.live_nodes());
+        let (own, live) = (self.archive.node.id(), self.archive.node.transport().live_nodes());
         hosts.retain(|node| *node == own || live.contains(node));
         hosts.sort_by_key(|node| *node != own);
         hosts

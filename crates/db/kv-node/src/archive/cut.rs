@@ -43,7 +43,7 @@ pub(super) async fn take(client: &Client, groups: &[GroupId]) -> Result<Cut, Arc
     }
     refuse(has(&states, GroupState::RESTORING), "a backup is being restored")?;
     // Rounded up, so that a time before the instant never selects it.
-    let date_ms = client.home.replica.date_ms() + 1;
+    let date_ms = client.archive.node.home.replica.date_ms() + 1;
     let is_incomplete = match groups {
         [_] => has(&states, GroupState::LACKS_SLOTS),
         _ => configured(client).await?.iter().any(|group| !states.contains_key(group)),
@@ -53,7 +53,7 @@ pub(super) async fn take(client: &Client, groups: &[GroupId]) -> Result<Cut, Arc
 }
 
 async fn configured(client: &Client) -> Result<Vec<GroupId>, ArchiveError> {
-    Ok(with_data(&Controller::new(&client.home).certain_shards().await?.configuration))
+    Ok(with_data(&Controller::new(&client.archive.node).certain_shards().await?.configuration))
 }
 
 fn agree(first: &States, second: &States) -> bool {

@@ -14,25 +14,25 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::archive::handle::ArchiveHandle;
 use crate::archive::request::{ArchiveError, Request, take_all};
 use crate::ids::HOME_GROUP;
-use crate::node::handle::ReplicaHandle;
-use crate::node::inbox::{Admin, Control, RaftPosition};
+use crate::replica::inbox::{Admin, Control, RaftPosition};
 use crate::transport::frame::{Kind, take_u64};
 use crate::transport::session::PeerSession;
 
 pub(super) type RaftPositions = BTreeMap<GroupId, RaftPosition>;
 
 /// The positions of those of these groups that are idle, and that this node leads.
-pub(super) async fn leaders(home: &ReplicaHandle, groups: &[GroupId]) -> RaftPositions {
-    let node = home.node();
+pub(super) async fn leaders(archive: &ArchiveHandle, groups: &[GroupId]) -> RaftPositions {
+    let (node, state) = (&archive.node, &archive.state);
     let is_idle = |group: &GroupId| {
         // The home group never quiesces.
-        let replica = node.replicas.get(*group).filter(|_| *group != HOME_GROUP);
-        replica.is_some_and(|it| node.archive.is_idle(*group, it.published.applied()))
+        let replica = node.shared().replicas.get(*group).filter(|_| *group != HOME_GROUP);
+        replica.is_some_and(|it| state.is_idle(*group, it.published.applied()))
     };
     let idle = Vec::from_iter(groups.iter().copied().filter(is_idle));
-    let mut found = positions(home, &idle).await;
+    let mut found = positions(archive, &idle).await;
     found.retain(|_, it| it.is_leader && !it.membership.is_joint());
     found
 }
@@ -45,10 +45,10 @@ impl Followers {
     /// The groups in which a majority is still in the term that this node led.
     pub(super) async fn confirm(
         &mut self,
-        home: &ReplicaHandle,
+        archive: &ArchiveHandle,
         led: &RaftPositions,
     ) -> BTreeSet<GroupId> {
-        let (own, live) = (home.node().identity.node, home.transport.live_nodes());
+        let (own, live) = (archive.node.id(), archive.node.transport().live_nodes());
         let mut shares = BTreeMap::<NodeId, Vec<GroupId>>::new();
         for (group, position) in led {
             let voters = position.membership.voters.iter();
@@ -57,10 +57,10 @@ impl Followers {
             }
         }
         // The rest of the request's time is for barriers.
-        let limit = home.node().config.leader_wait / 4;
+        let limit = archive.node.config().leader_wait / 4;
         let (mut sessions, mut asked) = (take(&mut self.0), JoinSet::new());
         for (node, groups) in shares {
-            let asking = ask(home.clone(), node, sessions.remove(&node), groups);
+            let asking = ask(archive.clone(), node, sessions.remove(&node), groups);
             asked.spawn(async move { (node, timeout(limit, asking).await) });
         }
         let mut terms = BTreeMap::new();
@@ -83,8 +83,8 @@ impl Followers {
 }
 
 /// The reply to [`Request::Terms`].
-pub(super) async fn terms(home: &ReplicaHandle, groups: &[GroupId]) -> Bytes {
-    let (found, mut reply) = (positions(home, groups).await, BytesMut::new());
+pub(super) async fn terms(archive: &ArchiveHandle, groups: &[GroupId]) -> Bytes {
+    let (found, mut reply) = (positions(archive, groups).await, BytesMut::new());
     groups
         .iter()
         .for_each(|group| reply.put_u64_le(found.get(group).map_or(0, |it| it.term.get())));
@@ -92,14 +92,14 @@ pub(super) async fn terms(home: &ReplicaHandle, groups: &[GroupId]) -> Bytes {
 }
 
 async fn ask(
-    home: ReplicaHandle,
+    archive: ArchiveHandle,
     node: NodeId,
     session: Option<PeerSession>,
     groups: Vec<GroupId>,
 ) -> Result<(PeerSession, Vec<(GroupId, Term)>), ArchiveError> {
     let mut session = match session {
         Some(session) => session,
-        None => PeerSession::open(&home.transport, node, Kind::Archive, |_| ()).await?,
+        None => PeerSession::open(archive.node.transport(), node, Kind::Archive, |_| ()).await?,
     };
     let mut reply = session.ask(&Request::Terms(groups.clone()).encode()).await?;
     let terms: Vec<u64> = take_all(&mut reply, take_u64)?;
@@ -107,10 +107,10 @@ async fn ask(
 }
 
 /// Omits the groups that this node has no replica of.
-async fn positions(home: &ReplicaHandle, groups: &[GroupId]) -> RaftPositions {
+async fn positions(archive: &ArchiveHandle, groups: &[GroupId]) -> RaftPositions {
     let answers = Vec::from_iter(groups.iter().map(|group| {
         let (answer, answered) = oneshot::channel();
-        home.node().inbox.control(Control::Admin(*group, Admin::Position { answer }));
+        archive.node.shared().inbox.control(Control::Admin(*group, Admin::Position { answer }));
         (*group, answered)
     }));
     let mut found = RaftPositions::new();

@@ -17,13 +17,14 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 use wal::ReadError;
 
+use crate::archive::handle::ArchiveHandle;
 use crate::archive::idle::{self, Followers, RaftPositions};
 use crate::archive::request::{ArchiveError, BackupProgress, GroupState, Request};
 use crate::archive::upload::RunningUpload;
 use crate::log_entry::KIND_DATA;
-use crate::node::handle::ReplicaHandle;
-use crate::node::inbox::{Admin, Control};
-use crate::node::replica::Replica;
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::inbox::{Admin, Control};
+use crate::replica::state::Replica;
 use crate::shards::backoff::Backoff;
 use crate::transport::frame::{FrameError, put_chunk};
 use crate::transport::session::{Connection, PeerSession, SessionError};
@@ -47,33 +48,33 @@ pub(super) struct Session {
 impl Session {
     pub(super) async fn answer(
         &mut self,
-        home: &ReplicaHandle,
+        archive: &ArchiveHandle,
         request: Request,
     ) -> Result<Bytes, ArchiveError> {
         match request {
             Request::States(groups) => {
-                let read = read(home, &groups).await?;
-                self.confirm(home, &groups, read).await
+                let read = read(archive, &groups).await?;
+                self.confirm(archive, &groups, read).await
             }
             Request::Pause(groups) => {
-                drain(home, &groups).await?;
+                drain(archive, &groups).await?;
                 // A cut uses these only if they equal the confirmed states of its `Resume`.
-                Ok(encode(&groups, &read(home, &groups).await?.0))
+                Ok(encode(&groups, &read(archive, &groups).await?.0))
             }
             Request::Resume(groups) => {
-                let read = read(home, &groups).await;
-                groups.iter().for_each(|group| drop(pause(home, *group, Duration::ZERO)));
-                self.confirm(home, &groups, read?).await
+                let read = read(archive, &groups).await;
+                groups.iter().for_each(|group| drop(pause(archive, *group, Duration::ZERO)));
+                self.confirm(archive, &groups, read?).await
             }
-            Request::Terms(groups) => Ok(idle::terms(home, &groups).await),
+            Request::Terms(groups) => Ok(idle::terms(archive, &groups).await),
             Request::Cut(cut) => {
-                let node = home.node();
-                node.archive.queue(cut, node.applied_bytes.load(Ordering::Relaxed));
+                let (node, state) = (&archive.node, &archive.state);
+                state.queue(cut, node.shared().applied_bytes.load(Ordering::Relaxed));
                 Ok(Bytes::new())
             }
-            Request::Entries { group, from, to } => entries(home, group, from, to).await,
+            Request::Entries { group, from, to } => entries(archive, group, from, to).await,
             Request::Snapshot { group, from } => {
-                let replica = caught_up(home, group, from).await?;
+                let replica = caught_up(archive, group, from).await?;
                 let snapshot = spawn_blocking(move || replica.engine.snapshot()).await??;
                 let index = self.snapshot.insert(snapshot).index();
                 Ok(Bytes::copy_from_slice(&index.get().to_le_bytes()))
@@ -92,33 +93,33 @@ impl Session {
                 Ok(chunk.into())
             }
             Request::Progress(progress) => {
-                let node = home.node();
-                node.archive.advance(progress, node.applied_bytes.load(Ordering::Relaxed));
+                let (node, state) = (&archive.node, &archive.state);
+                state.advance(progress, node.shared().applied_bytes.load(Ordering::Relaxed));
                 Ok(Bytes::new())
             }
             Request::Upload(upload) => {
-                self.upload = Some(home.node().archive.uploads.start(upload)?);
+                self.upload = Some(archive.state.uploads.start(upload)?);
                 self.upload_result().await
             }
             Request::UploadResult => self.upload_result().await,
-            Request::Backup { asked_ms } => Ok(backup(home, asked_ms)?.encode()),
+            Request::Backup { asked_ms } => Ok(backup(archive, asked_ms)?.encode()),
         }
     }
 
     /// Makes the states of idle groups linearizable too, if necessary by reading them again.
     async fn confirm(
         &mut self,
-        home: &ReplicaHandle,
+        archive: &ArchiveHandle,
         groups: &[GroupId],
         (mut found, idle): (States, RaftPositions),
     ) -> Result<Bytes, ArchiveError> {
-        let confirmed = self.followers.confirm(home, &idle).await;
+        let confirmed = self.followers.confirm(archive, &idle).await;
         let is_current = |group: &GroupId| {
             confirmed.contains(group) && found[group].index >= idle[group].last_index
         };
         let doubtful = Vec::from_iter(idle.keys().copied().filter(|group| !is_current(group)));
         if !doubtful.is_empty() {
-            found.extend(states(home, &doubtful, &RaftPositions::new()).await?);
+            found.extend(states(archive, &doubtful, &RaftPositions::new()).await?);
         }
         Ok(encode(groups, &found))
     }
@@ -139,59 +140,66 @@ impl fmt::Debug for Session {
 
 /// Serves a peer's archiver until it disconnects.
 pub(crate) async fn answer_archiver(
-    home: &ReplicaHandle,
+    archive: &ArchiveHandle,
     hello: Bytes,
     connection: Connection,
 ) -> Result<(), FrameError> {
-    let mut peer = PeerSession::accept(&home.transport, hello, connection).await?;
-    let outcome = serve(home, &mut peer).await;
+    let mut peer = PeerSession::accept(archive.node.transport(), hello, connection).await?;
+    let outcome = serve(archive, &mut peer).await;
     peer.close(outcome).await
 }
 
-async fn serve(home: &ReplicaHandle, peer: &mut PeerSession) -> Result<(), SessionError> {
+async fn serve(archive: &ArchiveHandle, peer: &mut PeerSession) -> Result<(), SessionError> {
     let mut session = Session::default();
     loop {
         let request = Request::decode(&mut peer.receive().await?)?;
-        match session.answer(home, request).await {
+        match session.answer(archive, request).await {
             Ok(reply) => peer.send(&reply).await?,
             Err(error) => peer.refuse(&error.to_string()).await?,
         }
     }
 }
 
-fn backup(home: &ReplicaHandle, asked_ms: u64) -> Result<BackupProgress, ArchiveError> {
-    let node = home.node();
-    if !home.replica.published.is_leading() {
+fn backup(archive: &ArchiveHandle, asked_ms: u64) -> Result<BackupProgress, ArchiveError> {
+    let (node, state) = (&archive.node, &archive.state);
+    if !archive.node.home.replica.published.is_leading() {
         return Err(ArchiveError::new("it is not the leader"));
     }
-    if !node.archive.is_enabled() {
-        let id = node.identity.node.get();
+    if !state.is_enabled() {
+        let id = node.id().get();
         return Ok(BackupProgress::Failed(format!(
             "the leader, node {id}, runs without --archive"
         )));
     }
-    Ok(node.archive.on_demand.lock().ask(asked_ms, home.replica.date_ms()))
+    Ok(state.on_demand.lock().ask(asked_ms, archive.node.home.replica.date_ms()))
 }
 
-fn local(home: &ReplicaHandle, group: GroupId) -> Result<ReplicaHandle, ArchiveError> {
-    home.of_group(group).ok_or_else(|| ArchiveError::new(format!("it has no replica of {group}")))
+fn local(archive: &ArchiveHandle, group: GroupId) -> Result<ReplicaHandle, ArchiveError> {
+    archive
+        .node
+        .of_group(group)
+        .ok_or_else(|| ArchiveError::new(format!("it has no replica of {group}")))
 }
 
-fn pause(home: &ReplicaHandle, group: GroupId, duration: Duration) -> oneshot::Receiver<LogIndex> {
+fn pause(
+    archive: &ArchiveHandle,
+    group: GroupId,
+    duration: Duration,
+) -> oneshot::Receiver<LogIndex> {
     let (answer, answered) = oneshot::channel();
-    home.node().inbox.control(Control::Admin(group, Admin::Pause { duration, answer }));
+    archive.node.shared().inbox.control(Control::Admin(group, Admin::Pause { duration, answer }));
     answered
 }
 
 /// Pauses the groups' proposals, and waits for the entries in flight.
-async fn drain(home: &ReplicaHandle, groups: &[GroupId]) -> Result<(), ArchiveError> {
+async fn drain(archive: &ArchiveHandle, groups: &[GroupId]) -> Result<(), ArchiveError> {
     // If the archiver fails, the pause expires before a waiting write gives up.
-    let limit = home.node().config.leader_wait / 2;
+    let limit = archive.node.config().leader_wait / 2;
     // The position of a group that takes longer may be stable all the same.
     let deadline = Instant::now() + limit / 2;
-    let answers = Vec::from_iter(groups.iter().map(|it| (*it, pause(home, *it, limit))));
+    let answers = Vec::from_iter(groups.iter().map(|it| (*it, pause(archive, *it, limit))));
     for (group, answer) in answers {
-        let replica = local(home, group)?.replica;
+        let replica = local(archive, group)?.replica;
         let last = answer.await?;
         while replica.published.applied() < last && Instant::now() < deadline {
             sleep(DRAIN_POLL).await;
@@ -202,22 +210,22 @@ async fn drain(home: &ReplicaHandle, groups: &[GroupId]) -> Result<(), ArchiveEr
 
 /// The groups' states, and the positions of the idle ones, whose states are not confirmed yet.
 async fn read(
-    home: &ReplicaHandle,
+    archive: &ArchiveHandle,
     groups: &[GroupId],
 ) -> Result<(States, RaftPositions), ArchiveError> {
-    let idle = idle::leaders(home, groups).await;
-    Ok((states(home, groups, &idle).await?, idle))
+    let idle = idle::leaders(archive, groups).await;
+    Ok((states(archive, groups, &idle).await?, idle))
 }
 
 /// Reads the groups' states, linearizably except for the `idle` ones.
 async fn states(
-    home: &ReplicaHandle,
+    archive: &ArchiveHandle,
     groups: &[GroupId],
     idle: &RaftPositions,
 ) -> Result<States, ArchiveError> {
     let (mut replicas, mut barriers) = (Vec::new(), JoinSet::new());
     for group in groups {
-        let handle = local(home, *group)?;
+        let handle = local(archive, *group)?;
         replicas.push(Arc::clone(&handle.replica));
         if !idle.contains_key(group) {
             barriers.spawn(async move { (handle.replica.group, handle.read_barrier().await) });
@@ -251,12 +259,12 @@ fn state_of(replica: &Replica) -> GroupState {
 /// Waits until an entry is applied and on this node's disk. Until then the log on disk may hold
 /// another entry with that index, which was never committed.
 async fn caught_up(
-    home: &ReplicaHandle,
+    archive: &ArchiveHandle,
     group: GroupId,
     index: LogIndex,
 ) -> Result<Arc<Replica>, ArchiveError> {
-    let replica = local(home, group)?.replica;
-    let mut backoff = Backoff::new(home.node().config.leader_wait / 2);
+    let replica = local(archive, group)?.replica;
+    let mut backoff = Backoff::new(archive.node.config().leader_wait / 2);
     loop {
         let status = replica.published.snapshot();
         if status.applied.min(status.durable) >= index {
@@ -269,15 +277,15 @@ async fn caught_up(
 }
 
 async fn entries(
-    home: &ReplicaHandle,
+    archive: &ArchiveHandle,
     group: GroupId,
     from: LogIndex,
     to: LogIndex,
 ) -> Result<Bytes, ArchiveError> {
-    if caught_up(home, group, to).await?.published.snapshot().first_index > from {
+    if caught_up(archive, group, to).await?.published.snapshot().first_index > from {
         return Ok(Bytes::new());
     }
-    let log = home.node().archive.log().ok_or_else(|| ArchiveError::new("it has stopped"))?;
+    let log = archive.state.log().ok_or_else(|| ArchiveError::new("it has stopped"))?;
     let read = spawn_blocking(move || {
         let entries = match log.entries(group, from, to, REPLY_BYTES) {
             Err(ReadError::Compacted { .. }) => Vec::new(),

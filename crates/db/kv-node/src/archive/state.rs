@@ -119,7 +119,7 @@ impl ArchiveState {
         self.cuts.lock().retain(|(cut, _)| cut.date_ms > until_ms);
     }
 
-    pub(super) fn lag(&self) -> Option<Duration> {
+    pub(crate) fn lag(&self) -> Option<Duration> {
         let (announced, age) = self.known.lock().as_ref()?.restorable;
         Some(announced.elapsed().saturating_add(age))
     }

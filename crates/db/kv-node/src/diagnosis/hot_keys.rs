@@ -9,7 +9,7 @@ use std::collections::{HashMap, VecDeque};
 use super::report::{HotKey, ROWS_MAX};
 
 /// Longer keys are not sampled.
-pub(super) const KEY_BYTES_MAX: usize = 4 << 10;
+pub(crate) const KEY_BYTES_MAX: usize = 4 << 10;
 
 /// The period doubles after this many samples in one second.
 const SAMPLES_PER_DOUBLING: u32 = 512;
@@ -34,7 +34,7 @@ struct Count {
 
 /// The samples of the last five to ten seconds.
 #[derive(Debug)]
-pub(super) struct HotKeys {
+pub(crate) struct HotKeys {
     /// One in this many requests is sampled. It is a power of two.
     pub(super) period: u32,
     /// The samples of the current second.
@@ -43,7 +43,7 @@ pub(super) struct HotKeys {
     /// The current window, and the one before it.
     windows: [HashMap<Vec<u8>, Count>; 2],
     /// The latest last.
-    pub(super) used_keys: VecDeque<Vec<u8>>,
+    pub(crate) used_keys: VecDeque<Vec<u8>>,
 }
 
 impl Default for HotKeys {
@@ -91,7 +91,7 @@ impl HotKeys {
     }
 
     /// The hottest first.
-    pub(super) fn hottest(&self) -> Vec<HotKey> {
+    pub(crate) fn hottest(&self) -> Vec<HotKey> {
         let mut counts = HashMap::<_, Count>::new();
         for (key, count) in self.windows.iter().flatten() {
             let sum = counts.entry(key).or_default();

@@ -1,24 +1,26 @@
 //! The task that observes the cluster and the process once a second.
 
 use core::time::Duration;
+use std::sync::Arc;
 
 use tokio::time::{Instant, sleep};
 
 use super::timeline::Observation;
+use crate::diagnosis::state::Recorder;
 use crate::ids::HOME_GROUP;
-use crate::node::handle::ReplicaHandle;
 use crate::process::CpuTime;
+use crate::push::hub::Hub;
+use crate::shards::handle::NodeHandle;
 
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Never returns.
-pub(crate) async fn run(home: ReplicaHandle) {
-    let recorder = &home.node().recorder;
+pub(crate) async fn run(recorder: Arc<Recorder>, hub: Arc<Hub>, node: NodeHandle) {
     let cpu_time = || CpuTime::read().map(|it| (Instant::now(), it.user + it.system));
     let mut before = cpu_time();
     loop {
-        let observation = observe(&home);
-        recorder.timeline.lock().observe(home.replica.date_ms(), observation);
+        let observation = observe(&node, &hub);
+        recorder.timeline.lock().observe(node.home.replica.date_ms(), observation);
         sleep(PERIOD).await;
         recorder.tick();
         let now = cpu_time();
@@ -30,13 +32,13 @@ pub(crate) async fn run(home: ReplicaHandle) {
     }
 }
 
-fn observe(home: &ReplicaHandle) -> Observation {
-    let (node, live) = (home.node(), home.transport.live_nodes());
-    let members = home.replica.published.snapshot().membership.members().into_iter();
+fn observe(node: &NodeHandle, hub: &Hub) -> Observation {
+    let live = node.transport().live_nodes();
+    let members = node.home.replica.published.snapshot().membership.members().into_iter();
     let known = node.shards.known();
     let groups = known.iter().flat_map(|it| it.configuration.groups.keys().copied());
     let leaders = groups.chain([HOME_GROUP]).filter_map(|group| {
-        let Some(replica) = node.replicas.get(group) else {
+        let Some(replica) = node.shared().replicas.get(group) else {
             return Some((group, (node.leader_of(group)?, None)));
         };
         let leadership = replica.published.leadership();
@@ -45,6 +47,6 @@ fn observe(home: &ReplicaHandle) -> Observation {
     Observation {
         members: members.map(|it| (it, live.contains(&it))).collect(),
         leaders: leaders.collect(),
-        evicted_keys: node.push.eviction.evicted_keys(),
+        evicted_keys: hub.eviction.evicted_keys(),
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 /// The most rows of each list.
-pub(super) const ROWS_MAX: usize = 32;
+pub(crate) const ROWS_MAX: usize = 32;
 const EVENTS_MAX: usize = 100;
 
 /// The state of one node, or of the whole cluster. Keys are qualified by their database.
@@ -34,9 +34,9 @@ pub struct Diagnosis {
     /// Why parts are missing for this viewer.
     #[serde(skip)]
     pub notes: Vec<&'static str>,
-    pub(super) flushes: Vec<Flush>,
+    pub(crate) flushes: Vec<Flush>,
     /// Keys that were hot at some time, which makes them likely to be large.
-    pub(super) used_keys: Vec<Vec<u8>>,
+    pub(crate) used_keys: Vec<Vec<u8>>,
 }
 
 /// The resources of a node.
@@ -51,7 +51,7 @@ pub struct NodeLoad {
     pub disk_free_bytes: Option<u64>,
     /// The problem that it reports.
     pub trouble: Option<String>,
-    pub(super) uptime_ms: u64,
+    pub(crate) uptime_ms: u64,
 }
 
 /// A key that clients use often.
@@ -126,7 +126,7 @@ pub struct Flush {
 
 impl Diagnosis {
     /// Merges the reports of nodes. `shows_clients` says whether a flush names its sender.
-    pub(super) fn merge(mut reports: Vec<Self>, now_ms: u64, shows_clients: bool) -> Self {
+    pub(crate) fn merge(mut reports: Vec<Self>, now_ms: u64, shows_clients: bool) -> Self {
         // All nodes see the same changes, and the one that has run longest has seen most of them.
         reports.sort_by_key(|it| Reverse(it.nodes.first().map(|node| node.uptime_ms)));
         let events = reports.first().map(|it| it.events.clone()).unwrap_or_default();

@@ -7,10 +7,9 @@ use std::collections::{BTreeMap, VecDeque};
 use kv_core::{Batch, SlotSet};
 use parking_lot::Mutex;
 use stdx::GroupId;
-use tokio::time::Instant;
 
 use super::hot_keys::HotKeys;
-use super::report::{ErrorCount, Flush, LargeKey};
+use super::report::{ErrorCount, Flush};
 use super::timeline::Timeline;
 use crate::clock;
 use crate::visitors::Frontend;
@@ -34,24 +33,12 @@ thread_local! {
 pub struct Recorder {
     /// [`HotKeys::period`] less one, so that a request which is not sampled takes no lock.
     mask: AtomicU32,
-    pub(super) hot_keys: Mutex<HotKeys>,
+    pub(crate) hot_keys: Mutex<HotKeys>,
     errors: Mutex<Vec<ErrorCount>>,
     /// Those of all nodes, in the order of their arrival, each with its number in that order.
     flushes: Mutex<VecDeque<(u64, Flush)>>,
-    pub(super) timeline: Mutex<Timeline>,
-    pub(super) cpu_percent: Mutex<Option<u64>>,
-    pub(super) large_keys: tokio::sync::Mutex<LargeKeys>,
-}
-
-/// The state of the search for large keys.
-#[derive(Debug, Default)]
-pub(super) struct LargeKeys {
-    /// The largest first.
-    pub(super) found: Vec<LargeKey>,
-    /// The scan has passed all keys once.
-    pub(super) is_complete: bool,
-    pub(super) cursor: u64,
-    pub(super) rests_until: Option<Instant>,
+    pub(crate) timeline: Mutex<Timeline>,
+    pub(crate) cpu_percent: Mutex<Option<u64>>,
 }
 
 impl Recorder {

@@ -45,7 +45,7 @@ struct Entry {
 
 /// The latest changes that a node has seen.
 #[derive(Debug, Default)]
-pub(super) struct Timeline {
+pub(crate) struct Timeline {
     /// The latest value of everything that was ever observed.
     known: Observation,
     slots: BTreeMap<GroupId, SlotSet>,
@@ -101,7 +101,7 @@ impl Timeline {
         self.entries.push_back(Entry { change, count, first_ms: now_ms, last_ms: now_ms });
     }
 
-    pub(super) fn events(&self) -> Vec<Event> {
+    pub(crate) fn events(&self) -> Vec<Event> {
         self.entries.iter().map(|it| Event { at_ms: it.first_ms, text: it.describe() }).collect()
     }
 }

@@ -5,11 +5,11 @@ use push_core::wire::Response;
 use stdx::GroupId;
 use tokio::task::spawn_blocking;
 
-use crate::node::shared::Shared;
+use crate::shards::handle::NodeHandle;
 
 /// The response is empty unless the node leads the group, and can read it now.
-pub(crate) async fn report(node: &Shared, group: GroupId, from: ExpiryCursor) -> Response {
-    let replica = node.replicas.get(group);
+pub(crate) async fn report(node: &NodeHandle, group: GroupId, from: ExpiryCursor) -> Response {
+    let replica = node.shared().replicas.get(group);
     let Some(replica) =
         replica.filter(|it| it.published.is_leading() && !it.data.is_applying_long())
     else {
@@ -29,7 +29,7 @@ pub(crate) async fn report(node: &Shared, group: GroupId, from: ExpiryCursor) ->
 }
 
 /// Reads a report.
-pub(super) fn parse(Response { counts, mut names }: Response) -> ExpiringKeys {
+pub(crate) fn parse(Response { counts, mut names }: Response) -> ExpiringKeys {
     let next = counts.first().and_then(|deadline_ms| Some((*deadline_ms, names.pop()?)));
     ExpiringKeys { keys: names, next }
 }

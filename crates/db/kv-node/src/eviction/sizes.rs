@@ -15,15 +15,16 @@ use stdx::{GroupId, Prng};
 
 use super::state::Positions;
 use crate::clock;
-use crate::node::shared::Shared;
+use crate::eviction::state::Eviction;
+use crate::shards::handle::NodeHandle;
 
 /// Reports the groups that a node leads. The cursors are for scans of `step` keys; 0 asks for none.
-pub(crate) async fn report(node: &Shared, step: u64) -> Vec<u64> {
+pub(crate) async fn report(node: &NodeHandle, state: &Eviction, step: u64) -> Vec<u64> {
     if step == 0 {
-        *node.push.eviction.reported.lock() = Some((clock::now(), positions(node)));
+        *state.reported.lock() = Some((clock::now(), positions(node)));
     }
     let mut numbers = Vec::new();
-    let led = node.led_groups().into_iter().filter_map(|it| node.replicas.get(it));
+    let led = node.led_groups().into_iter().filter_map(|it| node.shared().replicas.get(it));
     for replica in Vec::from_iter(led) {
         let group = replica.group;
         match replica.read(move |view| measure(group, view, step)).await {
@@ -49,20 +50,20 @@ pub(crate) async fn report(node: &Shared, step: u64) -> Vec<u64> {
 }
 
 /// How far the groups that a node leads have applied. Their sizes change only together with this.
-pub(super) fn positions(node: &Shared) -> Positions {
-    let led = node.led_groups().into_iter().filter_map(|it| node.replicas.get(it));
+pub(crate) fn positions(node: &NodeHandle) -> Positions {
+    let led = node.led_groups().into_iter().filter_map(|it| node.shared().replicas.get(it));
     led.map(|it| (it.group, it.engine.applied())).collect()
 }
 
 /// The size of a node's replicas, except those that cannot be read now.
-pub(crate) fn local_bytes(node: &Shared) -> u64 {
-    let replicas = node.replicas.all();
+pub(crate) fn local_bytes(node: &NodeHandle) -> u64 {
+    let replicas = node.shared().replicas.all();
     let sizes = replicas.iter().filter_map(|it| measure(it.group, &it.data.try_view()?, 0).ok());
     sizes.map(|it| it.bytes).sum()
 }
 
 /// Reads a report that was made for this `step`.
-pub(super) fn parse(numbers: &[u64], step: u64) -> impl Iterator<Item = GroupSize> {
+pub(crate) fn parse(numbers: &[u64], step: u64) -> impl Iterator<Item = GroupSize> {
     numbers.as_chunks::<{ 5 + CURSORS }>().0.iter().map(move |numbers| {
         let [group, applied, bytes, keys, expiring, cursors @ ..] = *numbers;
         let (group, doubtful_bytes) = (GroupId::new(group), if step == 0 { cursors[0] } else { 0 });

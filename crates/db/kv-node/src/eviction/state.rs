@@ -30,7 +30,7 @@ pub struct OverLimit;
 /// A node's part in eviction.
 #[derive(Debug, Default)]
 pub struct Eviction {
-    pub(super) limit: watch::Sender<Limit>,
+    pub(crate) limit: watch::Sender<Limit>,
     accesses: RwLock<Option<AccessTable>>,
     /// Whether there is a table, so that a request takes no lock otherwise.
     is_recording: AtomicBool,
@@ -44,11 +44,11 @@ pub struct Eviction {
     /// One more than the bytes that may still be written under that decision; 0 for any number.
     credit: AtomicU64,
     used_bytes: AtomicU64,
-    pub(super) evicted_keys: AtomicU64,
+    pub(crate) evicted_keys: AtomicU64,
     /// When this node last reported its sizes, and how far the groups that it led had applied.
-    pub(super) reported: Mutex<Option<(Instant, Positions)>>,
+    pub(crate) reported: Mutex<Option<(Instant, Positions)>>,
     /// Ends the evictor's quiescence.
-    pub(super) measure: Notify,
+    pub(crate) measure: Notify,
 }
 
 /// Groups, and the index of the last entry that each has applied.

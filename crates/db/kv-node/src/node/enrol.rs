@@ -15,10 +15,12 @@ use crate::bootstrap::{Admission, Decision, Holder, Knowledge, Standing, decide}
 use crate::config::Cluster;
 use crate::disk::{self, origin};
 use crate::error::{StartError, describe};
-use crate::node::handle::ReplicaHandle;
-use crate::node::join::ask_in_turn;
-use crate::node::runner::{Runner, fail};
-use crate::node::shared::Shared;
+use crate::membership::join::ask_in_turn;
+use crate::node::runner::Runner;
+use crate::replica::failure::fail;
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::shared::Shared;
+use crate::shards::handle::NodeHandle;
 use crate::transport::enrolment::describe_lost_data;
 use crate::transport::{self, Transport};
 
@@ -243,10 +245,10 @@ pub(super) fn check_not_mistaken(dir: &Path) -> Result<(), StartError> {
 }
 
 /// Makes a copied directory the original, once all of the node's groups have caught up.
-pub(super) async fn confirm_copy(home: ReplicaHandle) {
-    let (node, own) = (home.node(), home.node().identity.node);
+pub(super) async fn confirm_copy(node: NodeHandle) {
+    let (home, own) = (&node.home, node.id());
     let has_caught_up = || {
-        let replicas = node.replicas.all();
+        let replicas = node.shared().replicas.all();
         // The node may have voted in a group that it has joined after the copy was made.
         let lacks_a_group = node.shards.known().is_some_and(|known| {
             let mut groups = known.configuration.groups.iter();
@@ -262,12 +264,12 @@ pub(super) async fn confirm_copy(home: ReplicaHandle) {
             break;
         }
     }
-    let dir = node.config.data_dir.clone();
+    let dir = node.config().data_dir.clone();
     match spawn_blocking(move || origin::renew(&dir)).await.unwrap_or_else(|it| Err(it.into())) {
         Ok(()) => tracing::info!("{own} has started from a copy, and has now caught up"),
         Err(error) => tracing::warn!("cannot write {}: {error}", origin::FILE),
     }
-    node.enrolment.confirm_copy();
+    node.shared().enrolment.confirm_copy();
 }
 
 /// Watches over the identity of a node that has data.

@@ -10,8 +10,8 @@ use std::sync::mpsc::sync_channel;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 
-use crate::node::runner::spawn;
-use crate::node::shared::Shared;
+use crate::replica::failure::spawn;
+use crate::replica::shared::Shared;
 
 /// Starts the thread. It drops its tasks and ends when `closed` is set or its sender is dropped.
 pub(super) fn start(shared: &Arc<Shared>, mut closed: watch::Receiver<bool>) -> io::Result<Handle> {

@@ -11,21 +11,23 @@ use kv_core::{ClockReport, ReplyError};
 use listen::{Boxed, ReadHalf, WriteHalf};
 use stdx::{LogIndex, NodeId};
 
+use crate::api::{Handle, WeakHandle};
 use crate::archive::session::answer_archiver;
 use crate::clock;
 use crate::error::{AdminError, ExecuteError};
 use crate::features::Features;
 use crate::ids::{HOME_GROUP, SHARED_TRANSACTION};
-use crate::node::cold::Fetching;
-use crate::node::full_disk;
-use crate::node::handle::ReplicaHandle;
-use crate::node::inbox::Refusal;
-use crate::node::listings::has_listing;
-use crate::node::replica::Replica;
-use crate::node::staged_throttle::throttle;
 use crate::push::bus;
+use crate::replica::cold::Fetching;
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::inbox::Refusal;
+use crate::replica::listings::has_listing;
+use crate::replica::staged_throttle::throttle;
+use crate::replica::state::Replica;
+use crate::replica::{failure, full_disk};
 use crate::shards::controller_sync::replace;
 use crate::shards::follow::remote::answer_follow;
+use crate::shards::handle::NodeHandle;
 use crate::shards::router::Router;
 use crate::shards::supply::remote::answer_fetch;
 use crate::streamed::{answer_claim, answer_read};
@@ -34,7 +36,7 @@ use crate::transport::enrolment::Enrolment;
 use crate::transport::frame::{FrameError, ItemReader, Kind};
 use crate::transport::received::Received;
 use crate::transport::submission::{Submission, fit_into_frame};
-use crate::transport::{Owner, PeerRequest, Transport, WeakTransport};
+use crate::transport::{Owner, PeerRequest};
 use crate::verify::remote::answer_verify;
 
 /// The node as its transport sees it.
@@ -42,27 +44,23 @@ pub(crate) struct PeerEndpoint {
     /// The home group's replica.
     pub(crate) replica: Arc<Replica>,
     /// Set once the node runs. Weak, because the transport owns this endpoint.
-    pub(crate) transport: std::sync::OnceLock<WeakTransport>,
+    pub(crate) handle: std::sync::OnceLock<WeakHandle>,
 }
 
 impl PeerEndpoint {
-    fn transport(&self) -> Option<Transport> {
-        self.transport.get()?.upgrade()
+    fn handle(&self) -> Option<Handle> {
+        self.handle.get()?.upgrade()
     }
+}
 
-    /// Answers a read-only batch without a log entry.
-    fn answer_reads(&self, replica: Arc<Replica>, submission: Submission) {
-        let Some(transport) = self.transport() else {
-            let error = ExecuteError::ShuttingDown;
-            return submission.responder.answer(Err(error));
-        };
-        let handle = ReplicaHandle { replica, transport: transport.clone() };
-        transport.spawn(async move {
-            let outcome = handle.answer(&submission.batch).await;
-            let refusal = ReplyError::AnswerTooLarge;
-            submission.responder.answer(outcome.map(|it| fit_into_frame(it, refusal)));
-        });
-    }
+/// Answers a read-only batch without a log entry.
+fn answer_reads(node: &NodeHandle, handle: ReplicaHandle, submission: Submission) {
+    let own = node.clone();
+    node.transport().spawn(async move {
+        let outcome = own.answer(&handle, &submission.batch).await;
+        let refusal = ReplyError::AnswerTooLarge;
+        submission.responder.answer(outcome.map(|it| fit_into_frame(it, refusal)));
+    });
 }
 
 /// Proposes a forwarded batch, after fetching its records and building the key index for its
@@ -152,23 +150,21 @@ impl Owner for PeerEndpoint {
     }
 
     fn submit(&self, submission: Submission) {
-        if submission.group == SHARED_TRANSACTION
-            && let Some(transport) = self.transport()
-        {
-            let home = ReplicaHandle { replica: Arc::clone(&self.replica), transport };
-            return home.transport.spawn(Router::new(&home).share_forwarded(submission));
+        let Some(handle) = self.handle() else {
+            return submission.responder.answer(Err(ExecuteError::ShuttingDown));
+        };
+        let node = handle.node();
+        if submission.group == SHARED_TRANSACTION {
+            return node.transport().spawn(Router::new(node).share_forwarded(submission));
         }
-        let Some(replica) = self.replica.node.replicas.get(submission.group) else {
+        let Some(replica) = node.of_group(submission.group) else {
             let leader = None;
             return submission.responder.answer(Err(ExecuteError::NoLeader { leader }));
         };
-        if replica.node.shards.is_sharded() && submission.batch.is_read_only() {
-            return self.answer_reads(replica, submission);
+        if node.is_sharded() && submission.batch.is_read_only() {
+            return answer_reads(node, replica, submission);
         }
-        match self.transport() {
-            Some(transport) => propose_prepared(&ReplicaHandle { replica, transport }, submission),
-            None => propose(&replica, submission),
-        }
+        propose_prepared(&replica, submission);
     }
 
     fn features(&self) -> &Features {
@@ -191,7 +187,8 @@ impl Owner for PeerEndpoint {
     }
 
     fn on_report(&self, from: NodeId, section: Bytes) -> Result<(), FrameError> {
-        self.replica.node.reports.receive(clock::now(), from, section)
+        let handle = self.handle().ok_or(FrameError::Closed)?;
+        handle.monitor().reports.receive(clock::now(), from, section)
     }
 
     fn unreachable(&self, peer: NodeId) {
@@ -202,7 +199,7 @@ impl Owner for PeerEndpoint {
     }
 
     fn fail(&self, reason: &str) {
-        super::runner::fail(&self.replica.node, reason);
+        failure::fail(&self.replica.node, reason);
     }
 
     fn on_claim(&self, from: NodeId, has_same_name: bool) {
@@ -219,18 +216,20 @@ impl Owner for PeerEndpoint {
         (mut reader, writer): (ItemReader<ReadHalf>, WriteHalf),
     ) -> Boxed<'_, Result<(), FrameError>> {
         Box::pin(async move {
-            let home = ReplicaHandle {
-                replica: Arc::clone(&self.replica),
-                transport: self.transport().ok_or(FrameError::Closed)?,
-            };
+            let handle = self.handle().ok_or(FrameError::Closed)?;
+            let (node, bus) = (handle.node(), &handle.database().bus);
             match first {
-                (Kind::Fetch, body) => answer_fetch(&home, body, (reader, writer)).await,
-                (Kind::Read, body) => answer_read(&home, body, (reader, writer)).await,
-                (Kind::Claim, body) => answer_claim(&home, body, (reader, writer)).await,
-                (Kind::Push | Kind::Control, _) => bus::serve(&home, first, reader, writer).await,
-                (Kind::Archive, body) => answer_archiver(&home, body, (reader, writer)).await,
-                (Kind::Verify, body) => answer_verify(&home, body, (reader, writer)).await,
-                (_, body) => answer_follow(&home, body, &mut reader, writer).await,
+                (Kind::Fetch, body) => answer_fetch(node, body, (reader, writer)).await,
+                (Kind::Read, body) => answer_read(node, body, (reader, writer)).await,
+                (Kind::Claim, body) => answer_claim(node, body, (reader, writer)).await,
+                (Kind::Push | Kind::Control, _) => {
+                    bus::serve(bus, handle.monitor(), first, reader, writer).await
+                }
+                (Kind::Archive, body) => {
+                    answer_archiver(&handle.admin().archive, body, (reader, writer)).await
+                }
+                (Kind::Verify, body) => answer_verify(node, body, (reader, writer)).await,
+                (_, body) => answer_follow(node, body, &mut reader, writer).await,
             }
         })
     }
@@ -240,10 +239,9 @@ impl Owner for PeerEndpoint {
         asked: PeerRequest,
     ) -> Pin<Box<dyn Future<Output = Result<(), AdminError>> + Send + '_>> {
         Box::pin(async move {
-            let transport = self.transport();
-            let transport = transport.ok_or(AdminError::ShuttingDown)?;
-            let handle = ReplicaHandle { replica: Arc::clone(&self.replica), transport };
-            let _turn = handle.membership_turn().await;
+            let own = self.handle().ok_or(AdminError::ShuttingDown)?;
+            let (handle, cluster) = (&own.node().home, &own.node().members);
+            let _turn = cluster.membership_turn().await;
             let members = || self.replica.published.snapshot().membership;
             // The entry that added a learner may be left from a deposed leader. A node that relied
             // on it would wait forever.
@@ -276,17 +274,17 @@ impl Owner for PeerEndpoint {
                         handle.transport.learn(node, &address);
                         Ok(())
                     } else {
-                        handle.add_member(node, &address).await
+                        cluster.add_member(node, &address).await
                     };
                     if result.is_ok() {
                         tracing::info!("{node} at {address} joined");
                     }
                     result
                 }
-                PeerRequest::Replace { node, address } => replace(&handle, node, &address).await,
-                PeerRequest::Home { node, zone } => handle.set_home(node, zone).await,
+                PeerRequest::Replace { node, address } => replace(own.node(), node, &address).await,
+                PeerRequest::Home { node, zone } => cluster.set_home(node, zone).await,
                 PeerRequest::Promote { node } if members.voters.contains(&node) => Ok(()),
-                PeerRequest::Promote { node } => handle.promote(node).await,
+                PeerRequest::Promote { node } => cluster.promote(node).await,
             }
         })
     }

@@ -4,35 +4,36 @@ use tokio::time::sleep;
 
 use crate::disk;
 use crate::error::describe;
-use crate::node::handle::ReplicaHandle;
-use crate::node::join::JOIN_PAUSE;
+use crate::membership::join::JOIN_PAUSE;
+use crate::node::repair;
 use crate::node::runner::Runner;
-use crate::node::{repair, resync};
+use crate::shards::handle::NodeHandle;
+use crate::shards::resync;
 use crate::transport::{self, Joined, Recipient};
 
 /// Requests promotion for a node that joined, as soon as it has caught up, unless it is to stay a
 /// learner. Then deletes the files of a repair.
 pub(super) async fn promote_when_ready(
-    handle: ReplicaHandle,
+    node: NodeHandle,
     runner: std::sync::Weak<Runner>,
     found: disk::Identity,
 ) {
-    let (own, stays_learner) = (handle.node().identity.node, handle.node().config.learner);
+    let (own, stays_learner) = (node.id(), node.config().learner);
     let has_joined = |it: &raft::Membership| {
-        let is_placed = stays_learner || handle.standbys().contains(&own);
+        let is_placed = stays_learner || node.members.standbys().contains(&own);
         it.voters.contains(&own) || is_placed && it.contains(own)
     };
     loop {
         sleep(JOIN_PAUSE).await;
-        if handle.membership_is(has_joined).await {
+        if node.members.membership_is(has_joined).await {
             break;
         }
-        let Some((leader, _)) = handle.leader() else { continue };
-        let Some(recipient) = Recipient::leader(&handle.transport, leader) else { continue };
-        if stays_learner || !handle.is_learner() {
+        let Some((leader, _)) = node.home.leader() else { continue };
+        let Some(recipient) = Recipient::leader(node.transport(), leader) else { continue };
+        if stays_learner || !node.home.is_learner() {
             continue;
         }
-        let tls = handle.node().config.tls.as_ref();
+        let tls = node.config().tls.as_ref();
         match transport::promote(tls, &recipient, found.cluster, own).await {
             Ok(Joined::Done(_)) => tracing::info!("{own} was promoted to voter or standby"),
             Ok(Joined::Refused { reason }) => tracing::debug!("not promoted yet: {reason}"),
@@ -41,7 +42,7 @@ pub(super) async fn promote_when_ready(
         }
     }
     // The node counts as joining until then, so that a restart resumes here.
-    resync::all_renewed(&handle.node().config.data_dir).await;
+    resync::all_renewed(&node.config().data_dir).await;
     let Some(runner) = runner.upgrade() else {
         return;
     };

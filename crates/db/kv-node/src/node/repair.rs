@@ -11,31 +11,25 @@
 //!
 //! A running node that finds corruption restarts its program, which then does all of this.
 
+use std::fs;
 use std::io::{self, ErrorKind};
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
-use std::time::Duration;
-use std::{env, fs};
 
 use engine::{DIVERGED, Engine};
 use raft::{LogBase, Membership};
 use shard_core::CONTROLLER;
-use stdx::{GroupId, LogIndex, NodeId};
+use stdx::{GroupId, LogIndex};
 use wal::OpenError;
 
 use crate::config::{Cluster, Config};
 use crate::disk::{self, DataDir, group_dir};
 use crate::error::{StartError, describe};
 use crate::ids::HOME_GROUP;
-use crate::node::join::ask_in_turn;
-use crate::node::left::{self, Memory};
-use crate::node::recovery::{begin_log, open_engine};
-use crate::node::replica::Replica;
-use crate::node::shared::Shared;
-use crate::node::{hosting, resync};
-use crate::snapshot;
+use crate::membership::join::ask_in_turn;
+use crate::replica::left::{self, Memory};
+use crate::replica::recovery::{begin_log, open_engine};
+use crate::replica::{hosting, lost, snapshot};
 use crate::transport::{self, Book, Identity};
 
 /// The directory that keeps damaged files until the node is a voter again, as a last resort if the
@@ -44,9 +38,6 @@ const ASIDE: &str = "damaged";
 
 /// Rounds over all peers before giving up. They may be starting at the same time as this node.
 const ROUNDS: usize = 240;
-
-/// A node has asked to be replaced by the end of its turn.
-const TURN: Duration = Duration::from_secs(5);
 
 pub(crate) const fn identity_of(found: &disk::Identity) -> Identity {
     Identity { cluster: found.cluster, node: found.node, store: found.store }
@@ -61,30 +52,10 @@ pub(crate) fn is_damage(error: &StartError) -> bool {
     }
 }
 
-/// Whether a restart could repair this node's unreadable data, with the help of the live nodes.
-pub(crate) fn is_possible(shared: &Shared, is_live: impl Fn(NodeId) -> bool) -> bool {
-    let own = shared.identity.node;
-    shared.replicas.all().iter().all(|replica| {
-        let voters = &replica.published.snapshot().membership.voters;
-        // Its removal is a joint consensus, in which it still counts.
-        let others = voters.iter().filter(|it| **it != own && is_live(**it));
-        others.count() > voters.len() / 2
-    })
-}
-
-/// How long a replica that differs from its peers waits before it is repaired. Several can find that
-/// out from the same entry, and each needs the others for its repair, so they take turns.
-pub(crate) fn delay_of(replica: &Replica) -> Duration {
-    let (own, voters) =
-        (replica.node.identity.node, &replica.published.snapshot().membership.voters);
-    let turn = if replica.published.is_leading() { 0 } else { 1 + voters.range(..own).count() };
-    TURN * u32::try_from(turn).unwrap_or(u32::MAX)
-}
-
 /// Whether one of the node's replicas differs from its peers. A node without any forgets that.
 pub(crate) fn has_diverged(data_dir: &Path, has_peers: bool) -> Result<bool, StartError> {
     let groups = hosting::on_disk(data_dir)?.into_iter().map(|it| it.0).chain([HOME_GROUP]);
-    let dirs = groups.map(|it| group_dir(data_dir, it)).filter(|it| !resync::is_lost(it));
+    let dirs = groups.map(|it| group_dir(data_dir, it)).filter(|it| !lost::is_lost(it));
     for path in dirs.map(|it| it.join("engine").join(DIVERGED)).filter(|it| it.exists()) {
         if has_peers {
             return Ok(true);
@@ -96,16 +67,6 @@ pub(crate) fn has_diverged(data_dir: &Path, has_peers: bool) -> Result<bool, Sta
         })?;
     }
     Ok(false)
-}
-
-/// Re-executes the program with the same arguments. Returns only on failure.
-pub(crate) fn restart() -> io::Error {
-    let mut words = env::args_os();
-    let name = words.next().unwrap_or_default();
-    match env::current_exe() {
-        Ok(program) => Command::new(program).arg0(name).args(words).exec(),
-        Err(error) => error,
-    }
 }
 
 /// Asks the peers to replace this node's membership. Returns its new identity, or `damage` if it
@@ -170,7 +131,7 @@ pub(crate) fn put_aside(
         let given_up = match group {
             // The peers have just removed this node from it, together with the home group.
             CONTROLLER => left::give_up(&dir, Memory::read(&dir).unwrap_or_default()),
-            _ => resync::lose(&dir),
+            _ => lost::lose(&dir),
         };
         given_up.map_err(failed)?;
     }

@@ -1,12 +1,11 @@
 //! Starting a node: directory, identity, port, recovery, threads.
 
-use core::sync::atomic::{AtomicBool, AtomicU64};
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use listen::{Alpn, Boxed, ClientQuotas, HTTP_REFUSAL, Listener};
+use listen::{Boxed, Listener};
 use parking_lot::Mutex;
 use stdx::{LogIndex, NodeId};
 use tokio::runtime;
@@ -14,69 +13,39 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::accounts::Permissions;
-use crate::activity::Activity;
 use crate::api::Handle;
-use crate::api::admission::Admission;
-use crate::archive::state::ArchiveState;
+use crate::api::grpc_queue::GRPC_BACKLOG;
 use crate::bootstrap::cluster_id::ClusterId;
 use crate::clock;
 use crate::config::{Cluster, Config, Valid};
-use crate::diagnosis::observer;
-use crate::diagnosis::state::Recorder;
 use crate::disk::{self, DataDir, origin};
 use crate::error::{StartError, describe};
-use crate::eviction::evictor;
-use crate::features::level::{FULL_STOP, Feature};
-use crate::features::{Features, Levels};
+use crate::features::Features;
 use crate::ids::HOME_GROUP;
-use crate::node::checkpointer::{CheckpointThread, Checkpointer};
-use crate::node::disk_watch::DiskCalls;
-use crate::node::enrol::{FOUNDING_DELAY, check_not_mistaken, confirm_copy, enrol, watch_identity};
-use crate::node::full_disk::FullDisk;
-use crate::node::group::Group;
-use crate::node::grpc_queue::OtherGrpc;
-use crate::node::handle::ReplicaHandle;
-use crate::node::hosting::assemble;
-use crate::node::inbox::{Inbox, Limits};
-use crate::node::join::ask_in_turn;
-use crate::node::links_thread;
-use crate::node::log_writer::{LogQueue, LogWriter, Room};
+use crate::levels::negotiation::Levels;
+use crate::levels::{FULL_STOP, Feature};
+use crate::membership::join::ask_in_turn;
+use crate::node::enrol::{FOUNDING_DELAY, check_not_mistaken};
 use crate::node::peer_endpoint::PeerEndpoint;
-use crate::node::pool::Pool;
-use crate::node::promotion::promote_when_ready;
-use crate::node::recovery::{Recovery, recover};
-use crate::node::repair::identity_of;
-use crate::node::replica::Replicas;
-use crate::node::reports::Reports;
-use crate::node::runner::{Queues, Runner, Running, spawn};
-use crate::node::shared::Shared;
-use crate::node::staleness::reads::keep_fresh;
-use crate::node::status::DiskStatus;
-use crate::node::telemetry::Metrics;
-use crate::node::timekeeping::reports::tell_time;
-use crate::node::upgrade::finish_upgrade;
-use crate::node::voters::tend_voters;
-use crate::node::watches::tell_watches;
-use crate::node::worker::{self, Worker};
-use crate::node::working_memory::LargeOperations;
-use crate::node::zones::declare_home;
-use crate::node::{Node, abandon, fetcher, repair};
-use crate::push::hub::Hub;
-use crate::push::{feed, outage, upkeep};
-use crate::shards::maintenance::tend_groups;
-use crate::shards::metadata_copy::MetadataCopy;
-use crate::shards::state::Shards;
-use crate::snapshot::{self, SnapshotThread};
+use crate::node::repair::{self, identity_of};
+use crate::node::runner::{Queues, Runner, Running};
+use crate::node::states::States;
+use crate::node::tasks::spawn_tasks;
+use crate::node::{Node, abandon, links_thread};
+use crate::replica::checkpointer::{CheckpointThread, Checkpointer};
+use crate::replica::failure::spawn;
+use crate::replica::fetcher;
+use crate::replica::group::Group;
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::hosting::assemble;
+use crate::replica::log_writer::{LogQueue, LogWriter, Room};
+use crate::replica::recovery::{Recovery, recover};
+use crate::replica::shared::Shared;
+use crate::replica::snapshot::{self, SnapshotThread};
+use crate::replica::worker::{self, Worker};
 use crate::trace::Trace;
 use crate::transport::enrolment::Enrolment;
-use crate::transport::{
-    self, Book, GrpcQueues, Identity, Inbound, PeerQueue, Stores, Transport, Welcome,
-};
-use crate::visitors::Connections;
-
-/// The backlog of gRPC connections.
-const GRPC_BACKLOG: usize = 128;
+use crate::transport::{self, Book, Identity, Inbound, Stores, Transport, Welcome};
 
 /// Rounds over all given members before joining is given up.
 const JOIN_ROUNDS: usize = 20;
@@ -133,7 +102,7 @@ pub(crate) fn start(config: Valid<Config>) -> Boxed<'static, Result<Node, StartE
         let is_reachable = listen_address.is_some_and(|it| !it.ip().is_loopback());
         let delay = if is_reachable { FOUNDING_DELAY } else { Duration::ZERO };
         let (handle, runner, grpc) = assembly.run(found, founds_alone, delay)?;
-        let node = Node { handle: Handle::new(handle), listen_address, grpc: Some(grpc), runner };
+        let node = Node { handle, listen_address, grpc: Some(grpc), runner };
         if founds_alone && is_reachable {
             // No frontend serves before this returns.
             sleep(delay).await;
@@ -390,7 +359,7 @@ struct Assembly {
     listener: Option<Listener>,
 }
 
-type Started = (ReplicaHandle, Arc<Runner>, mpsc::Receiver<tokio::net::TcpStream>);
+type Started = (Handle, Arc<Runner>, mpsc::Receiver<tokio::net::TcpStream>);
 
 impl Assembly {
     fn run(
@@ -403,7 +372,7 @@ impl Assembly {
         let Recovery { log, home, others } = recovery;
         let trace = open_trace(&config, &data)?;
         #[expect(clippy::disallowed_methods, reason = "no thread applies entries yet")]
-        let permissions = Permissions::new(kv_commands::catalogue(), home.engine.view().system());
+        let states = Arc::new(States::new(identity.node, home.engine.view().system()));
         let is_pending =
             config.cluster.peers().len() > 1 && home.restored.last_index == LogIndex::ZERO;
         let is_copy = check_origin(&data)? && !is_pending;
@@ -411,7 +380,8 @@ impl Assembly {
         if founds_alone {
             enrolment.note_founding();
         }
-        let node = Arc::new(share(config, identity, enrolment, features, permissions, trace));
+        let observer = Arc::<States>::clone(&states);
+        let node = Arc::new(Shared::new(config, identity, enrolment, features, observer, trace));
         let mut groups = vec![assemble(&node, home)];
         groups.extend(others.into_iter().map(|other| assemble(&node, other)));
         let replica = Arc::clone(&groups[0].host.replica);
@@ -421,7 +391,7 @@ impl Assembly {
             node.features.advance(&members);
         }
         let endpoint =
-            Arc::new(PeerEndpoint { replica: Arc::clone(&replica), transport: OnceLock::new() });
+            Arc::new(PeerEndpoint { replica: Arc::clone(&replica), handle: OnceLock::new() });
         let no_threads = |source| StartError::Io {
             action: "start the threads for",
             path: node.config.data_dir.clone(),
@@ -442,12 +412,13 @@ impl Assembly {
             closed,
         };
         let transport = Transport::new(parts, runtime::Handle::current());
-        let handle = ReplicaHandle { replica, transport: transport.clone() };
-        endpoint.transport.get_or_init(|| transport.downgrade());
+        let handle = states.handle(ReplicaHandle { replica, transport });
+        endpoint.handle.get_or_init(|| handle.downgrade());
+        states.archive.set_log(&log.reader());
         let (peers, links) = mpsc::channel(1);
         let runner = start_threads(&handle, log, groups, data, links).map_err(no_threads)?;
         let (grpc_sender, grpc) = mpsc::channel(GRPC_BACKLOG);
-        spawn_tasks(&runner, &handle, listener, peers, grpc_sender, (found, founding_delay));
+        spawn_tasks(&runner, &states, listener, peers, grpc_sender, (found, founding_delay));
         Ok((handle, runner, grpc))
     }
 }
@@ -462,73 +433,14 @@ fn open_trace(config: &Config, data: &DataDir) -> Result<Option<Trace>, StartErr
     opened.map(Some).map_err(|source| StartError::Io { action: "open the trace", path, source })
 }
 
-/// Builds the node-wide shared state.
-fn share(
-    config: Valid<Config>,
-    identity: Identity,
-    enrolment: Enrolment,
-    features: Features,
-    permissions: Permissions,
-    trace: Option<Trace>,
-) -> Shared {
-    let quotas = ClientQuotas::new(config.client_allowance);
-    let pool = |name, threads| Pool::new(format!("n{}-{name}", identity.node.get()), threads);
-    Shared {
-        apply_pool: pool("apply", config.threads.apply),
-        io_pool: pool("io", config.threads.io),
-        sweeps_until: Mutex::default(),
-        roster: super::roster::Roster::default(),
-        inbox: Arc::new(Inbox::new(Limits {
-            submissions_max: config.submissions_max,
-            submission_bytes_max: config.submissions_bytes_max.as_usize(),
-            message_bytes_max: config.received_bytes_max.as_usize(),
-        })),
-        config,
-        identity,
-        enrolment,
-        features,
-        replicas: Replicas::default(),
-        membership_turn: tokio::sync::Mutex::default(),
-        metadata: MetadataCopy::default(),
-        shards: Shards::default(),
-        push: Hub::new(identity.node),
-        permissions,
-        other_grpc: OtherGrpc::new(GRPC_BACKLOG),
-        resp_address: OnceLock::new(),
-        quotas,
-        connections: Connections::of(identity.node),
-        reports: Reports::default(),
-        archive: ArchiveState::default(),
-        large_operations: LargeOperations::default(),
-        activity: Activity::default(),
-        recorder: Recorder::default(),
-        metrics: Metrics::new(),
-        full_disk: FullDisk::default(),
-        applied_bytes: AtomicU64::new(0),
-        shutting_down: AtomicBool::new(false),
-        halted: AtomicBool::new(false),
-        damaged: AtomicBool::new(false),
-        has_caught_up: AtomicBool::new(false),
-        disk: Mutex::new(DiskStatus::default()),
-        line: Mutex::default(),
-        disk_calls: DiskCalls::default(),
-        trace,
-        started: clock::now(),
-        failed: watch::Sender::new(None),
-        stop: watch::Sender::new(None),
-        stopped: watch::Sender::new(false),
-        alive: watch::Sender::new(()),
-    }
-}
-
 fn start_threads(
-    handle: &ReplicaHandle,
+    handle: &Handle,
     log: Box<dyn wal::Log>,
     groups: Vec<Group>,
     data: DataDir,
     links: mpsc::Receiver<Inbound>,
 ) -> io::Result<Arc<Runner>> {
-    let (shared, transport) = (&handle.replica.node, &handle.transport);
+    let (shared, transport) = (&handle.node().home.replica.node, handle.node().transport());
     let config = &shared.config;
     let step = config.checkpoint_dirty.get().min(config.checkpoint_log.get()) / 2;
     let queues = Queues {
@@ -538,7 +450,6 @@ fn start_threads(
         checkpointer: Arc::new(Checkpointer::new(step.max(1))),
     };
     let reader = log.reader();
-    shared.archive.set_log(&reader);
     // From here on there are reference cycles, which the runner breaks at shutdown.
     for group in &groups {
         group.host.tell_system();
@@ -585,72 +496,5 @@ fn start_threads(
         tasks: Vec::new(),
         data,
     };
-    Ok(Arc::new(Runner {
-        home: Arc::clone(&handle.replica),
-        transport: transport.clone(),
-        queues,
-        running: Mutex::new(Some(running)),
-    }))
-}
-
-fn spawn_tasks(
-    runner: &Arc<Runner>,
-    handle: &ReplicaHandle,
-    listener: Option<Listener>,
-    peers: PeerQueue,
-    grpc: mpsc::Sender<tokio::net::TcpStream>,
-    (found, founding_delay): (disk::Identity, Duration),
-) {
-    let mut tasks = Vec::new();
-    let mut start = |name, task: Boxed<'static, ()>| {
-        tasks.push(tokio::spawn(handle.supervise(name, task)).abort_handle());
-    };
-    if let Some(listener) = listener {
-        let policy = Admission { home: handle.clone() }.entrance(Alpn::Http2, HTTP_REFUSAL);
-        let queues = GrpcQueues { plain: grpc, others: handle.node().other_grpc.sender.clone() };
-        let serving = transport::serve(handle.transport.clone(), listener, policy, peers, queues);
-        start("the listener", Box::pin(serving));
-    }
-    start("bounded staleness", Box::pin(keep_fresh(handle.clone())));
-    start("clock reports", Box::pin(tell_time(handle.clone())));
-    start("feature levels", Box::pin(finish_upgrade(handle.clone())));
-    start("watches", Box::pin(tell_watches(handle.clone())));
-    start("shard maintenance", Box::pin(tend_groups(handle.clone())));
-    start("the message bus", Box::pin(upkeep::run(handle.clone())));
-    start("keyspace events", Box::pin(feed::run(handle.clone())));
-    start("eviction", Box::pin(evictor::run(handle.clone())));
-    start("outages", Box::pin(outage::run(handle.clone())));
-    start("diagnosis", Box::pin(observer::run(handle.clone())));
-    if !matches!(handle.node().config.cluster, Cluster::Embedded) {
-        start("the choice of voters", Box::pin(tend_voters(handle.clone())));
-        let task = watch_identity(handle.clone(), found.voters.clone());
-        start("the cluster's identity", Box::pin(task));
-    }
-    let (home, weak) = (handle.clone(), Arc::downgrade(runner));
-    let become_member = async move {
-        let found = enrol(&home, &weak, found, founding_delay).await;
-        if found.joining {
-            promote_when_ready(home, weak, found).await;
-        }
-    };
-    start("enrolment", Box::pin(become_member));
-    if handle.node().enrolment.is_copy() {
-        start("the copy of a directory", Box::pin(confirm_copy(handle.clone())));
-    }
-    if let Some(zone) = handle.node().config.zone.clone() {
-        start("the node's zone", Box::pin(declare_home(handle.clone(), zone)));
-    }
-    if let Some(running) = &mut *runner.running.lock() {
-        running.tasks.append(&mut tasks);
-    }
-    let mut stop = handle.node().stop.subscribe();
-    let weak = Arc::downgrade(runner);
-    tokio::spawn(async move {
-        // An error means that the node and all handles are gone. The flag's lock is released before
-        // anything else happens.
-        let mode = stop.wait_for(Option::is_some).await.ok().and_then(|it| *it);
-        if let (Some(runner), Some(mode)) = (weak.upgrade(), mode) {
-            runner.shut_down(mode).await;
-        }
-    });
+    Ok(Arc::new(Runner { handle: handle.clone(), queues, running: Mutex::new(Some(running)) }))
 }

@@ -5,7 +5,7 @@ use core::sync::atomic::Ordering;
 use kv_core::timekeeper::REPORT_PERIOD;
 use tokio::time::sleep;
 
-use crate::node::handle::ReplicaHandle;
+use crate::replica::handle::ReplicaHandle;
 
 /// Raises the feature level whenever this node leads the home group, until the newest is enabled.
 pub(crate) async fn finish_upgrade(home: ReplicaHandle) {

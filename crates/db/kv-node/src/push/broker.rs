@@ -13,9 +13,9 @@ use push_core::{Kind, Message, OwnWrites, Subscriptions, Tracking};
 use stdx::{GroupId, Instant, LogIndex};
 use tokio::sync::watch;
 
-use crate::node::push::Notice;
 use crate::push::mailbox::Mailbox;
 use crate::push::registry::Registrations;
+use crate::replica::push::Notice;
 
 /// Memory of the invalidation table. Beyond it, keys are invalidated although they did not change.
 const TRACKING_BYTES_MAX: usize = 64 << 20;
@@ -185,7 +185,7 @@ impl Broker {
         self.caches.lock().redirected.insert(client, own);
     }
 
-    pub(super) fn names(&self, kind: Kind, pattern: &[u8]) -> Vec<Bytes> {
+    pub(crate) fn names(&self, kind: Kind, pattern: &[u8]) -> Vec<Bytes> {
         let glob = Glob::for_keys(pattern);
         let (subscriptions, mut bytes) = (self.subscriptions.read(), 0);
         let names = subscriptions.names(kind);
@@ -317,7 +317,7 @@ impl Broker {
     }
 
     /// Makes all clients drop their caches, because changes may have been missed.
-    pub(super) fn invalidate_all(&self) {
+    pub(crate) fn invalidate_all(&self) {
         self.caches.lock().invalidate_all();
     }
 }

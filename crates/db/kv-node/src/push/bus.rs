@@ -28,9 +28,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::clock;
-use crate::diagnosis::{node_reports, survey};
 use crate::eviction::{expiring, sizes};
-use crate::node::handle::ReplicaHandle;
+use crate::push::handle::Bus;
 use crate::push::hub::Hub;
 use crate::push::link::{Link, encode};
 use crate::push::round::Timeouts;
@@ -53,6 +52,21 @@ const REQUEST_BYTES_MAX: usize = STRING_BYTES_MAX + ITEM_BYTES_MAX;
 
 const MALFORMED: FrameError = FrameError::Malformed { what: "an item of the push protocol" };
 
+/// Answers the requests that peers make for an operator.
+pub(crate) trait Inspector: Sync {
+    /// This node's encoded load and size.
+    fn report(&self) -> Bytes;
+
+    /// This node's encoded hot keys, slow commands and events.
+    fn diagnosis(&self) -> Bytes;
+
+    /// Records a flush that a client of another node has run.
+    fn note_flush(&self, flush: &[u8]);
+
+    /// For each frontend, the number of the clients that a request selects, and their lines.
+    fn select_clients(&self, request: &Bytes) -> Vec<(u64, String)>;
+}
+
 /// Owns one connection to one peer.
 pub(super) struct Dialer {
     hub: Arc<Hub>,
@@ -73,14 +87,14 @@ impl Drop for Dialer {
 }
 
 impl Dialer {
-    pub(super) fn new(home: &ReplicaHandle, peer: NodeId, kind: Kind, link: &Arc<Link>) -> Self {
+    pub(super) fn new(bus: &Bus, peer: NodeId, kind: Kind, link: &Arc<Link>) -> Self {
         Self {
-            hub: Arc::clone(&home.node().push),
-            transport: home.transport.clone(),
+            hub: Arc::clone(&bus.hub),
+            transport: bus.node.transport().clone(),
             link: Arc::clone(link),
             peer,
             kind,
-            limit: home.node().config.leader_wait,
+            limit: bus.node.config().leader_wait,
         }
     }
 
@@ -223,13 +237,14 @@ impl Dialer {
 
 /// Serves a peer's connection until it ends.
 pub(crate) async fn serve(
-    home: &ReplicaHandle,
+    bus: &Bus,
+    inspector: &impl Inspector,
     (kind, hello): (Kind, Bytes),
     mut reader: ItemReader<ReadHalf>,
     mut writer: WriteHalf,
 ) -> Result<(), FrameError> {
-    let peer = home.transport.check_hello(Kind::Hello, hello, None)?;
-    let hub = &home.node().push;
+    let peer = bus.node.transport().check_hello(Kind::Hello, hello, None)?;
+    let hub = &bus.hub;
     let connection = (kind == Kind::Push).then(|| hub.accept(peer));
     let replaced = async {
         match connection.clone() {
@@ -255,7 +270,7 @@ pub(crate) async fn serve(
                 _ => Some(body),
             } {
                 let request = Request::decode(&body).ok_or(MALFORMED)?;
-                respond(home, peer, request, connection.as_ref()).await
+                respond(bus, inspector, peer, request, connection.as_ref()).await
             } else {
                 Response::default()
             };
@@ -272,12 +287,13 @@ pub(crate) async fn serve(
 }
 
 async fn respond(
-    home: &ReplicaHandle,
+    bus: &Bus,
+    inspector: &impl Inspector,
     peer: NodeId,
     request: Request,
     connection: Option<&watch::Receiver<()>>,
 ) -> Response {
-    let (hub, mut response) = (&home.node().push, Response::default());
+    let (hub, mut response) = (&bus.hub, Response::default());
     match request {
         Request::Publish(messages) => {
             let counts = messages.into_iter().map(|it| hub.broker.deliver(it, None));
@@ -295,37 +311,38 @@ async fn respond(
             response = hub.blocked.lock().queues.rivals(limit, &waiter);
         }
         Request::Update(update) => response = hub.directory.lock().update(peer, update),
-        Request::Lookup(view, channels) => response = directory::answer(home, view, &channels),
+        Request::Lookup(view, channels) => response = directory::answer(bus, view, &channels),
         Request::Reload => hub.broker.registrations.reload(peer),
         Request::Measure => hub.eviction.request_measurement(),
-        Request::Report => response.names.push(node_reports::answer(home)),
+        Request::Report => response.names.push(inspector.report()),
         Request::Ping => {}
         Request::Invite { round, key, stamps } => {
-            let timeouts = Timeouts::of(home.node().config.leader_wait);
+            let timeouts = Timeouts::of(bus.node.config().leader_wait);
             response = hub.answer_invitation((round, key, stamps), timeouts).await;
         }
         Request::Popped(round, replies) => hub.deliver_replies(round, replies),
         Request::Clients(request) => {
-            for reporter in home.node().activity.reporters() {
-                let (count, lines) = reporter.select_clients(&request);
+            for (count, lines) in inspector.select_clients(&request) {
                 response.counts.push(count);
                 response.names.push(lines.into());
             }
         }
-        Request::Sizes(step) => response.counts = sizes::report(home.node(), step).await,
+        Request::Sizes(step) => {
+            response.counts = sizes::report(&bus.node, &hub.eviction, step).await;
+        }
         Request::Usage(hashes) => response.counts = hub.eviction.usage(&hashes),
         Request::Inspect(hash) => {
             let usage = hub.eviction.inspect(hash);
             response.counts = vec![usage.idle_ms, usage.count];
         }
         Request::Expiring(group, from) => {
-            response = expiring::report(home.node(), group, from).await;
+            response = expiring::report(&bus.node, group, from).await;
         }
-        Request::Diagnose => response.names.push(survey::report(home)),
-        Request::Flushed(flush) => survey::take_flush(home, &flush),
+        Request::Diagnose => response.names.push(inspector.diagnosis()),
+        Request::Flushed(flush) => inspector.note_flush(&flush),
         Request::Pressure(decision) => hub.eviction.decide(decision),
         // A node that is too slow applies the settings once it has caught up.
-        Request::Sync => drop(timeout(home.node().config.leader_wait / 2, feed::sync(home)).await),
+        Request::Sync => drop(timeout(bus.node.config().leader_wait / 2, feed::sync(bus)).await),
     }
     response
 }

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::clock;
-use crate::node::handle::ReplicaHandle;
+use crate::push::handle::Bus;
 use crate::push::link::SLOW_RESPONSE;
 
 /// The most channels in one lookup, and about their most bytes.
@@ -27,11 +27,11 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 type Pending = Vec<(NodeId, oneshot::Receiver<Response>)>;
 
 /// Answers a [`Request::Lookup`].
-pub(super) fn answer(home: &ReplicaHandle, view: u64, channels: &[Name]) -> Response {
-    let hub = &home.node().push;
+pub(super) fn answer(bus: &Bus, view: u64, channels: &[Name]) -> Response {
+    let hub = &bus.hub;
     let (due, response) = {
         let mut directory = hub.directory.lock();
-        let due = directory.take_due(clock::now(), || home.transport.live_nodes());
+        let due = directory.take_due(clock::now(), || bus.node.transport().live_nodes());
         (due, directory.answer(view, channels))
     };
     drop(hub.multicast(&due, &Request::Reload));
@@ -43,7 +43,7 @@ pub(super) fn answer(home: &ReplicaHandle, view: u64, channels: &[Name]) -> Resp
 
 /// For each channel, the nodes that may have a subscriber. They are all nodes in a small cluster,
 /// and while no quorum of directories answers.
-pub(super) async fn receivers(home: &ReplicaHandle, channels: &[Name]) -> Vec<BTreeSet<NodeId>> {
+pub(super) async fn receivers(bus: &Bus, channels: &[Name]) -> Vec<BTreeSet<NodeId>> {
     let mut receivers = Vec::with_capacity(channels.len());
     while receivers.len() < channels.len() {
         let mut bytes = 0;
@@ -54,22 +54,22 @@ pub(super) async fn receivers(home: &ReplicaHandle, channels: &[Name]) -> Vec<BT
             fits
         });
         let batch = Vec::from_iter(fitting.cloned());
-        receivers.extend(look_up(home, &batch).await);
+        receivers.extend(look_up(bus, &batch).await);
     }
     receivers
 }
 
 /// Waits a moment for directories that are loading, because all nodes would otherwise connect to
 /// all others after each membership change. If that has not helped, later lookups do not wait.
-async fn look_up(home: &ReplicaHandle, channels: &[Name]) -> Vec<BTreeSet<NodeId>> {
-    let hub = &home.node().push;
-    let deadline = Instant::now() + home.node().config.leader_wait / 4;
+async fn look_up(bus: &Bus, channels: &[Name]) -> Vec<BTreeSet<NodeId>> {
+    let hub = &bus.hub;
+    let deadline = Instant::now() + bus.node.config().leader_wait / 4;
     let may_wait = !hub.has_lookup_failed.load(Ordering::Relaxed);
     loop {
         let layout = hub.layout();
         let mut lookup = Lookup::new(&layout.view, channels.len());
         let has_quorum = layout.view.has_lookups()
-            && timeout_at(deadline, consult(home, &layout.view, channels, &mut lookup)).await
+            && timeout_at(deadline, consult(bus, &layout.view, channels, &mut lookup)).await
                 == Ok(true);
         let may_retry = has_quorum && may_wait && Instant::now() + 2 * RETRY_PAUSE < deadline;
         if lookup.is_settled() || !may_retry {
@@ -83,20 +83,15 @@ async fn look_up(home: &ReplicaHandle, channels: &[Name]) -> Vec<BTreeSet<NodeId
 
 /// Asks a quorum of directories, and the others too if one of those is slow or cannot tell. Returns
 /// whether a quorum has responded at all.
-async fn consult(
-    home: &ReplicaHandle,
-    view: &View,
-    channels: &[Name],
-    lookup: &mut Lookup<'_>,
-) -> bool {
-    let (hub, request) = (&home.node().push, Request::Lookup(view.id(), channels.to_vec()));
+async fn consult(bus: &Bus, view: &View, channels: &[Name], lookup: &mut Lookup<'_>) -> bool {
+    let (hub, request) = (&bus.hub, Request::Lookup(view.id(), channels.to_vec()));
     let ask = |directory: NodeId| {
         if directory != hub.node {
             return (directory, hub.send(directory, &request));
         }
         let (sender, receiver) = oneshot::channel();
         // The receiver is still here.
-        drop(sender.send(answer(home, view.id(), channels)));
+        drop(sender.send(answer(bus, view.id(), channels)));
         (directory, receiver)
     };
     let mut spare = hub.by_preference(Vec::from_iter(view.directories())).into_iter();

@@ -15,12 +15,14 @@ use stdx::GroupId;
 use tokio::time::{Instant, sleep};
 
 use crate::error::ReadError;
-use crate::node::handle::ReplicaHandle;
-use crate::node::watches::{Subject, WatchError};
+use crate::push::handle::Bus;
 use crate::push::hub::Hub;
 use crate::push::outage::{grace, is_behind};
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::watches::{Subject, WatchError};
 use crate::shards::follow::remote::{self, Question};
 use crate::shards::follow::{FollowError, Following, Places, begin_here};
+use crate::shards::handle::NodeHandle;
 
 /// The pause before a failed feed starts again.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
@@ -33,15 +35,15 @@ const FLUSH_PERIOD: Duration = Duration::from_secs(1);
 const LINGER: Duration = Duration::from_secs(30);
 
 /// Runs the feed whenever enabled events are wanted, or a client tracks keys. Never returns.
-pub(crate) async fn run(home: ReplicaHandle) {
-    let hub = &home.node().push;
+pub(crate) async fn run(bus: Bus) {
+    let hub = &bus.hub;
     let feed = async {
         loop {
             until_needed(hub, true).await;
             tokio::select! {
                 () = until_unused(hub) => {}
-                () = follow_forever(&home) => {}
-                () = flush_while_blind(&home) => {}
+                () = follow_forever(&bus) => {}
+                () = flush_while_blind(&bus) => {}
             }
         }
     };
@@ -80,28 +82,28 @@ async fn review_interest(hub: &Hub) {
 }
 
 /// Applies the latest settings at this node, and waits for the feed if they need it.
-pub(super) async fn sync(home: &ReplicaHandle) -> Result<(), ReadError> {
-    home.read_barrier().await?;
-    let hub = &home.node().push;
-    hub.settings_applied(&home.replica.system_records());
+pub(crate) async fn sync(bus: &Bus) -> Result<(), ReadError> {
+    bus.node.home.read_barrier().await?;
+    let hub = &bus.hub;
+    hub.settings_applied(&bus.node.home.replica.system_records());
     hub.eviction.fit_table();
     if delivers_events(hub) {
-        until_following(home).await?;
+        until_following(bus).await?;
     }
     Ok(())
 }
 
-pub(super) async fn until_following(home: &ReplicaHandle) -> Result<(), ReadError> {
-    home.node().push.broker.want_events();
-    let mut is_following = home.node().push.is_following.subscribe();
+pub(crate) async fn until_following(bus: &Bus) -> Result<(), ReadError> {
+    bus.hub.broker.want_events();
+    let mut is_following = bus.hub.is_following.subscribe();
     let started = is_following.wait_for(|is_following| *is_following);
-    let started = tokio::time::timeout(home.node().config.read_timeout, started).await;
+    let started = tokio::time::timeout(bus.node.config().read_timeout, started).await;
     started.map(drop).map_err(|_| ReadError::TimedOut)
 }
 
 /// Waits until the feed has delivered the acknowledged changes of a local replica, if it can.
-pub(super) async fn catch_up(handle: &ReplicaHandle) {
-    let (hub, group) = (&handle.node().push, handle.replica.group);
+pub(crate) async fn catch_up(hub: &Hub, handle: &ReplicaHandle) {
+    let group = handle.replica.group;
     let mut undelivered = hub.undelivered.subscribe();
     let is_followed = *hub.is_following.borrow() && undelivered.borrow().contains_key(&group);
     if !is_followed || handle.read_barrier().await.is_err() {
@@ -123,21 +125,21 @@ pub(super) async fn catch_up(handle: &ReplicaHandle) {
 }
 
 /// Starts following all groups, after everything that has been acknowledged.
-pub(super) async fn begin(home: &ReplicaHandle) -> Result<Following, FollowError> {
-    Following::begin(home.clone(), Subject::Keys, None).await
+pub(crate) async fn begin(node: &NodeHandle) -> Result<Following, FollowError> {
+    Following::begin(node.clone(), Subject::Keys, None).await
 }
 
 /// The next revision of each of these groups.
-pub(super) async fn next_revisions(
-    home: &ReplicaHandle,
+pub(crate) async fn next_revisions(
+    node: &NodeHandle,
     groups: BTreeSet<GroupId>,
 ) -> Result<Places, FollowError> {
     let (question, mut places) =
         (Question::Follow { from: None, subject: Subject::Keys }, Places::new());
     for group in groups {
-        let next = match home.of_group(group) {
+        let next = match node.of_group(group) {
             Some(here) => begin_here(here, Subject::Keys, None).await?.place(),
-            None => remote::ask(home, group, &question).await?.0,
+            None => remote::ask(node, group, &question).await?.0,
         };
         places.insert(group, next);
     }
@@ -159,25 +161,25 @@ async fn until_needed(hub: &Hub, wanted: bool) {
 
 /// Clients can still read, and so cache, while a group without a leader holds up the feed, or while
 /// the leader answers for a replica that applies nothing.
-async fn flush_while_blind(home: &ReplicaHandle) {
-    let hub = &home.node().push;
+async fn flush_while_blind(bus: &Bus) {
+    let hub = &bus.hub;
     loop {
         sleep(FLUSH_PERIOD).await;
         let is_following = *hub.is_following.borrow();
         let is_held_up = hub.outage.borrow().ends(Awaited::Changes);
-        if !is_following || is_held_up || is_behind(home) {
+        if !is_following || is_held_up || is_behind(&bus.node) {
             hub.broker.invalidate_all();
         }
     }
 }
 
-async fn follow_forever(home: &ReplicaHandle) {
-    let hub = &home.node().push;
+async fn follow_forever(bus: &Bus) {
+    let hub = &bus.hub;
     // Whether clients may have cached keys while no feed ran.
     let mut has_gap = false;
     let mut has_warned = false;
     loop {
-        let begun = begin(home).await;
+        let begun = begin(&bus.node).await;
         let is_full = matches!(begun, Err(FollowError::Watch(WatchError::TooMany)));
         if !core::mem::replace(&mut has_warned, is_full) && is_full {
             let error = WatchError::TooMany;
@@ -190,7 +192,7 @@ async fn follow_forever(home: &ReplicaHandle) {
                 }
                 hub.undelivered.send_replace(following.places());
                 hub.is_following.send_replace(true);
-                let error = follow(home, &mut following).await;
+                let error = follow(bus, &mut following).await;
                 tracing::warn!(
                     "caches are flushed, and subscribers of keyspace events disconnected: {error}"
                 );
@@ -210,8 +212,8 @@ async fn follow_forever(home: &ReplicaHandle) {
 }
 
 /// Delivers changes until some are lost, or a group has been unreachable for too long.
-async fn follow(home: &ReplicaHandle, following: &mut Following) -> FollowError {
-    let (hub, mut failing_since) = (&home.node().push, None);
+async fn follow(bus: &Bus, following: &mut Following) -> FollowError {
+    let (hub, mut failing_since) = (&bus.hub, None);
     loop {
         match following.next().await {
             Ok((group, piece)) => {
@@ -223,7 +225,7 @@ async fn follow(home: &ReplicaHandle, following: &mut Following) -> FollowError 
             }
             Err(error) => {
                 let since = *failing_since.get_or_insert_with(Instant::now);
-                if !error.is_transient() || since.elapsed() > grace(&home.node().config) / 2 {
+                if !error.is_transient() || since.elapsed() > grace(bus.node.config()) / 2 {
                     return error;
                 }
                 hub.broker.invalidate_all();

@@ -27,7 +27,7 @@ use crate::push::outbox::Outbox;
 #[derive(Debug)]
 pub(crate) struct Hub {
     pub(super) node: NodeId,
-    pub(super) broker: Broker,
+    pub(crate) broker: Broker,
     pub(crate) eviction: Eviction,
     pub(super) links: RwLock<BTreeMap<NodeId, Links>>,
     pub(super) layout: RwLock<Arc<Layout>>,
@@ -42,14 +42,14 @@ pub(crate) struct Hub {
     /// The bits of the [`EventFilter`], which every engine reads once per entry.
     pub(crate) event_bits: Arc<AtomicU32>,
     /// The same for the feed.
-    pub(super) events: watch::Sender<EventFilter>,
+    pub(crate) events: watch::Sender<EventFilter>,
     /// The revision of the system records that the filter was read from.
     revision: AtomicU64,
     /// Whether the feed is running.
     pub(super) is_following: watch::Sender<bool>,
     /// The first revision of each group that the feed has not delivered.
     pub(super) undelivered: watch::Sender<BTreeMap<GroupId, LogIndex>>,
-    pub(super) outage: watch::Sender<Outage>,
+    pub(crate) outage: watch::Sender<Outage>,
 }
 
 impl Hub {

@@ -11,10 +11,10 @@ use tokio::time::timeout;
 const POP_BYTES_MAX: usize = 4 << 10;
 
 /// The reply to a pop that has certainly taken nothing.
-pub(super) const NOT_RUN: Reply = Reply::Error(ReplyError::Held);
+pub(crate) const NOT_RUN: Reply = Reply::Error(ReplyError::Held);
 
 /// The reply to a pop whose outcome is unknown.
-pub(super) const UNKNOWN: Reply = Reply::Error(ReplyError::Undecided);
+pub(crate) const UNKNOWN: Reply = Reply::Error(ReplyError::Undecided);
 
 /// A round's request for one client's pop. Dropping it declines.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub struct Invitation {
 
 /// A client's pop, and the way back to that client.
 #[derive(Debug)]
-pub(super) struct Accepted {
+pub(crate) struct Accepted {
     pub(super) pop: Batch,
     pub(super) reply: oneshot::Sender<Reply>,
 }

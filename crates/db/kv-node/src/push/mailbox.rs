@@ -6,7 +6,7 @@ use std::sync::Arc;
 use stdx::Instant;
 
 use crate::clock;
-use crate::node::push::{Notice, Push, PushLimits, PushQueue};
+use crate::replica::push::{Notice, Push, PushLimits, PushQueue};
 
 /// A [`PushQueue`] whose consumer cannot recover from an overflow, and is disconnected instead.
 pub struct Mailbox {

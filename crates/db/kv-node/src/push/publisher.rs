@@ -10,8 +10,8 @@ use push_core::{Message, Name};
 use stdx::NodeId;
 use tokio::sync::oneshot;
 
-use crate::node::handle::ReplicaHandle;
 use crate::push::directory;
+use crate::push::handle::Bus;
 use crate::push::outbox::{Parts, State};
 
 /// The peers' part in publishing one piece.
@@ -22,8 +22,8 @@ pub(super) enum Sent {
 }
 
 /// Sends a piece to the peers, after all earlier ones.
-pub(super) fn send(home: &ReplicaHandle, piece: Vec<Message>) -> Sent {
-    let hub = &home.node().push;
+pub(super) fn send(bus: &Bus, piece: Vec<Message>) -> Sent {
+    let hub = &bus.hub;
     let has_lookups = hub.layout.read().view.has_lookups();
     let mut state = hub.outbox.state.lock();
     if state.is_closed || !has_lookups && !state.is_busy {
@@ -55,7 +55,7 @@ impl Sent {
 }
 
 /// Adds the counts of the peers that respond.
-pub(super) async fn sum(
+pub(crate) async fn sum(
     mut totals: Vec<u64>,
     responses: Vec<oneshot::Receiver<Response>>,
 ) -> Vec<u64> {
@@ -69,21 +69,21 @@ pub(super) async fn sum(
 }
 
 /// Closes the outbox when the node stops, so that no client waits for it.
-struct Running(ReplicaHandle);
+struct Running(Bus);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        *self.0.node().push.outbox.state.lock() = State { is_closed: true, ..State::default() };
+        *self.0.hub.outbox.state.lock() = State { is_closed: true, ..State::default() };
     }
 }
 
 /// Never returns.
-pub(super) fn run(home: ReplicaHandle) -> impl Future<Output = ()> {
-    let running = Running(home);
+pub(super) fn run(bus: Bus) -> impl Future<Output = ()> {
+    let running = Running(bus);
     async move {
         // The whole guard moves into the task, not only its field.
         let running = running;
-        let outbox = &running.0.node().push.outbox;
+        let outbox = &running.0.hub.outbox;
         loop {
             let pieces = {
                 let mut state = outbox.state.lock();
@@ -98,11 +98,11 @@ pub(super) fn run(home: ReplicaHandle) -> impl Future<Output = ()> {
     }
 }
 
-async fn route(home: &ReplicaHandle, pieces: Vec<(Vec<Message>, oneshot::Sender<Parts>)>) {
+async fn route(bus: &Bus, pieces: Vec<(Vec<Message>, oneshot::Sender<Parts>)>) {
     let name = |it: &Message| -> Name { (it.kind, it.channel.clone()) };
     let channels: BTreeSet<_> = pieces.iter().flat_map(|it| &it.0).map(name).collect();
     let channels = Vec::from_iter(channels);
-    let receivers = directory::receivers(home, &channels).await;
+    let receivers = directory::receivers(bus, &channels).await;
     let receivers: BTreeMap<_, _> = channels.into_iter().zip(receivers).collect();
     for (piece, sender) in pieces {
         let mut positions = BTreeMap::<NodeId, Vec<usize>>::new();
@@ -118,7 +118,7 @@ async fn route(home: &ReplicaHandle, pieces: Vec<(Vec<Message>, oneshot::Sender<
         }
         let parts = parts.into_iter().map(|(positions, nodes)| {
             let request = Request::Publish(positions.iter().map(|it| piece[*it].clone()).collect());
-            (positions, home.node().push.multicast(&nodes, &request))
+            (positions, bus.hub.multicast(&nodes, &request))
         });
         // The publisher may have disconnected.
         drop(sender.send(parts.collect()));

@@ -6,7 +6,7 @@ use push_core::wire::{Request, Response, Update};
 use stdx::NodeId;
 use tokio::time::sleep;
 
-use crate::node::handle::ReplicaHandle;
+use crate::push::handle::Bus;
 use crate::push::hub::Hub;
 use crate::push::registry::Registrations;
 
@@ -15,8 +15,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Keeps one directory up to date. The changes during a round trip share the next. Never returns.
-pub(super) async fn run(home: ReplicaHandle, directory: NodeId) {
-    let hub = &home.node().push;
+pub(super) async fn run(bus: Bus, directory: NodeId) {
+    let hub = &bus.hub;
     let Registrations { registrar, work, progress } = &hub.broker.registrations;
     let (mut work, mut backoff) = (work.subscribe(), BACKOFF_MIN);
     loop {

@@ -10,43 +10,33 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use kv_core::collections::{Call, Op};
-use kv_core::{Batch, Command, Reply, ReplyError};
+use kv_core::{Batch, Reply};
 use push_core::Ticket;
 use push_core::wire::{Request, Response};
-use shard_core::Order;
 use stdx::NodeId;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
-use crate::api::{Database, Freshness, Pipeline};
-use crate::error::ExecuteError;
 use crate::push::hub::Hub;
-use crate::push::invitation::{Accepted, Invitation, NOT_RUN, UNKNOWN};
+use crate::push::invitation::{Accepted, Invitation, UNKNOWN};
 
 /// The most successors that one round invites.
 pub(super) const INVITED_MAX: usize = 1_024;
-
-/// A round takes about this many bytes of elements at most, since every replica saves its replies.
-const ROUND_BYTES_AIM: u64 = 16 << 20;
-
-/// A round of up to this many successors does not measure its elements.
-const UNMEASURED_MAX: usize = 8;
 
 /// The replies for one node are sent in pieces of about this size.
 const PIECE_BYTES_AIM: usize = 1 << 20;
 
 /// How long the steps of a round may take.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Timeouts {
+pub(crate) struct Timeouts {
     /// For a client's answer to its invitation.
-    answer: Duration,
+    pub(crate) answer: Duration,
     /// For the reply to an accepted pop.
     reply: Duration,
 }
 
 impl Timeouts {
-    pub(super) fn of(leader_wait: Duration) -> Self {
+    pub(crate) fn of(leader_wait: Duration) -> Self {
         Self { answer: leader_wait / 8, reply: leader_wait }
     }
 }
@@ -106,65 +96,19 @@ impl Hub {
 /// A round that is about to begin.
 #[derive(Debug)]
 pub struct Round {
-    pub(super) key: Bytes,
+    pub(crate) key: Bytes,
     /// The elements that the key has.
-    pub(super) available: u64,
-    pub(super) head: Ticket,
-    pub(super) successors: Vec<Ticket>,
+    pub(crate) available: u64,
+    pub(crate) head: Ticket,
+    pub(crate) successors: Vec<Ticket>,
 }
 
 /// The pops of a round in the order of the queue, each with the way back if its client is here.
-type Pops = BTreeMap<Ticket, (Batch, Option<oneshot::Sender<Reply>>)>;
+pub(crate) type Pops = BTreeMap<Ticket, (Batch, Option<oneshot::Sender<Reply>>)>;
 
 impl Round {
-    /// Runs the head's pop and those of its successors. The reply is as for
-    /// [`Invitation::accept`]. The others are served even if the caller stops waiting.
-    pub async fn lead(self, database: &Database, pop: Batch) -> Reply {
-        let (reply, replied) = oneshot::channel();
-        let (pops, own) = (Pops::from([(self.head, (pop, Some(reply)))]), database.clone());
-        database.home.transport.spawn(async move { self.run(&own, pops).await });
-        replied.await.unwrap_or(UNKNOWN)
-    }
-
-    async fn run(mut self, database: &Database, mut pops: Pops) {
-        let (node, id) = (database.home.node(), stdx::random_id());
-        let (began, timeouts) = (Instant::now(), Timeouts::of(node.config.leader_wait));
-        if self.successors.len() > UNMEASURED_MAX {
-            let measured = timeout(timeouts.answer, self.affordable(database)).await;
-            self.successors.truncate(measured.ok().flatten().unwrap_or(UNMEASURED_MAX));
-        }
-        self.invite(&node.push, id, timeouts, &mut pops).await;
-        // A client of this node that has left since gets no element.
-        pops.retain(|_, (_, client)| client.as_ref().is_none_or(|it| !it.is_closed()));
-        // After a pause of this process, the clients may be hanging up.
-        let is_fresh = began.elapsed() < timeouts.answer * 4;
-        let mut replies = match is_fresh {
-            true => propose(database, &pops).await,
-            false => vec![NOT_RUN; pops.len()],
-        };
-        for (ticket, reply) in pops.keys().zip(&mut replies) {
-            // An error may be due to the batch, so a client sees only that of a pop of its own.
-            let is_own = *ticket == self.head && *reply != Reply::Error(ReplyError::AcrossGroups);
-            if matches!(reply, Reply::Error(_)) && *reply != UNKNOWN && !is_own {
-                *reply = NOT_RUN;
-            }
-        }
-        send_replies(&node.push, id, pops, replies);
-    }
-
-    /// How many elements of the key fit [`ROUND_BYTES_AIM`].
-    async fn affordable(&self, database: &Database) -> Option<usize> {
-        let (mut read, arguments) = (Batch::new(), [&b"usage"[..], &self.key]);
-        let op = const { Op::named("memory|usage") };
-        read.push(&Command::Call(Call::new(op, arguments, 0)));
-        let (replies, _) = database.reads(Freshness::Linearizable).query(read).await.ok()?;
-        let [Reply::Integer(bytes)] = replies[..] else { return None };
-        let element_bytes = bytes.unsigned_abs().div_ceil(self.available).max(1);
-        usize::try_from(ROUND_BYTES_AIM / element_bytes).ok()
-    }
-
     /// Adds the pops of the successors that accept in time.
-    async fn invite(&self, hub: &Hub, round: u64, timeouts: Timeouts, pops: &mut Pops) {
+    pub(crate) async fn invite(&self, hub: &Hub, round: u64, timeouts: Timeouts, pops: &mut Pops) {
         let (deadline, mut stamps) = (Instant::now() + timeouts.answer * 2, BTreeMap::new());
         for ticket in self.successors.iter().filter(|it| it.node != hub.node) {
             stamps.entry(ticket.node).or_insert_with(Vec::new).push(ticket.stamp);
@@ -187,23 +131,8 @@ impl Round {
     }
 }
 
-/// Runs the pops as one batch, and returns a reply for each.
-async fn propose(database: &Database, pops: &Pops) -> Vec<Reply> {
-    let mut batch = Batch::new();
-    pops.values().for_each(|(pop, _)| batch.append(pop));
-    if batch.is_empty() {
-        return Vec::new();
-    }
-    match Pipeline(database).execute(batch, Order::PerKey).await {
-        Ok(replies) => replies,
-        Err(ExecuteError::Unknown) => vec![UNKNOWN; pops.len()],
-        Err(ExecuteError::DiskFull) => vec![Reply::Error(ReplyError::DiskFull); pops.len()],
-        Err(_) => vec![NOT_RUN; pops.len()],
-    }
-}
-
 /// A client that has left, or that misses its reply, settles its pop itself.
-fn send_replies(hub: &Hub, round: u64, pops: Pops, replies: Vec<Reply>) {
+pub(crate) fn send_replies(hub: &Hub, round: u64, pops: Pops, replies: Vec<Reply>) {
     let mut pieces = BTreeMap::<NodeId, (usize, Vec<_>)>::new();
     for ((ticket, (_, client)), reply) in pops.into_iter().zip(replies) {
         if let Some(client) = client {

@@ -11,8 +11,8 @@ use stdx::NodeId;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::node::handle::ReplicaHandle;
 use crate::push::bus::{Dialer, PROBE_PERIOD};
+use crate::push::handle::Bus;
 use crate::push::layout::Layout;
 use crate::push::link::Links;
 use crate::push::{publisher, registration};
@@ -23,7 +23,7 @@ const WOKEN_PROBE_TIME: Duration = Duration::from_secs(5);
 
 /// The tasks of the bus, which end with it.
 struct Upkeep {
-    home: ReplicaHandle,
+    bus: Bus,
     tasks: JoinSet<Option<()>>,
     /// Of each peer.
     dialers: BTreeMap<NodeId, AbortHandle>,
@@ -34,13 +34,13 @@ struct Upkeep {
 /// Never returns.
 ///
 /// The first links exist when this returns its future, so that no early message misses a peer.
-pub(crate) fn run(home: ReplicaHandle) -> impl Future<Output = ()> {
+pub(crate) fn run(bus: Bus) -> impl Future<Output = ()> {
     let (mut members, mut shards) =
-        (home.replica.published.watch_members(), home.node().shards.watch());
+        (bus.node.home.replica.published.watch_members(), bus.node.shards.watch());
     let mut tasks = JoinSet::new();
-    tasks.spawn(home.supervise("publishing", publisher::run(home.clone())));
+    tasks.spawn(bus.node.supervise("publishing", publisher::run(bus.clone())));
     let mut upkeep =
-        Upkeep { home, tasks, dialers: BTreeMap::new(), registrations: BTreeMap::new() };
+        Upkeep { bus, tasks, dialers: BTreeMap::new(), registrations: BTreeMap::new() };
     upkeep.update();
     async move {
         let mut ticks = interval(PROBE_PERIOD);
@@ -58,8 +58,8 @@ pub(crate) fn run(home: ReplicaHandle) -> impl Future<Output = ()> {
 
 impl Upkeep {
     fn update(&mut self) {
-        let (hub, shards) = (Arc::clone(&self.home.node().push), self.home.node().shards.known());
-        let membership = self.home.replica.published.snapshot().membership;
+        let (hub, shards) = (Arc::clone(&self.bus.hub), self.bus.node.shards.known());
+        let membership = self.bus.node.home.replica.published.snapshot().membership;
         let voters = [membership.voters.clone(), membership.outgoing.clone()];
         let view = View::new(membership.members(), voters);
         let may_move_waiters = view.is_large() || view != hub.layout().view;
@@ -76,7 +76,7 @@ impl Upkeep {
     }
 
     fn update_links(&mut self, members: &BTreeSet<NodeId>) {
-        let hub = &self.home.node().push;
+        let hub = &self.bus.hub;
         for (peer, task) in self.dialers.extract_if(.., |peer, _| !members.contains(peer)) {
             task.abort();
             hub.links.write().remove(&peer);
@@ -85,10 +85,10 @@ impl Upkeep {
         for &peer in members.iter().filter(|it| **it != hub.node) {
             self.dialers.entry(peer).or_insert_with(|| {
                 let links = Links::default();
-                let main = Dialer::new(&self.home, peer, Kind::Push, &links.main);
-                let control = Dialer::new(&self.home, peer, Kind::Control, &links.control);
+                let main = Dialer::new(&self.bus, peer, Kind::Push, &links.main);
+                let control = Dialer::new(&self.bus, peer, Kind::Control, &links.control);
                 hub.links.write().insert(peer, links);
-                self.tasks.spawn(self.home.supervise("a link of the message bus", async move {
+                self.tasks.spawn(self.bus.node.supervise("a link of the message bus", async move {
                     tokio::join!(main.run(), control.run());
                 }))
             });
@@ -102,8 +102,8 @@ impl Upkeep {
         former.for_each(|(_, task)| task.abort());
         for directory in directories {
             let start = || {
-                let task = registration::run(self.home.clone(), directory);
-                self.tasks.spawn(self.home.supervise("subscriptions", task))
+                let task = registration::run(self.bus.clone(), directory);
+                self.tasks.spawn(self.bus.node.supervise("subscriptions", task))
             };
             self.registrations.entry(directory).or_insert_with(start);
         }
@@ -112,7 +112,7 @@ impl Upkeep {
     /// Announces the waiters to their new mirrors. It takes the lock for one at a time, because
     /// apply needs it too.
     fn move_waiters(&mut self) {
-        let hub = &self.home.node().push;
+        let hub = &self.bus.hub;
         let tickets = Vec::from_iter(hub.blocked.lock().announced.all());
         let mut joined = BTreeMap::<_, Vec<_>>::new();
         for ticket in tickets {
@@ -124,7 +124,7 @@ impl Upkeep {
         }
         for (peer, tickets) in joined {
             let (hub, acknowledged) = (Arc::clone(hub), hub.send(peer, &Request::Ping));
-            self.tasks.spawn(self.home.supervise("blocked clients", async move {
+            self.tasks.spawn(self.bus.node.supervise("blocked clients", async move {
                 // If the peer fails, the next connection to it wakes them again.
                 drop(acknowledged.await);
                 hub.wake_each(tickets);
@@ -135,12 +135,12 @@ impl Upkeep {
     /// A waiter of a frozen node must not hold up its queue, so a peer that fails a ping loses its
     /// waiters. A large cluster pings only those that seem down, or whose turn has just come.
     fn probe_waiters(&self) {
-        let hub = &self.home.node().push;
+        let hub = &self.bus.hub;
         if !hub.has_waiters() {
             return;
         }
         let (mut peers, live) =
-            (hub.blocked.lock().queues.nodes(), self.home.transport.live_nodes());
+            (hub.blocked.lock().queues.nodes(), self.bus.node.transport().live_nodes());
         let is_large = hub.is_large();
         peers.retain(|peer| {
             hub.links.read().get(peer).is_some_and(|Links { main, .. }| {

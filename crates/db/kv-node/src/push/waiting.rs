@@ -10,8 +10,8 @@ use stdx::NodeId;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::api::Database;
-use crate::features::level::Feature;
+use crate::levels::Feature;
+use crate::push::handle::Bus;
 use crate::push::hub::Hub;
 use crate::push::invitation::Invitation;
 use crate::push::round::{INVITED_MAX, Round};
@@ -35,18 +35,17 @@ pub struct Waiting {
     is_placed: bool,
     /// The longest wait for one mirror.
     survey_timeout: Duration,
+    /// Whether the feature level lets a round have the clients of other nodes.
+    invites_peers: bool,
 }
 
 impl Waiting {
-    pub(super) fn new(
-        hub: Arc<Hub>,
-        wanted: Wanted,
-        keys: Vec<Bytes>,
-        survey_timeout: Duration,
-    ) -> Self {
+    pub(crate) fn new(bus: &Bus, wanted: Wanted, keys: Vec<Bytes>) -> Self {
+        let (hub, survey_timeout) = (Arc::clone(&bus.hub), bus.node.config().leader_wait / 8);
+        let invites_peers = bus.node.shared().features.supports(Feature::Level13);
         let wake = Arc::new(Notify::new());
         let (ticket, rivals) = (hub.arrive(wanted, keys, Arc::clone(&wake)), Rivals::default());
-        Self { hub, ticket, wake, rivals, is_placed: false, survey_timeout }
+        Self { hub, ticket, wake, rivals, is_placed: false, survey_timeout, invites_peers }
     }
 
     /// Asks for the clients that are ahead of this one at the keys that its node does not mirror.
@@ -116,13 +115,12 @@ impl Waiting {
     /// The round that this client leads as it takes from its key with this index, which has this
     /// many elements. `None` if it pops alone.
     #[must_use]
-    pub fn round(&self, database: &Database, nth: usize, available: u64) -> Option<Round> {
+    pub fn round(&self, nth: usize, available: u64) -> Option<Round> {
         let count = usize::try_from(available.checked_sub(1)?).unwrap_or(usize::MAX);
         let blocked = self.hub.blocked.lock();
         let key = blocked.queues.get(self.ticket)?.keys.get(nth)?.clone();
-        let reaches_peers = database.supports(Feature::Level13);
         let successors = blocked.queues.successors(self.ticket, nth).take(count.min(INVITED_MAX));
-        let successors = successors.take_while(|it| reaches_peers || it.node == self.hub.node);
+        let successors = successors.take_while(|it| self.invites_peers || it.node == self.hub.node);
         let successors = Vec::from_iter(successors);
         drop(blocked);
         // Only a mirror of the key knows all of its queue.

@@ -48,4 +48,4 @@ impl Backoff {
 }
 
 /// The interval at which a group's leader checks for unfinished work.
-pub(super) const PERIOD: Duration = Duration::from_secs(1);
+pub(crate) const PERIOD: Duration = Duration::from_secs(1);

@@ -73,13 +73,13 @@ impl GroupClient {
     /// Drains cross-shard transactions, and keeps new ones from starting.
     pub(crate) async fn settle(&self, id: &[u8], groups: &[GroupId]) -> Result<(), ExecuteError> {
         // The groups before that of a staged transaction would refuse others until it has ended.
-        let mut backoff = Backoff::new(self.node.config.leader_wait);
+        let mut backoff = Backoff::new(self.node.config().leader_wait);
         while self.is_staging() && backoff.wait().await {
             backoff.prolong_if(|| true);
         }
         let for_ms = millis(SETTLED_MAX).max(SETTLED_PER_GROUP_MS * groups.len() as u64);
         for group in groups {
-            let mut backoff = Backoff::new(self.node.config.leader_wait);
+            let mut backoff = Backoff::new(self.node.config().leader_wait);
             loop {
                 let mut batch = Batch::new();
                 found(&mut batch, *group);

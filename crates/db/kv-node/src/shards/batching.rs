@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::queues::{Outcome, Request, SHARED_BYTES_AIM, SHARED_KEYS_AIM, by_groups};
 use crate::error::ExecuteError;
 use crate::ids::SHARED_TRANSACTION;
-use crate::node::handle::check_size;
+use crate::replica::handle::check_size;
 use crate::shards::router::Router;
 use crate::transport::submission::Submission;
 
@@ -66,13 +66,13 @@ impl Router {
     /// Has a group's leader coordinate a batch. `None` if it was not sent.
     async fn forward_shared(&self, batch: &Batch, group: GroupId) -> Outcome {
         let node = self.node();
-        let leader = node.leader_of(group).filter(|it| *it != node.identity.node)?;
+        let leader = node.leader_of(group).filter(|it| *it != node.id())?;
         // A peer closes the connection if it cannot decode a request.
         if check_size(batch).is_err() {
             return None;
         }
         let replaced = async {
-            match self.groups().of_group(group) {
+            match self.groups().node.of_group(group) {
                 Some(replica) => replica.give_up_on(leader, batch).await,
                 None => core::future::pending().await,
             }
@@ -80,16 +80,23 @@ impl Router {
             sleep(HELD_MAX).await;
         };
         let given_up = async {
-            let _replaced_or_timed_out = timeout(node.forward_timeout(batch), replaced).await;
+            let _replaced_or_timed_out =
+                timeout(node.shared().forward_timeout(batch), replaced).await;
         };
-        Some(self.groups().transport.forward(leader, SHARED_TRANSACTION, batch, given_up).await)
+        Some(
+            self.groups()
+                .node
+                .transport()
+                .forward(leader, SHARED_TRANSACTION, batch, given_up)
+                .await,
+        )
     }
 
     /// Coordinates a peer's batch. It is never forwarded again.
     pub(crate) async fn share_forwarded(self, submission: Submission) {
         let Submission { batch, responder, .. } = submission;
         let in_flight = self.node().shards.queues.forwarded_in_flight.try_read();
-        if in_flight.is_err() || self.node().shutting_down.load(Ordering::Acquire) {
+        if in_flight.is_err() || self.node().shared().shutting_down.load(Ordering::Acquire) {
             return responder.answer(Err(ExecuteError::ShuttingDown));
         }
         // Strict order shares every batch that order per key does.
@@ -140,7 +147,7 @@ impl Router {
         };
         if is_first {
             let (router, has_queue) = (self.clone(), true);
-            self.groups().transport.spawn(Drain { router, has_queue }.run());
+            self.groups().node.transport().spawn(Drain { router, has_queue }.run());
         }
         // The node has stopped, perhaps with the transaction in flight.
         outcome.await.unwrap_or(Some(Err(ExecuteError::Unknown)))
@@ -160,7 +167,7 @@ impl Drain {
             let (together, apart) = self.partition(requests);
             for requests in by_groups(apart) {
                 let started = start(self.router.clone(), requests);
-                self.router.groups().transport.spawn(async move {
+                self.router.groups().node.transport().spawn(async move {
                     if let Some(ended) = started.await {
                         ended.reply();
                     }
@@ -258,7 +265,7 @@ async fn start(router: Router, requests: Vec<Request>) -> Option<Ended> {
     let ended = timeout(RESPONSE_MAX, &mut transaction).await.ok();
     if ended.is_none() {
         let rest = async move { transaction.await.reply() };
-        router.groups().transport.spawn(rest);
+        router.groups().node.transport().spawn(rest);
     }
     let mut responsive = router.node().shards.queues.responsive.lock();
     match ended.as_ref().map(|it| &it.outcome) {

@@ -83,7 +83,7 @@ impl Controller {
 
     /// The zone of each node, as far as this node knows.
     pub(crate) fn node_zones(&self) -> NodeZones {
-        let Some(home) = self.groups.of_group(HOME_GROUP) else {
+        let Some(home) = self.groups.node.of_group(HOME_GROUP) else {
             return NodeZones::new();
         };
         let members = home.replica.published.snapshot().membership;

@@ -34,7 +34,7 @@ pub(super) fn defer(router: &Router, slot: u16, command: Batch) {
     if waiting.len() == 1 {
         drop(waiting);
         let sender = router.clone();
-        router.groups().transport.spawn(async move {
+        router.groups().node.transport().spawn(async move {
             sleep(DELAY).await;
             send_all(&sender).await;
         });

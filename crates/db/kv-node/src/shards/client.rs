@@ -15,11 +15,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::{ExecuteError, ReadError};
 use crate::ids::HOME_GROUP;
-use crate::node::handle::{DEPOSED_LEADER_GRACE, ReplicaHandle, check_size};
-use crate::node::shared::Shared;
+use crate::replica::handle::{DEPOSED_LEADER_GRACE, ReplicaHandle, check_size};
 use crate::shards::ShardError;
 use crate::shards::backoff::Backoff;
-use crate::transport::Transport;
+use crate::shards::handle::NodeHandle;
 
 /// The interval at which a request that waits for a remote group checks who leads that group.
 const LEADER_CHECK_PERIOD: Duration = Duration::from_millis(100);
@@ -27,24 +26,17 @@ const LEADER_CHECK_PERIOD: Duration = Duration::from_millis(100);
 /// Reaches any group of the cluster. It knows nothing of keys and slots.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupClient {
-    pub(crate) node: Arc<Shared>,
-    pub(super) transport: Transport,
+    pub(crate) node: NodeHandle,
 }
 
 impl GroupClient {
-    pub(crate) fn new(handle: &ReplicaHandle) -> Self {
-        Self { node: Arc::clone(&handle.replica.node), transport: handle.transport.clone() }
-    }
-
-    /// This node's replica of a group, if it has one.
-    pub(super) fn of_group(&self, group: GroupId) -> Option<ReplicaHandle> {
-        let replica = self.node.replicas.get(group)?;
-        Some(ReplicaHandle { replica, transport: self.transport.clone() })
+    pub(crate) fn new(node: &NodeHandle) -> Self {
+        Self { node: node.clone() }
     }
 
     /// This node's replica of the home group.
     pub(crate) fn home(&self) -> Result<ReplicaHandle, ReadError> {
-        self.of_group(HOME_GROUP).ok_or(ReadError::ShuttingDown)
+        self.node.of_group(HOME_GROUP).ok_or(ReadError::ShuttingDown)
     }
 
     /// The members of the cluster, as far as this node knows.
@@ -55,18 +47,18 @@ impl GroupClient {
 
     /// Whether a replica on this node has a staged transaction.
     pub(super) fn is_staging(&self) -> bool {
-        self.node.replicas.all().iter().any(|it| it.summary().is_staging)
+        self.node.shared().replicas.all().iter().any(|it| it.summary().is_staging)
     }
 
     /// Waits while a local replica moves the records of a `FLUSHDB` or `SWAPDB`, and makes progress.
     pub(crate) async fn until_remapped(&self) {
-        for replica in self.node.replicas.all() {
-            let mut backoff = Backoff::new(self.node.config.leader_wait);
+        for replica in self.node.shared().replicas.all() {
+            let mut backoff = Backoff::new(self.node.config().leader_wait);
             let progress = || replica.read(|view| view.machine().remap().cloned());
             let mut last = progress().await;
             while last.is_some() && backoff.wait().await {
                 if core::mem::replace(&mut last, progress().await) != last {
-                    backoff = Backoff::new(self.node.config.leader_wait);
+                    backoff = Backoff::new(self.node.config().leader_wait);
                 }
             }
         }
@@ -107,10 +99,10 @@ impl GroupClient {
     /// Runs a batch at the local replica. `None` if there is none, if the group moved away before
     /// executing anything, or if only another replica is current enough for a read.
     async fn ask_near(&self, group: GroupId, batch: &mut Batch) -> Option<Outcome> {
-        let handle = self.of_group(group).filter(ReplicaHandle::is_usable)?;
+        let handle = self.node.near(group)?;
         let is_read_only = batch.is_read_only();
         let outcome = if is_read_only {
-            handle.answer(batch).await
+            self.node.answer(&handle, batch).await
         } else {
             handle.execute_in_place(batch).await
         };
@@ -126,10 +118,10 @@ impl GroupClient {
         Box::pin(async move {
             // A peer closes the connection if it cannot decode a request.
             check_size(&batch)?;
-            let mut backoff = Backoff::new(self.node.config.leader_wait);
+            let mut backoff = Backoff::new(self.node.config().leader_wait);
             let (mut next, mut hint) = (0, self.node.leader_of(group));
             loop {
-                if self.node.shutting_down.load(Ordering::Acquire) {
+                if self.node.shared().shutting_down.load(Ordering::Acquire) {
                     return Err(ExecuteError::ShuttingDown);
                 }
                 // The group may have just started on this node.
@@ -138,12 +130,12 @@ impl GroupClient {
                 }
                 let known = self.known_shards()?;
                 let group_of = known.configuration.groups.get(&group);
-                let own = self.node.identity.node;
+                let own = self.node.id();
                 let nodes = group_of.into_iter().flat_map(Group::hosts);
                 let mut nodes: Vec<_> = nodes.filter(|node| *node != own).collect();
                 // A frozen node would keep the request until it times out.
                 if next > 0 {
-                    let live = self.transport.live_nodes();
+                    let live = self.node.transport().live_nodes();
                     if nodes.iter().any(|it| live.contains(it)) {
                         nodes.retain(|it| live.contains(it));
                     }
@@ -155,7 +147,7 @@ impl GroupClient {
                 };
                 next += 1;
                 let given_up = self.give_up_on(node, group, &batch);
-                let asked = self.transport.forward(node, group, &batch, given_up);
+                let asked = self.node.transport().forward(node, group, &batch, given_up);
                 match asked.await {
                     Err(ExecuteError::NoLeader { leader }) => {
                         hint = leader.filter(|it| *it != node);
@@ -183,7 +175,7 @@ impl GroupClient {
             }
             sleep(DEPOSED_LEADER_GRACE).await;
         };
-        drop(timeout(self.node.forward_timeout(batch), replaced).await);
+        drop(timeout(self.node.shared().forward_timeout(batch), replaced).await);
     }
 
     /// Runs idempotent commands in a group, retrying until it answers.
@@ -192,7 +184,7 @@ impl GroupClient {
         group: GroupId,
         batch: impl Fn() -> Batch,
     ) -> Result<Vec<Reply>, ExecuteError> {
-        let mut backoff = Backoff::new(self.node.config.leader_wait);
+        let mut backoff = Backoff::new(self.node.config().leader_wait);
         loop {
             match self.ask(group, batch()).await {
                 // A write barrier is set.

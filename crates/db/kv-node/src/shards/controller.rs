@@ -22,10 +22,10 @@ use tokio::time::{sleep, timeout};
 use super::ShardError;
 use crate::error::{ExecuteError, ReadError, describe};
 use crate::ids::HOME_GROUP;
-use crate::node::handle::ReplicaHandle;
-use crate::node::shared::Shared;
+use crate::replica::handle::ReplicaHandle;
 use crate::shards::backoff::PERIOD;
 use crate::shards::client::GroupClient;
+use crate::shards::handle::NodeHandle;
 use crate::shards::state::{RECORD, read};
 
 pub(super) const INITIAL_VOTERS: &[u8] = b"shards/controller";
@@ -67,9 +67,9 @@ impl InitialVoters {
 }
 
 /// Joins group 0, retrying indefinitely.
-pub(super) async fn take_part(home: &ReplicaHandle) -> ReplicaHandle {
+pub(super) async fn take_part(node: &NodeHandle) -> ReplicaHandle {
     loop {
-        match begin(home).await {
+        match begin(node).await {
             Ok(controller) => return controller,
             Err(why) => tracing::warn!("{CONTROLLER} can't start on this node yet: {why}"),
         }
@@ -77,29 +77,29 @@ pub(super) async fn take_part(home: &ReplicaHandle) -> ReplicaHandle {
     }
 }
 
-async fn begin(home: &ReplicaHandle) -> Result<ReplicaHandle, String> {
-    let initial_voters = || home.replica.system_records().get(INITIAL_VOTERS).cloned();
+async fn begin(node: &NodeHandle) -> Result<ReplicaHandle, String> {
+    let initial_voters = || node.home.replica.system_records().get(INITIAL_VOTERS).cloned();
     if initial_voters().is_none() {
-        home.wait_ready().await;
-        let founded = Controller::new(home).found_controller().await;
+        node.home.wait_ready().await;
+        let founded = Controller::new(node).found_controller().await;
         founded.map_err(|error| describe(&error))?;
     }
     let initial_voters = initial_voters().and_then(|record| InitialVoters::parse(&record.value));
     let initial_voters =
         initial_voters.ok_or("cannot decode its list of founding members: use a newer release")?;
-    let own = home.node().identity;
+    let own = node.shared().identity;
     let voters = initial_voters.first_members(own.node, own.store);
-    let hosted = Controller::new(home).host(CONTROLLER, voters).await;
+    let hosted = Controller::new(node).host(CONTROLLER, voters).await;
     hosted.map_err(|error| describe(&error))?;
-    home.node().shards.news.send_replace(());
-    let controller = home.of_group(CONTROLLER);
+    node.shards.news.send_replace(());
+    let controller = node.of_group(CONTROLLER);
     controller.ok_or_else(|| ReadError::ShuttingDown.to_string())
 }
 
-impl Shared {
+impl NodeHandle {
     /// Group 0's locally applied records; empty if this node has no replica of it.
     pub(super) fn controller_records(&self) -> SystemRecords {
-        let controller = self.replicas.get(CONTROLLER);
+        let controller = self.shared().replicas.get(CONTROLLER);
         controller.map_or_else(SystemRecords::default, |it| it.system_records())
     }
 }
@@ -111,11 +111,11 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
-    pub(crate) fn new(handle: &ReplicaHandle) -> Self {
-        Self { groups: GroupClient::new(handle) }
+    pub(crate) fn new(node: &NodeHandle) -> Self {
+        Self { groups: GroupClient::new(node) }
     }
 
-    pub(crate) fn node(&self) -> &Shared {
+    pub(crate) fn node(&self) -> &NodeHandle {
         &self.groups.node
     }
 
@@ -146,10 +146,10 @@ impl Controller {
     pub(super) async fn found_controller(&self) -> Result<(), ShardError> {
         let home = self.groups.home()?;
         home.read_barrier().await?;
-        let own = self.node().identity;
+        let own = self.node().shared().identity;
         let store_of = |node| match node == own.node {
             true => own.store,
-            false => self.groups.transport.store_of(node).unwrap_or(ANY_STORE),
+            false => self.groups.node.transport().store_of(node).unwrap_or(ANY_STORE),
         };
         let members = home.replica.published.snapshot().membership;
         let founders = members.voters.iter().map(|node| (*node, store_of(*node)));
@@ -181,13 +181,13 @@ impl Controller {
         let mut news = self.node().shards.watch();
         let begun = async {
             loop {
-                if let Some(controller) = self.groups.of_group(CONTROLLER) {
+                if let Some(controller) = self.groups.node.of_group(CONTROLLER) {
                     return Ok(controller);
                 }
                 news.changed().await.map_err(|_| ReadError::ShuttingDown)?;
             }
         };
-        let begun = timeout(self.node().config.leader_wait, begun).await;
+        let begun = timeout(self.node().config().leader_wait, begun).await;
         begun.unwrap_or(Err(ReadError::NoLeader { leader: None }))
     }
 
@@ -203,7 +203,7 @@ impl Controller {
 
     /// The voters of group 0, as far as this node knows; empty while the cluster has no such group.
     pub(crate) fn controller_nodes(&self) -> Vec<NodeId> {
-        let controller = self.node().replicas.get(CONTROLLER);
+        let controller = self.node().shared().replicas.get(CONTROLLER);
         let members = controller.map(|it| it.published.snapshot().membership);
         members.map_or_else(Vec::new, |it| it.voters.iter().copied().collect())
     }

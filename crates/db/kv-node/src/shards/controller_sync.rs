@@ -15,11 +15,13 @@ use stdx::NodeId;
 use tokio::time::sleep;
 
 use crate::error::{AdminError, describe};
-use crate::node::handle::ReplicaHandle;
-use crate::node::staleness::reads::keep_asking;
+use crate::membership::voters::candidates;
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::proofs::keep_asking;
 use crate::shards::ShardError;
 use crate::shards::backoff::Backoff;
 use crate::shards::controller::{Controller, take_part};
+use crate::shards::handle::NodeHandle;
 use crate::shards::leaders::Succession;
 use crate::shards::metadata::keep_copy;
 use crate::shards::rules::{adopt_rules, adopt_rules_to_serve};
@@ -39,31 +41,31 @@ enum Next {
 }
 
 /// Joins group 0, and keeps it in sync whenever this node leads it.
-pub(super) async fn sync_controller(home: ReplicaHandle) {
-    let controller = take_part(&home).await;
+pub(super) async fn sync_controller(node: NodeHandle) {
+    let controller = take_part(&node).await;
     tokio::join!(
-        keep_members(&home, &controller),
-        keep_copy(&controller),
+        keep_members(&node, &controller),
+        keep_copy(&node, &controller),
         keep_asking(&controller)
     );
 }
 
-async fn keep_members(home: &ReplicaHandle, controller: &ReplicaHandle) {
+async fn keep_members(node: &NodeHandle, controller: &ReplicaHandle) {
     let mut role = controller.replica.published.watch_leadership();
-    let mut home_role = home.replica.published.watch_leadership();
-    let mut members = home.replica.published.watch_members();
+    let mut home_role = node.home.replica.published.watch_leadership();
+    let mut members = node.home.replica.published.watch_members();
     let mut succession = Succession::default();
     loop {
         let present = *role.borrow_and_update();
         let next = if present.serves {
-            let next = step(controller, home, &mut succession).await;
+            let next = step(controller, node, &mut succession).await;
             next.unwrap_or_else(|error| {
                 tracing::debug!("{CONTROLLER}: {}", describe(&error));
                 Next::Later
             })
-        } else if present.leader == Some(home.node().identity.node) {
+        } else if present.leader == Some(node.id()) {
             succession = Succession::default();
-            adopt_rules_to_serve(controller, home).await;
+            adopt_rules_to_serve(node, controller).await;
             Next::Later
         } else {
             succession = Succession::default();
@@ -83,32 +85,32 @@ async fn keep_members(home: &ReplicaHandle, controller: &ReplicaHandle) {
 
 async fn step(
     controller: &ReplicaHandle,
-    home: &ReplicaHandle,
+    node: &NodeHandle,
     succession: &mut Succession,
 ) -> Result<Next, ShardError> {
-    if !home.node().shards.has_configuration() {
-        Controller::new(home).certain_records().await?;
+    if !node.shards.has_configuration() {
+        Controller::new(node).certain_records().await?;
     }
-    let own = home.node().identity.node;
+    let own = node.id();
     let members = |handle: &ReplicaHandle| handle.replica.published.snapshot().membership;
-    let leader = || home.replica.published.leadership().leader;
+    let leader = || node.home.replica.published.leadership().leader;
     let change = || match leader()? {
         leader if leader == own => {
             let snapshot = controller.replica.published.snapshot();
-            let is_fit = |node| node == own || controller.candidates(&snapshot).is_fit(node);
-            towards(&members(home), &snapshot.membership, is_fit)
+            let is_fit = |it| it == own || candidates(controller, &snapshot).is_fit(it);
+            towards(&members(&node.home), &snapshot.membership, is_fit)
         }
         leader => vote_for(leader, &members(controller)),
     };
     if change().is_some() {
-        let _alone = home.node().shards.members.lock().await;
+        let _alone = node.shards.members.lock().await;
         // Otherwise this node's own state may be the stale one.
-        home.read_barrier().await?;
+        node.home.read_barrier().await?;
         if let Some(change) = change()
             && let Err(error) = controller.change(change).await
         {
             // The group's commit rule may still demand a lost zone.
-            adopt_rules(controller, home).await?;
+            adopt_rules(node, controller).await?;
             return Err(error.into());
         }
         return Ok(Next::More);
@@ -117,7 +119,7 @@ async fn step(
     if succession.pass_on(controller, other, SETTLED).await {
         return Ok(Next::Later);
     }
-    if adopt_rules(controller, home).await? {
+    if adopt_rules(node, controller).await? {
         return Ok(Next::More);
     }
     Ok(Next::Nothing)
@@ -133,57 +135,57 @@ fn vote_for(node: NodeId, group: &Membership) -> Option<MembershipChange> {
 
 /// Removes a member and adds it again as a learner, with any data directory.
 pub(crate) async fn replace(
-    home: &ReplicaHandle,
-    node: NodeId,
+    node: &NodeHandle,
+    member: NodeId,
     address: &str,
 ) -> Result<(), AdminError> {
-    let members = || home.replica.published.snapshot().membership;
-    if node == home.node().identity.node {
+    let members = || node.home.replica.published.snapshot().membership;
+    if member == node.id() {
         return Err(AdminError::Refused { reason: "the leader can't replace itself".into() });
     }
-    if members().is_voter(node) || home.transport.knows_store(node) {
-        tracing::warn!("{node} can't read its data: it rejoins as a learner");
+    if members().is_voter(member) || node.transport().knows_store(member) {
+        tracing::warn!("{member} can't read its data: it rejoins as a learner");
         // The node rejoins at once, and rejoins its other groups by itself: see `resync.rs`.
-        dismiss(home, node).await?;
+        dismiss(node, member).await?;
     }
-    if !members().contains(node) {
-        home.add_member(node, address).await?;
+    if !members().contains(member) {
+        node.members.add_member(member, address).await?;
     }
     Ok(())
 }
 
 /// Removes a node from group 0, if there is one, and then from the home group.
-pub(crate) async fn dismiss(home: &ReplicaHandle, node: NodeId) -> Result<(), AdminError> {
-    if !home.was_sharded() {
-        return home.change(MembershipChange::Remove(node)).await;
+pub(crate) async fn dismiss(node: &NodeHandle, member: NodeId) -> Result<(), AdminError> {
+    if !node.was_sharded() {
+        return node.home.change(MembershipChange::Remove(member)).await;
     }
-    let controller = lead_controller(home).await?;
-    if node == home.node().identity.node {
+    let controller = lead_controller(node).await?;
+    if member == node.id() {
         // This node cannot lead both groups to the end. The caller retries at the next leader.
-        home.transfer(None).await?;
-        return Err(not_leader(home));
+        node.home.transfer(None).await?;
+        return Err(not_leader(node));
     }
-    let _alone = home.node().shards.members.lock().await;
+    let _alone = node.shards.members.lock().await;
     let members = controller.replica.published.snapshot().membership;
-    if members.contains(node) {
-        let removed = controller.change(MembershipChange::Remove(node)).await;
+    if members.contains(member) {
+        let removed = controller.change(MembershipChange::Remove(member)).await;
         removed.map_err(|error| match error {
-            AdminError::NotLeader { .. } => not_leader(home),
+            AdminError::NotLeader { .. } => not_leader(node),
             error => error,
         })?;
     }
-    home.change(MembershipChange::Remove(node)).await
+    node.home.change(MembershipChange::Remove(member)).await
 }
 
 /// Waits until this node, which leads the home group, leads group 0 as well.
-async fn lead_controller(home: &ReplicaHandle) -> Result<ReplicaHandle, AdminError> {
-    let own = home.node().identity.node;
-    let mut backoff = Backoff::new(home.node().config.leader_wait);
-    while home.replica.published.leadership().leader == Some(own) {
+async fn lead_controller(node: &NodeHandle) -> Result<ReplicaHandle, AdminError> {
+    let own = node.id();
+    let mut backoff = Backoff::new(node.config().leader_wait);
+    while node.home.replica.published.leadership().leader == Some(own) {
         // A new leader refuses membership changes until it has committed an entry.
         let serves = |group: &ReplicaHandle| group.replica.published.leadership().serves;
-        let controller = home.of_group(CONTROLLER);
-        if let Some(controller) = controller.filter(|it| serves(it) && serves(home)) {
+        let controller = node.of_group(CONTROLLER);
+        if let Some(controller) = controller.filter(|it| serves(it) && serves(&node.home)) {
             return Ok(controller);
         }
         if !backoff.wait().await {
@@ -192,11 +194,11 @@ async fn lead_controller(home: &ReplicaHandle) -> Result<ReplicaHandle, AdminErr
             });
         }
     }
-    Err(not_leader(home))
+    Err(not_leader(node))
 }
 
-fn not_leader(home: &ReplicaHandle) -> AdminError {
-    let (leader, address) = home.leader().unzip();
+fn not_leader(node: &NodeHandle) -> AdminError {
+    let (leader, address) = node.home.leader().unzip();
     let address = address.flatten();
     AdminError::NotLeader { leader, address }
 }

@@ -18,11 +18,12 @@ use tokio::task::JoinSet;
 
 use crate::error::{ExecuteError, ReadError};
 use crate::ids::HOME_GROUP;
-use crate::node::handle::ReplicaHandle;
-use crate::node::watches::{Subject, Watch, WatchError};
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::watches::{Subject, Watch, WatchError};
 use crate::shards::backoff::Backoff;
 use crate::shards::client::GroupClient;
 use crate::shards::controller::Controller;
+use crate::shards::handle::NodeHandle;
 use remote::Question;
 
 /// Bytes that are read from a history at once.
@@ -83,7 +84,7 @@ pub(crate) type Delivery = (GroupId, Result<Piece, FollowError>);
 /// A stream of the changes of all groups.
 #[derive(Debug)]
 pub struct Following {
-    handle: ReplicaHandle,
+    node: NodeHandle,
     subject: Subject,
     groups: BTreeMap<GroupId, Followed>,
     deliveries: mpsc::Receiver<Delivery>,
@@ -170,11 +171,11 @@ impl Following {
     /// Watches all groups from these revisions (from its start for a group without one), or from
     /// now.
     pub(crate) async fn begin(
-        handle: ReplicaHandle,
+        node: NodeHandle,
         subject: Subject,
         places: Option<Places>,
     ) -> Result<Self, FollowError> {
-        let news = handle.node().shards.watch();
+        let news = node.shards.watch();
         let (sender, deliveries) = mpsc::channel(1);
         let mut following = Self {
             subject,
@@ -187,17 +188,17 @@ impl Following {
             past: BTreeSet::new(),
             gap: None,
             interrupted: None,
-            handle,
+            node,
         };
-        if !following.handle.was_sharded() {
-            following.handle.read_barrier().await?;
+        if !following.node.was_sharded() {
+            following.node.home.read_barrier().await?;
         }
-        if !following.handle.was_sharded() && places.is_none() {
+        if !following.node.was_sharded() && places.is_none() {
             // There is no configuration yet. Groups created later are added when they appear.
             following.add(HOME_GROUP, None).await?;
             return Ok(following);
         }
-        let known = Controller::new(&following.handle).certain_shards().await?;
+        let known = Controller::new(&following.node).certain_shards().await?;
         let groups = alive(&known.configuration);
         if let Some(places) = &places {
             let all = &known.configuration.groups;
@@ -231,16 +232,16 @@ impl Following {
         Box::pin(async move {
             let (go_on, asked) = mpsc::channel(1);
             let sender = self.sender.clone();
-            let mut backoff = Backoff::new(self.handle.node().config.leader_wait);
+            let mut backoff = Backoff::new(self.node.config().leader_wait);
             let next = loop {
-                if let Some(here) = self.handle.of_group(group) {
+                if let Some(here) = self.node.of_group(group) {
                     let watch = begin_here(here, self.subject.clone(), from).await?;
                     let next = watch.place();
                     self.forwarders.spawn(forward(group, watch, sender, asked));
                     break next;
                 }
                 let question = Question::Follow { from, subject: self.subject.clone() };
-                match remote::ask(&self.handle, group, &question).await {
+                match remote::ask(&self.node, group, &question).await {
                     Ok((next, answers)) => {
                         self.forwarders.spawn(answers.forward(sender, asked));
                         break next;
@@ -333,7 +334,7 @@ impl Following {
 
     /// Resumes a group's stream where it ended.
     async fn follow_elsewhere(&mut self, group: GroupId) -> Result<(), FollowError> {
-        let known = GroupClient::new(&self.handle).known_shards()?;
+        let known = GroupClient::new(&self.node).known_shards()?;
         if !alive(&known.configuration).contains(&group) {
             return Err(FollowError::Ended(group));
         }
@@ -343,7 +344,7 @@ impl Following {
 
     /// Watches new groups from their start.
     async fn add_new(&mut self) -> Result<(), FollowError> {
-        let Some(known) = self.handle.node().shards.known() else {
+        let Some(known) = self.node.shards.known() else {
             return Ok(());
         };
         self.add_missing(&known.configuration).await.map(drop)
@@ -372,17 +373,17 @@ impl Following {
             let mut is_to_come = false;
             for (other, group) in self.groups.iter().filter(|(other, _)| **other != id) {
                 let from = group.next;
-                is_to_come |= if let Some(here) = self.handle.of_group(*other) {
+                is_to_come |= if let Some(here) = self.node.of_group(*other) {
                     leaves_here(&here, from, shift).await?
                 } else {
                     let question = Question::Leaves { from, shift };
-                    let (found, _) = remote::ask(&self.handle, *other, &question).await?;
+                    let (found, _) = remote::ask(&self.node, *other, &question).await?;
                     found > LogIndex::ZERO
                 };
             }
             if !is_to_come {
                 // While the consumer was slow, the source may have joined, and even ended.
-                let known = Controller::new(&self.handle).certain_shards().await?;
+                let known = Controller::new(&self.node).certain_shards().await?;
                 if self.add_missing(&known.configuration).await? {
                     return Ok(true);
                 }

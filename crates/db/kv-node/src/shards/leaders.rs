@@ -13,9 +13,9 @@ use tokio::time::Instant;
 use super::ShardError;
 use crate::error::ExecuteError;
 use crate::ids::HOME_GROUP;
-use crate::node::handle::ReplicaHandle;
-use crate::node::shared::Shared;
+use crate::replica::handle::ReplicaHandle;
 use crate::shards::controller::Controller;
+use crate::shards::handle::NodeHandle;
 
 /// How long the preferred leader must have been healthy. It may have just transferred leadership to
 /// shut down, or just started.
@@ -35,8 +35,8 @@ pub(super) struct Succession(Option<(NodeId, Instant, LogIndex)>);
 
 impl Succession {
     /// Transfers a data group's leadership when that is due. Returns whether a successor exists.
-    pub(super) async fn tick(&mut self, handle: &ReplicaHandle) -> bool {
-        self.pass_on(handle, successor(handle), WELL_MIN).await
+    pub(super) async fn tick(&mut self, node: &NodeHandle, handle: &ReplicaHandle) -> bool {
+        self.pass_on(handle, successor(node, handle), WELL_MIN).await
     }
 
     /// Transfers leadership to a node that has been the successor for long enough. Returns whether
@@ -74,10 +74,10 @@ impl Succession {
 }
 
 /// The preferred leader, if it is another node and healthy.
-fn successor(handle: &ReplicaHandle) -> Option<NodeId> {
+fn successor(node: &NodeHandle, handle: &ReplicaHandle) -> Option<NodeId> {
     let group = handle.replica.group;
-    let known = handle.node().shards.known();
-    let known = known.filter(|_| group != HOME_GROUP && handle.is_sharded())?;
+    let known = node.shards.known();
+    let known = known.filter(|_| group != HOME_GROUP && node.is_sharded())?;
     let snapshot = handle.replica.published.snapshot();
     let nodes = known.configuration.groups.get(&group);
     let nodes = nodes.filter(|group| group.before.is_empty());
@@ -108,9 +108,12 @@ fn read(record: &SystemRecord) -> Option<(Term, NodeId)> {
 
 /// Records in group 0 that this node leads its group, if some nodes have no replica. Returns
 /// whether to check again.
-pub(super) async fn announce(handle: &ReplicaHandle) -> Result<bool, ShardError> {
+pub(super) async fn announce(
+    node: &NodeHandle,
+    handle: &ReplicaHandle,
+) -> Result<bool, ShardError> {
     let (group, own) = (handle.replica.group, handle.node().identity.node);
-    let known = handle.node().shards.known().filter(|_| group != HOME_GROUP);
+    let known = node.shards.known().filter(|_| group != HOME_GROUP);
     let is_on_few = known.is_some_and(|known| {
         let (members, it) = (known.configuration.members(), known.configuration.groups.get(&group));
         it.is_some_and(|it| it.nodes != members)
@@ -120,7 +123,7 @@ pub(super) async fn announce(handle: &ReplicaHandle) -> Result<bool, ShardError>
         return Ok(false);
     }
     let name = record_of(group);
-    let before = handle.node().controller_records().get(&name).cloned();
+    let before = node.controller_records().get(&name).cloned();
     let recorded = before.as_ref().and_then(read);
     if recorded.is_some_and(|(term, _)| term >= role.term) {
         return Ok(false);
@@ -130,7 +133,7 @@ pub(super) async fn announce(handle: &ReplicaHandle) -> Result<bool, ShardError>
         expected: vec![(&name, before.map_or(0, |it| it.version))],
         writes: vec![(&name, Some(value.as_bytes()))],
     };
-    let controller = Controller::new(handle);
+    let controller = Controller::new(node);
     let is_written = match controller.groups.change_records(CONTROLLER, change).await {
         // Group 0 may have lost its leader together with this group, and other nodes are waiting.
         Err(ShardError::Execute(ExecuteError::Unknown)) => false,
@@ -141,21 +144,21 @@ pub(super) async fn announce(handle: &ReplicaHandle) -> Result<bool, ShardError>
     Ok(!is_written)
 }
 
-impl Shared {
+impl NodeHandle {
     /// A group's leader, as far as this node knows.
     pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        if let Some(replica) = self.replicas.get(group) {
+        if let Some(replica) = self.shared().replicas.get(group) {
             return replica.published.leadership().leader;
         }
         let (_, leader) = read(self.controller_records().get(&record_of(group))?)?;
         let known = self.shards.known()?;
         let mut hosts = known.configuration.groups.get(&group)?.hosts();
-        (leader != self.identity.node && hosts.any(|it| it == leader)).then_some(leader)
+        (leader != self.id() && hosts.any(|it| it == leader)).then_some(leader)
     }
 
     /// The groups with data that this node leads.
     pub(crate) fn led_groups(&self) -> Vec<GroupId> {
-        let replicas = self.replicas.all();
+        let replicas = self.shared().replicas.all();
         let led = replicas.iter().filter(|it| it.published.is_leading());
         let led = led.map(|it| it.group);
         led.filter(|group| *group != CONTROLLER).collect()

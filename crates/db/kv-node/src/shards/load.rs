@@ -13,35 +13,35 @@ use tokio::time::sleep;
 
 use super::ShardError;
 use super::members::ready;
-use crate::node::handle::ReplicaHandle;
 use crate::shards::client::GroupClient;
 use crate::shards::controller::Controller;
+use crate::shards::handle::NodeHandle;
 use crate::shards::state::RECORD;
 
 /// Reported loads are evaluated after this many report periods: a shorter load is not worth a move.
 const PERIODS: u32 = 3;
 
 /// Counts and reports load, and rebalances by it, for as long as the node runs.
-pub(super) async fn spread_by_load(handle: ReplicaHandle) {
+pub(super) async fn spread_by_load(node: NodeHandle) {
     let mut requests = vec![0; usize::from(SLOT_COUNT)];
     let mut watch = Watch::default();
     for round in 1_u32.. {
-        sleep(handle.node().config.load_period).await;
+        sleep(node.config().load_period).await;
         // An exponential moving average with weight 1/2, to reduce noise.
-        let counted = handle.node().shards.requests.take();
+        let counted = node.shards.requests.take();
         for (before, now) in requests.iter_mut().zip(counted) {
             *before = u64::midpoint(*before, now);
         }
-        let known = handle.node().shards.known();
+        let known = node.shards.known();
         if !known.is_some_and(|known| known.configuration.by_load) {
             continue;
         }
         let done = async {
-            report(&handle, &requests).await?;
-            if !handle.replica.published.is_leading() {
+            report(&node, &requests).await?;
+            if !node.home.replica.published.is_leading() {
                 watch.autoscaler = Autoscaler::default();
             } else if round.is_multiple_of(PERIODS) {
-                watch.tick(&handle).await?;
+                watch.tick(&node).await?;
             }
             Ok::<_, ShardError>(())
         };
@@ -56,20 +56,20 @@ fn record_of(node: &str) -> Vec<u8> {
 }
 
 /// Reports this node's request counts, and the sizes of the groups that it leads.
-async fn report(handle: &ReplicaHandle, requests: &[u64]) -> Result<(), ShardError> {
-    let led = handle.node().led_groups().into_iter();
-    let led = led.filter_map(|group| handle.node().replicas.get(group));
+async fn report(node: &NodeHandle, requests: &[u64]) -> Result<(), ShardError> {
+    let led = node.led_groups().into_iter();
+    let led = led.filter_map(|group| node.shared().replicas.get(group));
     let bytes = led.map(|it| (it.group, it.engine.stats().data_bytes));
-    let (window, period) = (Loads::SPAN, handle.node().config.load_period);
+    let (window, period) = (Loads::SPAN, node.config().load_period);
     let per_window = |count: u64| u128::from(count) * window.as_nanos() / period.as_nanos();
     let requests = requests.iter().map(|count| per_window(*count).try_into());
     let requests: Vec<_> = requests.map(|count| count.unwrap_or(u64::MAX)).collect();
     let mut loads = BytesMut::new();
-    let nodes = handle.replica.published.snapshot().membership.members().len();
+    let nodes = node.home.replica.published.snapshot().membership.members().len();
     Loads::of_one_among(nodes, &requests, bytes.collect()).encode(&mut loads);
-    let name = record_of(&handle.node().identity.node.get().to_string());
+    let name = record_of(&node.id().get().to_string());
     let change = SystemChange { expected: Vec::new(), writes: vec![(&name, Some(&loads))] };
-    GroupClient::new(handle).change_records(CONTROLLER, change).await?;
+    GroupClient::new(node).change_records(CONTROLLER, change).await?;
     Ok(())
 }
 
@@ -84,11 +84,11 @@ struct Watch {
 
 impl Watch {
     /// Adds or removes a group, or else migrates slots away from overloaded groups.
-    async fn tick(&mut self, handle: &ReplicaHandle) -> Result<(), ShardError> {
-        let loads = self.add_up(handle);
-        let controller = Controller::new(handle);
+    async fn tick(&mut self, node: &NodeHandle) -> Result<(), ShardError> {
+        let loads = self.add_up(node);
+        let controller = Controller::new(node);
         let present = controller.shards(None).await?;
-        let (zones, ready) = (controller.node_zones(), ready(handle));
+        let (zones, ready) = (controller.node_zones(), ready(node));
         let resized = self.autoscaler.look(&present, &loads, &zones, &ready);
         if let Some(next) = &resized {
             announce(&present, next);
@@ -107,9 +107,9 @@ impl Watch {
         Ok(())
     }
 
-    fn add_up(&mut self, handle: &ReplicaHandle) -> Loads {
+    fn add_up(&mut self, node: &NodeHandle) -> Loads {
         let mut loads = Loads::default();
-        let system = handle.node().controller_records();
+        let system = node.controller_records();
         for (name, record) in system.list(&record_of("")) {
             let before = self.versions.insert(name.to_vec(), record.version);
             if before != Some(record.version)

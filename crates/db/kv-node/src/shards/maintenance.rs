@@ -20,11 +20,12 @@ use super::restore::Sealed;
 use super::rules::{adopt_rules, adopt_rules_to_serve};
 use crate::error::describe;
 use crate::ids::HOME_GROUP;
-use crate::node::handle::ReplicaHandle;
-use crate::node::watches::tell_watches;
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::watches::tell_watches;
 use crate::shards::backoff::PERIOD;
 use crate::shards::controller::Controller;
 use crate::shards::controller_sync::sync_controller;
+use crate::shards::handle::NodeHandle;
 use crate::shards::migration_source::Migrations;
 use crate::shards::topology::keep_resp_address;
 
@@ -32,55 +33,57 @@ use crate::shards::topology::keep_resp_address;
 const HOSTING_RETRY: Duration = Duration::from_secs(5);
 
 /// Maintains a node's groups for as long as it runs.
-pub(crate) async fn tend_groups(handle: ReplicaHandle) {
+pub(crate) async fn maintain_groups(node: NodeHandle) {
     // The tasks end when the node stops, or when their group moves to other nodes.
-    let mut tended: BTreeMap<GroupId, JoinSet<Option<()>>> = BTreeMap::new();
+    let mut maintained: BTreeMap<GroupId, JoinSet<Option<()>>> = BTreeMap::new();
     // Groups that the node is leaving. One that is assigned again starts after the leave completes.
     let (mut leaving, mut left) = (BTreeSet::new(), JoinSet::new());
-    let mut news = handle.node().shards.watch();
-    let (controller, mut syncing) = (Controller::new(&handle), JoinSet::new());
+    let mut news = node.shards.watch();
+    let (controller, mut syncing) = (Controller::new(&node), JoinSet::new());
     // The home group can have a staged transaction without any configuration.
     let mut recovery = JoinSet::new();
-    recovery.spawn(handle.supervise("abandoned transactions", end_abandoned(handle.clone())));
-    recovery.spawn(handle.supervise("the RESP address", keep_resp_address(handle.clone())));
+    recovery.spawn(
+        node.supervise("abandoned transactions", end_abandoned(node.clone(), node.home.clone())),
+    );
+    recovery.spawn(node.supervise("the RESP address", keep_resp_address(node.clone())));
     loop {
         let mut has_failed = false;
-        if handle.was_sharded() && syncing.is_empty() {
-            syncing.spawn(handle.supervise("the controller", sync_controller(handle.clone())));
+        if node.was_sharded() && syncing.is_empty() {
+            syncing.spawn(node.supervise("the controller", sync_controller(node.clone())));
         }
-        if let Some(known) = handle.node().shards.known() {
-            let own = handle.node().identity.node;
+        if let Some(known) = node.shards.known() {
+            let own = node.id();
             for (id, group) in &known.configuration.groups {
                 // Every node belongs to the home group.
                 if leaving.contains(id) {
                     continue;
                 }
-                if *id != HOME_GROUP && !tended.contains_key(id) && controller.has_lost(*id) {
+                if *id != HOME_GROUP && !maintained.contains_key(id) && controller.has_lost(*id) {
                     let (controller, id) = (controller.clone(), *id);
                     leaving.insert(id);
-                    left.spawn(handle.supervise("a resync", async move {
+                    left.spawn(node.supervise("a resync", async move {
                         controller.renew(id).await;
                         id
                     }));
                     continue;
                 }
                 if *id != HOME_GROUP && !group.hosts().any(|node| node == own) {
-                    tended.remove(id);
-                    if handle.of_group(*id).is_some() {
+                    maintained.remove(id);
+                    if node.of_group(*id).is_some() {
                         let (controller, id) = (controller.clone(), *id);
                         leaving.insert(id);
-                        left.spawn(handle.supervise("leaving a group", async move {
+                        left.spawn(node.supervise("leaving a group", async move {
                             controller.leave(id).await;
                             id
                         }));
                     }
                     continue;
                 }
-                if tended.contains_key(id) {
+                if maintained.contains_key(id) {
                     continue;
                 }
                 match controller.host(*id, group.first_members(own).to_vec()).await {
-                    Ok(()) => tended.extend(tasks_of(&handle, *id).map(|tasks| (*id, tasks))),
+                    Ok(()) => maintained.extend(tasks_of(&node, *id).map(|tasks| (*id, tasks))),
                     Err(error) => {
                         tracing::error!("{own} can't host a replica of {id}: {}", describe(&error));
                         has_failed = true;
@@ -103,24 +106,26 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
 }
 
 /// Starts the background tasks of a local group.
-fn tasks_of(home: &ReplicaHandle, group: GroupId) -> Option<JoinSet<Option<()>>> {
-    let handle = home.of_group(group)?;
+fn tasks_of(node: &NodeHandle, group: GroupId) -> Option<JoinSet<Option<()>>> {
+    let handle = node.of_group(group)?;
     let mut tasks = JoinSet::new();
     if group == HOME_GROUP {
-        tasks.spawn(handle.supervise("balancing", spread_by_load(handle.clone())));
+        tasks.spawn(handle.supervise("balancing", spread_by_load(node.clone())));
     } else {
         tasks.spawn(handle.supervise("watches", tell_watches(handle.clone())));
-        tasks.spawn(handle.supervise("abandoned transactions", end_abandoned(handle.clone())));
+        tasks.spawn(
+            handle.supervise("abandoned transactions", end_abandoned(node.clone(), handle.clone())),
+        );
     }
-    tasks.spawn(home.supervise("a group's maintenance", tend(handle, home.clone())));
+    tasks.spawn(node.supervise("a group's maintenance", maintain_group(node.clone(), handle)));
     Some(tasks)
 }
 
 /// Maintains one group while this node leads it.
-async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
+async fn maintain_group(node: NodeHandle, handle: ReplicaHandle) {
     let group = handle.replica.group;
-    let mut news = handle.node().shards.watch();
-    let mut rules = home.replica.published.watch_members();
+    let mut news = node.shards.watch();
+    let mut rules = node.home.replica.published.watch_members();
     let mut leadership = handle.replica.published.watch_leadership();
     let mut succession = Succession::default();
     let (mut sealed, mut has_served) = (Sealed::default(), false);
@@ -136,22 +141,22 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
         let leads = role.leader == Some(handle.node().identity.node);
         if role.serves {
             // Boxed: these futures would take 16 KiB in the task of every idle replica.
-            if let Err(error) = Box::pin(sealed.tick(&handle)).await {
+            if let Err(error) = Box::pin(sealed.tick(&node, &handle)).await {
                 tracing::debug!("{group}: {}", describe(&error));
             }
-            match Box::pin(lead_once(&handle, &home)).await {
+            match Box::pin(lead_once(&node, &handle)).await {
                 Ok(true) => continue,
                 Ok(false) => {
-                    let is_waiting = Box::pin(succession.tick(&handle)).await;
-                    looks_again = is_waiting || !role.dozes || !is_at_rest(&handle);
+                    let is_waiting = Box::pin(succession.tick(&node, &handle)).await;
+                    looks_again = is_waiting || !role.is_quiesced || !is_at_rest(&node, &handle);
                 }
                 Err(error) => tracing::debug!("{group}: {}", describe(&error)),
             }
         } else if leads {
-            adopt_rules_to_serve(&handle, &home).await;
+            adopt_rules_to_serve(&node, &handle).await;
         }
         if group == HOME_GROUP {
-            handle.node().shards.come_together(&handle.replica.data.view_in_task());
+            node.shards.note_unsharded(&handle.replica.data.view_in_task());
         }
         let cares = role.serves || leads || group == HOME_GROUP;
         tokio::select! {
@@ -164,20 +169,20 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
 }
 
 /// Runs the leader's next step. Returns whether there may be more.
-async fn lead_once(handle: &ReplicaHandle, home: &ReplicaHandle) -> Result<bool, ShardError> {
+async fn lead_once(node: &NodeHandle, handle: &ReplicaHandle) -> Result<bool, ShardError> {
     // Nothing else depends on these two.
-    let (adopted, announced) = tokio::join!(adopt_rules(handle, home), announce(handle));
+    let (adopted, announced) = tokio::join!(adopt_rules(node, handle), announce(node, handle));
     // The last group to leave must still drop its records once the cluster is no longer sharded.
-    let migrates = handle.is_sharded() || handle.replica.group != HOME_GROUP;
-    if change_members(handle).await? || migrates && tend_once(handle).await? {
+    let migrates = node.is_sharded() || handle.replica.group != HOME_GROUP;
+    if change_members(node, handle).await? || migrates && migrate_once(node, handle).await? {
         return Ok(true);
     }
     Ok(adopted? || announced?)
 }
 
 /// Whether no pending work needs a timer.
-fn is_at_rest(handle: &ReplicaHandle) -> bool {
-    let is_placed = handle.node().shards.known().is_none_or(|known| {
+fn is_at_rest(node: &NodeHandle, handle: &ReplicaHandle) -> bool {
+    let is_placed = node.shards.known().is_none_or(|known| {
         let group = known.configuration.groups.get(&handle.replica.group);
         group.is_none_or(|it| it.before.is_empty())
     });
@@ -185,19 +190,19 @@ fn is_at_rest(handle: &ReplicaHandle) -> bool {
 }
 
 /// Runs the next step of slot migration. Returns whether there may be more.
-async fn tend_once(handle: &ReplicaHandle) -> Result<bool, ShardError> {
+async fn migrate_once(node: &NodeHandle, handle: &ReplicaHandle) -> Result<bool, ShardError> {
     let group = handle.replica.group;
-    let Some(known) = handle.node().shards.known() else {
+    let Some(known) = node.shards.known() else {
         return Ok(false);
     };
     if group != HOME_GROUP && handle.replica.summary().slot_count.is_none() {
-        Migrations::new(handle).shift(0, ShiftStep::Found).await?;
+        Migrations::new(node, handle).shift(0, ShiftStep::Found).await?;
     }
     let slots = handle.replica.summary().slot_count;
     count_slots(group, slots.unwrap_or_else(|| SLOT_COUNT.into()));
     // A restore would take the target for one of its groups, and abort.
     let gives = known.givers.contains(&group) && !handle.replica.summary().is_restoring;
-    lead(&Migrations::new(handle), &known.configuration, gives).await
+    lead(&Migrations::new(node, handle), &known.configuration, gives).await
 }
 
 fn count_slots(group: GroupId, slots: usize) {

@@ -17,17 +17,21 @@ use super::ShardError;
 use crate::clock;
 use crate::error::{AdminError, ReadError};
 use crate::ids::HOME_GROUP;
-use crate::node::handle::ReplicaHandle;
+use crate::replica::handle::ReplicaHandle;
 use crate::shards::controller::Controller;
+use crate::shards::handle::NodeHandle;
 use crate::shards::migration_source::Migrations;
 
 /// Runs the next step. Returns whether there may be more.
-pub(super) async fn change_members(handle: &ReplicaHandle) -> Result<bool, ShardError> {
+pub(super) async fn change_members(
+    node: &NodeHandle,
+    handle: &ReplicaHandle,
+) -> Result<bool, ShardError> {
     let group = handle.replica.group;
     if group == HOME_GROUP {
-        return welcome(handle).await;
+        return welcome(node).await;
     }
-    let known = handle.node().shards.known();
+    let known = node.shards.known();
     let wanted = known.as_ref().and_then(|known| known.configuration.groups.get(&group));
     let Some(wanted) = wanted.filter(|it| !it.before.is_empty()) else {
         return Ok(false);
@@ -56,7 +60,7 @@ pub(super) async fn change_members(handle: &ReplicaHandle) -> Result<bool, Shard
         }
         MembershipChange::Remove(gone)
     } else {
-        Migrations::new(handle).configure(|it| it.placed(group, &wanted.nodes)).await?;
+        Migrations::new(node, handle).configure(|it| it.placed(group, &wanted.nodes)).await?;
         tracing::info!("{group} is on the nodes {:?}", wanted.nodes);
         return Ok(true);
     };
@@ -72,15 +76,15 @@ pub(super) async fn change_members(handle: &ReplicaHandle) -> Result<bool, Shard
 }
 
 /// Records membership changes, restores replica counts and fills new nodes. True if anything changed.
-async fn welcome(home: &ReplicaHandle) -> Result<bool, ShardError> {
-    let Some(known) = home.node().shards.known() else {
+async fn welcome(node: &NodeHandle) -> Result<bool, ShardError> {
+    let Some(known) = node.shards.known() else {
         return Ok(false);
     };
-    let membership = home.replica.published.snapshot().membership;
+    let membership = node.home.replica.published.snapshot().membership;
     let members: Vec<_> = membership.members().into_iter().collect();
     let stored = &known.configuration;
     if let Some(next) = stored.vacate_home() {
-        if Controller::new(home).write_shards(&known, &next, None).await? {
+        if Controller::new(node).write_shards(&known, &next, None).await? {
             tracing::info!(
                 "{HOME_GROUP} gives its slots to the other groups: the cluster is large"
             );
@@ -92,10 +96,10 @@ async fn welcome(home: &ReplicaHandle) -> Result<bool, ShardError> {
     }
     let present = stored.clone().with_members(&members);
     // A learner is still catching up with the home group, or is not meant to host other groups.
-    let mut ready = ready(home);
-    let hosts = &membership.voters | &home.standbys();
+    let mut ready = ready(node);
+    let hosts = &membership.voters | &node.members.standbys();
     ready.retain(|node| hosts.contains(node) || !present.newcomers.contains(node));
-    let controller = Controller::new(home);
+    let controller = Controller::new(node);
     let zones = controller.node_zones();
     let placing = spawn_blocking(move || {
         let restored = present.restore_replicas(&zones, &ready);
@@ -114,16 +118,16 @@ async fn welcome(home: &ReplicaHandle) -> Result<bool, ShardError> {
 }
 
 /// The nodes that could host a new replica now, as the home group's leader sees them.
-pub(super) fn ready(home: &ReplicaHandle) -> BTreeSet<NodeId> {
-    let progress = home.replica.published.snapshot().progress;
-    let (now, silence) = (clock::now(), home.node().config.raft.election_timeout_max);
+pub(super) fn ready(node: &NodeHandle) -> BTreeSet<NodeId> {
+    let progress = node.home.replica.published.snapshot().progress;
+    let (now, silence) = (clock::now(), node.config().raft.election_timeout_max);
     // A quiesced leader exchanges no messages with its followers.
-    let quiet = match home.replica.published.leadership().dozes {
-        true => home.transport.live_nodes(),
+    let quiet = match node.home.replica.published.leadership().is_quiesced {
+        true => node.transport().live_nodes(),
         false => BTreeSet::new(),
     };
     let others = progress.iter().filter(|it| !it.unfit);
     let others = others.filter(|it| now.since(it.last_heard) <= silence || quiet.contains(&it.id));
-    let own = home.node().identity.node;
+    let own = node.id();
     others.map(|it| it.id).chain([own]).collect()
 }

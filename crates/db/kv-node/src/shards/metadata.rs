@@ -8,57 +8,84 @@ use kv_core::{ReplyError, SystemRecords};
 use listen::Boxed;
 use shard_core::CONTROLLER;
 use shard_core::metadata::{Header, Update};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
+use crate::accounts::permissions::AGE_MAX;
 use crate::error::{ReadError, describe};
-use crate::node::handle::ReplicaHandle;
-use crate::node::inbox::ReadScope;
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::inbox::ReadScope;
+use crate::replica::staleness::PROOF_WAIT;
 use crate::shards::ShardError;
 use crate::shards::backoff::{Backoff, PERIOD};
 use crate::shards::controller::{Controller, INITIAL_VOTERS};
+use crate::shards::handle::NodeHandle;
 
-impl ReplicaHandle {
-    /// The users and the code, as far as this node knows. The handle is the home group's.
+/// The pause between a new node's attempts to reach a leader.
+const SETTLE_PAUSE: Duration = Duration::from_millis(100);
+
+impl NodeHandle {
+    /// Whether this node's view of the users is at most [`AGE_MAX`] old, without asking a peer.
+    pub(crate) fn users_are_fresh_now(&self) -> bool {
+        let are_fresh = self.is_metadata_within(AGE_MAX);
+        if are_fresh {
+            self.permissions.settle();
+        }
+        are_fresh
+    }
+
+    /// As [`Self::users_are_fresh_now`], but asks the leader if necessary.
+    pub(crate) async fn users_are_fresh(&self) -> bool {
+        if !self.permissions.are_in_use() || self.users_are_fresh_now() {
+            return true;
+        }
+        let confirmed = Box::pin(self.confirm_metadata(ReadScope::Everything));
+        let is_proven = matches!(timeout(PROOF_WAIT, confirmed).await, Ok(Ok(())));
+        if is_proven {
+            self.permissions.settle();
+        }
+        is_proven
+    }
+
+    /// The users and the code, as far as this node knows.
     pub(crate) fn metadata(&self) -> SystemRecords {
-        self.node().metadata.or(|| self.replica.system_records())
+        self.shards.metadata.or(|| self.home.replica.system_records())
     }
 
     /// Whether [`Self::metadata`] and the permissions are at most this old, without asking a peer.
     pub(crate) fn is_metadata_within(&self, age: Duration) -> bool {
-        let (copy, freshness) = (&self.node().metadata, Freshness::Within(age));
-        match copy.is_complete().then(|| self.node().replicas.get(CONTROLLER)).flatten() {
+        let (copy, freshness) = (&self.shards.metadata, Freshness::Within(age));
+        match copy.is_complete().then(|| self.shared().replicas.get(CONTROLLER)).flatten() {
             // The proof may be newer than the copy's withdrawal.
             Some(controller) => {
                 controller.basis(freshness).is_some_and(|it| it.covers_everything())
                     && copy.is_complete()
             }
-            None => self.replica.basis(freshness).is_some_and(|it| it.covers_everything()),
+            None => self.home.replica.basis(freshness).is_some_and(|it| it.covers_everything()),
         }
     }
 
     /// Waits until [`Self::metadata`] and the permissions have every acknowledged change. `scope` is
     /// that of the home group's barrier, which is needed only without a complete copy.
     pub(crate) async fn confirm_metadata(&self, scope: ReadScope) -> Result<(), ReadError> {
-        let node = self.node();
         // After a restart, the copy may be in the part of group 0's log that is not applied yet.
         let mut controller = self.of_group(CONTROLLER);
         if controller.is_none() {
-            self.barrier_of(scope).await?;
+            self.home.barrier_of(scope).await?;
             // A new node is about to replay group 0's log, and with it the old copies.
-            if self.replica.system_records().get(INITIAL_VOTERS).is_some() {
+            if self.home.replica.system_records().get(INITIAL_VOTERS).is_some() {
                 controller = Some(Box::pin(Controller::new(self).wait_for_controller()).await?);
             }
         }
         if let Some(controller) = controller {
             controller.read_barrier().await?;
-            if let Some(copy) = node.metadata.applied(&controller.replica.system_records()) {
-                node.permissions.applied(&copy);
+            if let Some(copy) = self.shards.metadata.applied(&controller.replica.system_records()) {
+                self.permissions.applied(&copy);
                 return Ok(());
             }
-            self.barrier_of(scope).await?;
+            self.home.barrier_of(scope).await?;
         }
         // The thread that applies does this too, but perhaps a moment later.
-        node.permissions.applied(&self.replica.system_records());
+        self.permissions.applied(&self.home.replica.system_records());
         Ok(())
     }
 
@@ -66,9 +93,9 @@ impl ReplicaHandle {
     /// and the code. A change is acknowledged only after this.
     pub(crate) fn publish_metadata(&self) -> Boxed<'_, Result<(), ShardError>> {
         Box::pin(async move {
-            self.read_barrier().await?;
-            let records = self.replica.system_records();
-            self.node().permissions.applied(&records);
+            self.home.read_barrier().await?;
+            let records = self.home.replica.system_records();
+            self.permissions.applied(&records);
             match records.get(INITIAL_VOTERS) {
                 Some(_) => update_copy(&Controller::new(self), records.revision()).await,
                 None => Ok(()),
@@ -80,10 +107,10 @@ impl ReplicaHandle {
 /// Brings the copy to at least this revision of the home group.
 async fn update_copy(controller: &Controller, revision: u64) -> Result<(), ShardError> {
     let (node, home) = (controller.node(), controller.groups.home()?);
-    let mut backoff = Backoff::new(node.config.execute_timeout);
+    let mut backoff = Backoff::new(node.config().execute_timeout);
     loop {
         let copied = controller.certain_records().await?;
-        node.metadata.applied(&copied);
+        node.shards.metadata.applied(&copied);
         match Header::of(&copied) {
             Some(header) if header.revision >= revision => return Ok(()),
             _ => home.barrier_of(ReadScope::SystemRecords).await?,
@@ -106,9 +133,9 @@ async fn update_copy(controller: &Controller, revision: u64) -> Result<(), Shard
 
 /// Creates the copy, and adds the changes whose writers have failed, whenever this node leads
 /// group 0.
-pub(super) async fn keep_copy(handle: &ReplicaHandle) {
+pub(super) async fn keep_copy(node: &NodeHandle, handle: &ReplicaHandle) {
     let (controller, mut leadership) =
-        (Controller::new(handle), handle.replica.published.watch_leadership());
+        (Controller::new(node), handle.replica.published.watch_leadership());
     // The handle owns the sender.
     while leadership.wait_for(|it| it.serves).await.is_ok() {
         let Ok(home) = controller.groups.home() else { return };
@@ -119,5 +146,12 @@ pub(super) async fn keep_copy(handle: &ReplicaHandle) {
             tracing::debug!("cannot copy the users and the code: {}", describe(&error));
         }
         sleep(PERIOD).await;
+    }
+}
+
+/// Confirms the users as soon as there is a leader, so that the first clients need not wait.
+pub(crate) async fn settle_users(node: NodeHandle) {
+    while !node.users_are_fresh().await {
+        sleep(SETTLE_PAUSE).await;
     }
 }

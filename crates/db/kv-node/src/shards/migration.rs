@@ -15,10 +15,11 @@ use tokio::task::{JoinError, JoinSet, yield_now};
 use tokio::time::{Instant, sleep};
 
 use crate::error::{ExecuteError, describe};
-use crate::node::handle::ReplicaHandle;
+use crate::replica::handle::ReplicaHandle;
 use crate::shards::ShardError;
 use crate::shards::backoff::Backoff;
 use crate::shards::client::GroupClient;
+use crate::shards::handle::NodeHandle;
 use crate::shards::migration_source::Migrations;
 use crate::shards::throttle::Throttle;
 
@@ -89,11 +90,11 @@ impl MigrationHost for Migration<'_> {
     }
 
     async fn copy(&self, handover: &SlotMigration) -> Result<bool, ShardError> {
-        let handle = self.owner.source;
+        let (node, handle) = (self.owner.node, self.owner.source);
         self.times.lock().begin_copy();
         handle.replica.engine.track(handover.slots.clone());
         let slots = Arc::new(handover.slots.clone());
-        let mut throttle = Throttle::new(handle);
+        let mut throttle = Throttle::new(node, handle);
         let mut sending: JoinSet<Sent> = JoinSet::new();
         let mut next = Some(Bookmark::default());
         while let Some(bookmark) = next {
@@ -110,12 +111,12 @@ impl MigrationHost for Migration<'_> {
             // A chunk has at least one whole record, and the target limits the bytes that it queues.
             let in_flight =
                 (limits.in_flight * 4 * limits.bytes / records.len()).clamp(1, limits.in_flight);
-            let (handle, id, to) = (handle.clone(), handover.id, handover.to);
+            let (node, handle, id, to) = (node.clone(), handle.clone(), handover.id, handover.to);
             sending.spawn(async move {
                 let began = Instant::now();
-                let sent = send_copied(&handle, (id, to), &records).await;
+                let sent = send_copied(&node, &handle, (id, to), &records).await;
                 if sent.is_ok() {
-                    Migrations::new(&handle).copied(data_bytes);
+                    Migrations::new(&node, &handle).copied(data_bytes);
                 }
                 (sent, began.elapsed())
             });
@@ -213,11 +214,12 @@ impl MigrationHost for Migration<'_> {
 
 /// Sends a chunk of the first round, and returns the replies to the last entry that was sent.
 async fn send_copied(
+    node: &NodeHandle,
     handle: &ReplicaHandle,
     (id, to): (u64, GroupId),
     records: &[u8],
 ) -> Result<Vec<Reply>, ExecuteError> {
-    let groups = GroupClient::new(handle);
+    let groups = GroupClient::new(node);
     // A record of the largest size fits into an entry only alone.
     for records in split_records(records, BATCH_BYTES_MAX / 2) {
         let step = || ShiftStep::Records {

@@ -12,9 +12,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::clock;
 use crate::error::{ExecuteError, describe};
-use crate::node::handle::ReplicaHandle;
+use crate::replica::handle::ReplicaHandle;
 use crate::shards::backoff::Backoff;
 use crate::shards::controller::Controller;
+use crate::shards::handle::NodeHandle;
 use crate::shards::migration::{Migration, batch_of};
 use crate::shards::throttle::{DropCount, Throttle, migration_bytes};
 use crate::shards::{Known, ShardError};
@@ -25,13 +26,14 @@ const SLOTS_LEAST: u64 = 64;
 /// The migrations out of a group that this node leads.
 #[derive(Clone)]
 pub(super) struct Migrations<'h> {
+    pub(super) node: &'h NodeHandle,
     pub(super) source: &'h ReplicaHandle,
     pub(super) controller: Controller,
 }
 
 impl<'h> Migrations<'h> {
-    pub(super) fn new(source: &'h ReplicaHandle) -> Self {
-        Self { source, controller: Controller::new(source) }
+    pub(super) fn new(node: &'h NodeHandle, source: &'h ReplicaHandle) -> Self {
+        Self { node, source, controller: Controller::new(node) }
     }
 
     /// Derives the next configuration from the current one, unless `change` returns `None`.
@@ -67,7 +69,7 @@ impl<'h> Configurer for Migrations<'h> {
 
     async fn latest(&self) -> Result<Turn<'h>, ShardError> {
         Ok(Turn {
-            _alone: self.source.node().shards.turn.lock().await,
+            _alone: self.node.shards.turn.lock().await,
             known: self.controller.certain_shards().await?,
         })
     }
@@ -107,7 +109,7 @@ impl Leader for Migrations<'_> {
     }
 
     async fn drop_records(&self, id: u64) -> Result<(), ShardError> {
-        let (mut throttle, mut count) = (Throttle::new(self.source), DropCount::new());
+        let (mut throttle, mut count) = (Throttle::new(self.node, self.source), DropCount::new());
         loop {
             let (began, count_max) = (Instant::now(), count.at_most(throttle.limits().dropped));
             match self.shift(id, ShiftStep::Drop { count_max }).await? {
@@ -126,7 +128,7 @@ impl Leader for Migrations<'_> {
         let with_data = held + going.sum::<usize>();
         let bytes_each =
             self.source.replica.engine.stats().data_bytes / (with_data as u64).max(1) + 1;
-        let slots = (migration_bytes(self.source) / bytes_each).max(SLOTS_LEAST);
+        let slots = (migration_bytes(self.node) / bytes_each).max(SLOTS_LEAST);
         usize::try_from(slots).unwrap_or(usize::MAX)
     }
 

@@ -16,9 +16,10 @@ use tokio::time::sleep;
 
 use crate::error::{ExecuteError, describe};
 use crate::ids::HOME_GROUP;
-use crate::node::handle::ReplicaHandle;
+use crate::replica::handle::ReplicaHandle;
 use crate::shards::backoff::{Backoff, PERIOD};
 use crate::shards::cleanup;
+use crate::shards::handle::NodeHandle;
 use crate::shards::router::Router;
 
 /// The most abandoned parts that one group's leader resolves concurrently.
@@ -52,7 +53,7 @@ impl Coordinator for Router {
 
     fn tell(&self, slot: u16, commands: Batch) {
         let router = self.clone();
-        self.groups().transport.spawn(async move {
+        self.groups().node.transport().spawn(async move {
             if ask_slot(&router, slot, &commands).await.is_none() {
                 tracing::debug!(
                     "could not notify slot {slot} that a cross-shard transaction has finished"
@@ -66,7 +67,7 @@ impl Coordinator for Router {
     }
 
     fn patience(&self) -> Backoff {
-        Backoff::new(self.node().config.leader_wait)
+        Backoff::new(self.node().config().leader_wait)
     }
 
     async fn wait(&self, backoff: &mut Backoff) -> bool {
@@ -100,19 +101,19 @@ impl Coordinator for Router {
     }
 }
 
-impl ReplicaHandle {
+impl NodeHandle {
     /// Releases this group's locks of the cross-shard reads in a batch, which have their snapshot
     /// of the keys: writers need not wait while `KEYS` is matched and sent. Such a read tolerates
     /// the loss of a lock at any time, as it must when the lock expires.
-    pub(super) fn release_read_locks(&self, batch: &Batch) {
+    pub(super) fn release_read_locks(&self, handle: &ReplicaHandle, batch: &Batch) {
         for (command, _) in batch.each() {
             if let Command::Read(read) = command
                 && !read.holder.is_empty()
             {
-                let (handle, holder) = (self.clone(), read.holder.to_vec());
-                self.transport.spawn(async move {
+                let (node, handle, holder) = (self.clone(), handle.clone(), read.holder.to_vec());
+                self.transport().spawn(async move {
                     let parts = handle.replica.read(|view| view.parts_older_than(0)).await;
-                    let (router, group) = (Router::new(&handle), handle.replica.group);
+                    let (router, group) = (Router::for_group(&node, &handle), handle.replica.group);
                     if let Some(part) = parts.into_iter().find(|it| *it.id == *holder)
                         && let Err(error) = release_part(&router, group, &part).await
                     {
@@ -129,13 +130,13 @@ impl ReplicaHandle {
 /// The slot that holds a transaction's decision may be in a group that is down, or frozen until
 /// this very leader has migrated it. So no transaction waits for another, and migrations wait for
 /// none.
-pub(super) async fn end_abandoned(handle: ReplicaHandle) {
+pub(super) async fn end_abandoned(node: NodeHandle, handle: ReplicaHandle) {
     let mut leadership = handle.replica.published.watch_leadership();
     let (mut ending, mut names) = (JoinSet::new(), BTreeSet::new());
     let mut has_counted = false;
     loop {
         let role = *leadership.borrow_and_update();
-        let leads = role.serves && handle.was_sharded();
+        let leads = role.serves && node.was_sharded();
         let parts = match role.serves {
             true => handle.replica.read(|view| view.parts_older_than(0)).await,
             false => Vec::new(),
@@ -147,7 +148,7 @@ pub(super) async fn end_abandoned(handle: ReplicaHandle) {
             metrics::gauge!("kontiki_transactions_unfinished", "group" => group).set(count);
         }
         // A quiesced group wakes up before it locks keys, so it needs no polling.
-        let looks_again = role.serves && !(role.dozes && parts.is_empty());
+        let looks_again = role.serves && !(role.is_quiesced && parts.is_empty());
         // The tasks fail only when the runtime shuts down.
         while let Some(Ok(name)) = ending.try_join_next() {
             names.remove(&name);
@@ -159,7 +160,7 @@ pub(super) async fn end_abandoned(handle: ReplicaHandle) {
             |part: &HeldPart| if is_staged(&part.id) { STAGED_IDLE_MAX } else { HELD_MAX };
         for part in parts.into_iter().filter(|part| held(part) >= timeout(part)) {
             if names.len() < ENDING_MAX && names.insert(part.id.clone()) {
-                ending.spawn(end(handle.clone(), part));
+                ending.spawn(end(node.clone(), handle.clone(), part));
             }
         }
         tokio::select! {
@@ -170,9 +171,9 @@ pub(super) async fn end_abandoned(handle: ReplicaHandle) {
 }
 
 /// Makes one attempt to resolve a part, and returns its name.
-async fn end(handle: ReplicaHandle, part: HeldPart) -> Box<[u8]> {
+async fn end(node: NodeHandle, handle: ReplicaHandle, part: HeldPart) -> Box<[u8]> {
     let group = handle.replica.group;
-    if let Err(error) = end_part(&Router::new(&handle), group, &part).await {
+    if let Err(error) = end_part(&Router::for_group(&node, &handle), group, &part).await {
         tracing::debug!(
             "{group} could not resolve a prepared transaction; its keys stay locked: {}",
             describe(&error)

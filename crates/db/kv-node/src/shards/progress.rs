@@ -14,8 +14,8 @@ use shard_core::{CONTROLLER, Configuration, Progress, SlotMigration};
 use stdx::GroupId;
 use tokio::time::sleep;
 
-use crate::api::monitor::Monitor;
 use crate::clock;
+use crate::shards::handle::NodeHandle;
 use crate::shards::migration_source::Migrations;
 use crate::shards::state::RECORD;
 
@@ -48,7 +48,7 @@ fn recorded(system: &SystemRecords, group: GroupId, number: u64) -> Option<Progr
 impl Migrations<'_> {
     /// Records that `bytes` were copied to the target group.
     pub(super) fn copied(&self, bytes: u64) {
-        let mut migration_counters = self.source.node().shards.migration_counters.lock();
+        let mut migration_counters = self.node.shards.migration_counters.lock();
         let counters = migration_counters.entry(self.source.replica.group).or_default();
         counters.copied(clock::now(), bytes);
     }
@@ -56,7 +56,7 @@ impl Migrations<'_> {
     /// Records the time for which the migrating slots were unavailable.
     pub(super) fn waited(&self, pause: Option<Duration>) {
         if let Some(pause) = pause {
-            let mut migration_counters = self.source.node().shards.migration_counters.lock();
+            let mut migration_counters = self.node.shards.migration_counters.lock();
             let counters = migration_counters.entry(self.source.replica.group).or_default();
             counters.waited(pause);
         }
@@ -66,10 +66,10 @@ impl Migrations<'_> {
     fn count_for(&self, configuration: &Configuration, handover: &SlotMigration) -> Progress {
         let (group, number) = (self.source.replica.group, configuration.number);
         let (now, date_ms) = (clock::now(), self.source.replica.date_ms());
-        let before = recorded(&self.source.node().controller_records(), group, number);
+        let before = recorded(&self.node.controller_records(), group, number);
         let before = before.unwrap_or_else(|| Progress::new(number, date_ms));
         let data_bytes = self.source.replica.engine.stats().data_bytes;
-        let mut migration_counters = self.source.node().shards.migration_counters.lock();
+        let mut migration_counters = self.node.shards.migration_counters.lock();
         let counters = migration_counters.entry(group).or_default();
         counters.begin(now, before, configuration, handover, data_bytes);
         counters.progress(now, number, date_ms)
@@ -96,7 +96,7 @@ impl Migrations<'_> {
             (None, Some(handover)) => {
                 self.count_for(present, handover);
                 let date_ms = self.source.replica.date_ms();
-                let migration_counters = self.source.node().shards.migration_counters.lock();
+                let migration_counters = self.node.shards.migration_counters.lock();
                 migration_counters[&group].arrived(clock::now(), next.number, date_ms)
             }
             (None, None) => return None,
@@ -135,7 +135,7 @@ impl Migrations<'_> {
 
     /// Writes a migration's progress, unless the configuration is changing.
     async fn report_progress(&self, id: u64) {
-        let Some(known) = self.source.node().shards.known() else {
+        let Some(known) = self.node.shards.known() else {
             return;
         };
         let configuration = &known.configuration;
@@ -177,12 +177,11 @@ fn measure(group: GroupId, slots_left: u64, progress: &Progress) {
     }
 }
 
-impl Monitor {
+impl NodeHandle {
     /// The slots that each group gives up for this configuration, as far as this node knows. Groups
     /// that give up none are omitted.
-    #[must_use]
-    pub fn departures(&self, configuration: &Configuration) -> BTreeMap<GroupId, Departure> {
-        let system = self.home.node().controller_records();
+    pub(crate) fn departures(&self, configuration: &Configuration) -> BTreeMap<GroupId, Departure> {
+        let system = self.controller_records();
         let leaving = configuration.leaving();
         let departure = |group: &GroupId| {
             let slots_left = leaving.get(group).copied().unwrap_or(0);
@@ -195,9 +194,8 @@ impl Monitor {
 
     /// The total progress of all groups for the configuration with this number, if it is still
     /// known.
-    #[must_use]
-    pub fn moved_for(&self, number: u64) -> Option<Progress> {
-        let system = self.home.node().controller_records();
+    pub(crate) fn moved_for(&self, number: u64) -> Option<Progress> {
+        let system = self.controller_records();
         let recorded = system.list(PREFIX).filter_map(|(_, record)| {
             let progress = Progress::decode(&record.value).ok();
             progress.filter(|progress| progress.number == number)

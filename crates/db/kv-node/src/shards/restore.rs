@@ -20,9 +20,10 @@ use tokio::time::Instant;
 
 use crate::error::ExecuteError;
 use crate::ids::HOME_GROUP;
-use crate::node::handle::ReplicaHandle;
+use crate::replica::handle::ReplicaHandle;
 use crate::shards::backoff::Backoff;
 use crate::shards::barrier::found;
+use crate::shards::handle::NodeHandle;
 use crate::shards::router::Router;
 use crate::shards::state::with_data;
 
@@ -85,7 +86,7 @@ impl Router {
         let machine = StateMachine::decode(state).map_err(|_| ExecuteError::Unknown)?;
         let mut others_state = BytesMut::new();
         machine.without_system().encode(&mut others_state);
-        let mut backoff = Backoff::new(self.node().config.leader_wait);
+        let mut backoff = Backoff::new(self.node().config().leader_wait);
         let mut joined = Vec::new();
         loop {
             if self.decided_restore(&decision_record(id)).await? == Some(false) {
@@ -141,7 +142,7 @@ impl Router {
     /// keepalive.
     async fn bring_records(&self, id: u64, records: &[u8]) -> Result<Reply, ExecuteError> {
         self.controller.wait_for_configuration().await?;
-        let mut backoff = Backoff::new(self.node().config.leader_wait);
+        let mut backoff = Backoff::new(self.node().config().leader_wait);
         loop {
             let known = self.groups().known_shards()?;
             let groups = with_data(&known.configuration);
@@ -222,7 +223,7 @@ impl Router {
             expected: vec![(&name, 0)],
             writes: vec![(&name, Some(wanted))],
         })));
-        let mut backoff = Backoff::new(self.node().config.leader_wait);
+        let mut backoff = Backoff::new(self.node().config().leader_wait);
         loop {
             match self.groups().ask(HOME_GROUP, batch.clone()).await.as_deref() {
                 Ok([Reply::Version(_)]) => return Ok(wanted == RESTORED),
@@ -241,7 +242,7 @@ impl Router {
 
     async fn decided_restore(&self, name: &[u8]) -> Result<Option<bool>, ExecuteError> {
         let no_leader = ExecuteError::NoLeader { leader: None };
-        let home = self.groups().of_group(HOME_GROUP).ok_or(no_leader)?;
+        let home = self.groups().node.of_group(HOME_GROUP).ok_or(no_leader)?;
         home.read_barrier().await.map_err(|_| no_leader)?;
         Ok(home.replica.system_records().get(name).map(|record| record.value == RESTORED))
     }
@@ -269,7 +270,7 @@ impl Router {
     /// Deletes the decisions of earlier restores, which no group needs once all have joined this
     /// one.
     async fn forget_decisions(&self, id: u64) -> Result<(), ExecuteError> {
-        let home = self.groups().of_group(HOME_GROUP);
+        let home = self.groups().node.of_group(HOME_GROUP);
         let system = home.map(|home| home.replica.system_records());
         let own = decision_record(id);
         let names = system.iter().flat_map(|system| system.list(RESTORES));
@@ -292,7 +293,11 @@ pub(super) struct Sealed(Option<(u64, Instant)>);
 
 impl Sealed {
     /// Resolves a restore that its coordinator left undecided.
-    pub(super) async fn tick(&mut self, handle: &ReplicaHandle) -> Result<(), ExecuteError> {
+    pub(super) async fn tick(
+        &mut self,
+        node: &NodeHandle,
+        handle: &ReplicaHandle,
+    ) -> Result<(), ExecuteError> {
         let sealed = handle.replica.summary().sealed_restore;
         let Some(id) = sealed else {
             self.0 = None;
@@ -300,7 +305,7 @@ impl Sealed {
         };
         match self.0 {
             Some((known, since)) if known == id => {
-                let router = Router::new(handle);
+                let router = Router::for_group(node, handle);
                 let decision = match since.elapsed() {
                     sealed_for if sealed_for < LOOKUP_AFTER => None,
                     sealed_for if sealed_for < SEALED_MAX => {

@@ -15,12 +15,13 @@ use shard_core::{Order, Router as _, route, route_after_sharing, safe_to_retry};
 use stdx::GroupId;
 
 use crate::error::{ExecuteError, ReadError};
-use crate::node::handle::{ReplicaHandle, execute_error};
-use crate::node::reads::answer_batch;
-use crate::node::replica::Replica;
-use crate::node::shared::Shared;
+use crate::levels::Feature;
+use crate::replica::handle::{ReplicaHandle, execute_error};
+use crate::replica::reads::answer_batch;
+use crate::replica::state::Replica;
 use crate::shards::client::GroupClient;
 use crate::shards::controller::Controller;
+use crate::shards::handle::NodeHandle;
 
 /// Routes requests by slot, and coordinates those that span groups: transactions, backups and
 /// restores.
@@ -37,10 +38,15 @@ pub(crate) struct Router {
 }
 
 impl Router {
-    pub(crate) fn new(handle: &ReplicaHandle) -> Self {
+    pub(crate) fn new(node: &NodeHandle) -> Self {
+        Self::for_group(node, &node.home)
+    }
+
+    /// A router that dates its transactions by a group's time.
+    pub(super) fn for_group(node: &NodeHandle, group: &ReplicaHandle) -> Self {
         Self {
-            controller: Controller::new(handle),
-            clock: Arc::clone(&handle.replica),
+            controller: Controller::new(node),
+            clock: Arc::clone(&group.replica),
             has_conflict: None,
             logs_large_reads: false,
         }
@@ -73,7 +79,7 @@ impl Router {
         &self.controller.groups
     }
 
-    pub(super) fn node(&self) -> &Shared {
+    pub(super) fn node(&self) -> &NodeHandle {
         self.controller.node()
     }
 
@@ -163,18 +169,22 @@ impl shard_core::Router for Router {
         self.node().shards.requests.seen(command);
     }
 
+    fn may_chain(&self) -> bool {
+        self.node().shared().features.supports(Feature::Level13)
+    }
+
     async fn share(&self, writes: &Batch) -> Option<Outcome> {
         self.execute_shared(writes, Order::Strict).await
     }
 }
 
-impl ReplicaHandle {
+impl NodeHandle {
     /// Whether a node that may be behind can send a batch to the home group unrouted. The group
     /// refuses keys that have moved, but cannot tell that a keyspace-wide command misses some.
     pub(crate) async fn is_all_at_home(&self, batch: &Batch) -> Result<bool, ReadError> {
         if batch.each().any(|(command, _)| command.is_keyspace_wide()) {
-            self.read_barrier().await?;
-            let known = self.node().shards.known();
+            self.home.read_barrier().await?;
+            let known = self.shards.known();
             if known.is_some_and(|known| !known.is_at_rest()) {
                 return Ok(false);
             }
@@ -182,36 +192,25 @@ impl ReplicaHandle {
         Ok(!self.is_sharded())
     }
 
-    /// The local replica of a group, if it is usable.
-    pub(crate) fn near(&self, group: GroupId) -> Option<Self> {
-        self.of_group(group).filter(Self::is_usable)
-    }
-
-    /// During a membership change this replica may be leaving, and no longer hear from a leader.
-    pub(super) fn is_usable(&self) -> bool {
-        let group = self.replica.group;
-        let known = self.node().shards.known();
-        let groups = known.as_ref().map(|it| &it.configuration.groups);
-        let is_changing =
-            groups.and_then(|groups| groups.get(&group)).is_some_and(|it| !it.before.is_empty());
-        !is_changing || self.replica.published.leadership().leader.is_some()
-    }
-
-    /// Answers read-only commands from this group's replica.
-    pub(crate) fn answer<'a>(&'a self, batch: &'a Batch) -> Boxed<'a, Outcome> {
+    /// Answers read-only commands from a group's replica.
+    pub(crate) fn answer<'a>(
+        &'a self,
+        handle: &'a ReplicaHandle,
+        batch: &'a Batch,
+    ) -> Boxed<'a, Outcome> {
         Box::pin(async move {
             let failed = |error: EngineError| {
                 tracing::error!("could not read: {error}");
                 ExecuteError::NoLeader { leader: None }
             };
-            let prepared = self.prepare(batch).await;
+            let prepared = handle.prepare(batch).await;
             let _prepared = prepared.map_err(failed)?;
-            let replies = answer_batch(self, batch).await.map_err(execute_error)?;
+            let replies = answer_batch(handle, batch).await.map_err(execute_error)?;
             let replies = replies.map_err(failed)?;
             if !replies.is_finished() {
-                self.release_read_locks(batch);
+                self.release_read_locks(handle, batch);
             }
-            let replies = self.finish(replies).await.map_err(failed)?;
+            let replies = handle.finish(replies).await.map_err(failed)?;
             if replies.len() < batch.len() {
                 // A batch ends at a command that does not decode, and so may have passed for reads.
                 tracing::error!("a request of this node cannot be decoded, and was not executed");

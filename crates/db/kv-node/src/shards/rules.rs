@@ -8,19 +8,20 @@ use stdx::NodeId;
 use super::ShardError;
 use crate::error::describe;
 use crate::ids::HOME_GROUP;
-use crate::node::handle::ReplicaHandle;
+use crate::replica::handle::ReplicaHandle;
+use crate::shards::handle::NodeHandle;
 
 /// Runs the next step. Returns whether there may be more.
 pub(super) async fn adopt_rules(
+    node: &NodeHandle,
     handle: &ReplicaHandle,
-    home: &ReplicaHandle,
 ) -> Result<bool, ShardError> {
-    let group = handle.replica.group;
+    let (group, home) = (handle.replica.group, &node.home);
     let members = |handle: &ReplicaHandle| handle.replica.published.snapshot().membership;
     let nodes = match group {
         HOME_GROUP => None,
         CONTROLLER => Some(members(home).voters.iter().copied().collect()),
-        _ => handle.node().shards.known().and_then(|known| {
+        _ => node.shards.known().and_then(|known| {
             let wanted = known.configuration.groups.get(&group)?;
             Some(wanted.nodes.clone())
         }),
@@ -42,8 +43,8 @@ pub(super) async fn adopt_rules(
 
 /// Runs the next step for a leader that has committed nothing yet. It never will if the group's rule
 /// still demands a lost zone.
-pub(super) async fn adopt_rules_to_serve(handle: &ReplicaHandle, home: &ReplicaHandle) {
-    if let Err(error) = Box::pin(adopt_rules(handle, home)).await {
+pub(super) async fn adopt_rules_to_serve(node: &NodeHandle, handle: &ReplicaHandle) {
+    if let Err(error) = Box::pin(adopt_rules(node, handle)).await {
         tracing::debug!("{}: {}", handle.replica.group, describe(&error));
     }
 }

@@ -14,6 +14,7 @@ use stdx::GroupId;
 use tokio::sync::watch;
 
 use crate::ids::HOME_GROUP;
+use crate::shards::metadata_copy::MetadataCopy;
 use crate::shards::queues::Queues;
 use crate::shards::requests;
 
@@ -31,6 +32,8 @@ static ONE_GROUP: LazyLock<Arc<Known>> =
 #[derive(Debug)]
 pub(crate) struct Shards {
     known: RwLock<Option<Arc<Known>>>,
+    /// Group 0's copy of the users and the code.
+    pub(crate) metadata: MetadataCopy,
     /// Keys may be in more than one group.
     is_sharded: AtomicBool,
     /// The cluster has a group 0, or is about to.
@@ -61,6 +64,7 @@ impl Default for Shards {
     fn default() -> Self {
         Self {
             known: RwLock::default(),
+            metadata: MetadataCopy::default(),
             is_sharded: AtomicBool::new(false),
             was_sharded: AtomicBool::new(false),
             has_locks: AtomicBool::new(false),
@@ -164,7 +168,7 @@ impl Shards {
     }
 
     /// Records that the home group owns all slots again, if it does at this node.
-    pub(crate) fn come_together(&self, view: &ReadView<'_>) {
+    pub(crate) fn note_unsharded(&self, view: &ReadView<'_>) {
         // Neither the configuration nor `is_sharded` changes while this lock is held.
         let known = self.known.read();
         let stays = |it: &Configuration| it.is_spread() || it.sizing.is_some();

@@ -27,8 +27,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::error::ExecuteError;
-use crate::node::handle::ReplicaHandle;
-use crate::node::replica::Replica;
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::state::Replica;
 use crate::shards::router::Router;
 use crate::shards::state::with_data;
 
@@ -268,7 +268,7 @@ impl Router {
         barrier: &Bytes,
         count: usize,
     ) -> Result<Supply, SupplyError> {
-        if let Some(here) = self.groups().of_group(group) {
+        if let Some(here) = self.groups().node.of_group(group) {
             let (source, mut supply) = Supply::new(barrier, count);
             source.spawn(&here);
             supply.prepared().await?;
@@ -278,15 +278,15 @@ impl Router {
         let nodes = known.configuration.groups.get(&group);
         let mut nodes: Vec<NodeId> = nodes.map_or_else(Vec::new, |group| group.nodes.clone());
         // A frozen node accepts the connection, and looks like one that writes a long checkpoint.
-        let live = self.groups().transport.live_nodes();
+        let live = self.groups().node.transport().live_nodes();
         nodes.sort_by_key(|node| !live.contains(node));
         let mut reason = "no node has it".into();
-        let own = self.node().identity.node;
+        let own = self.node().id();
         for node in nodes.into_iter().filter(|node| *node != own) {
             let (source, mut supply) = Supply::new(barrier, count);
-            let transport = self.groups().transport.clone();
-            self.groups()
-                .transport
+            let transport = self.groups().node.transport().clone();
+            self.node()
+                .transport()
                 .spawn(async move { remote::fetch(&transport, node, group, source).await });
             match supply.prepared().await {
                 Ok(()) => return Ok(supply),

@@ -10,7 +10,8 @@ use kv_core::Change;
 use stdx::LogIndex;
 use tokio::time::{Instant, sleep};
 
-use crate::node::handle::ReplicaHandle;
+use crate::replica::handle::ReplicaHandle;
+use crate::shards::handle::NodeHandle;
 
 /// A longer commit latency indicates contention, even if no entry has been faster.
 const USUAL: Duration = Duration::from_millis(10);
@@ -48,8 +49,8 @@ impl Limits {
 
 /// The approximate size of one migration. Client writes to it during the copy must be tracked, and
 /// are sent twice.
-pub(super) fn migration_bytes(handle: &ReplicaHandle) -> u64 {
-    match handle.node().shards.had_clients.load(Ordering::Relaxed) {
+pub(super) fn migration_bytes(node: &NodeHandle) -> u64 {
+    match node.shards.had_clients.load(Ordering::Relaxed) {
         true => 16 << 20,
         false => 32 << 20,
     }
@@ -57,6 +58,7 @@ pub(super) fn migration_bytes(handle: &ReplicaHandle) -> u64 {
 
 /// The throttle of one migration.
 pub(super) struct Throttle<'h> {
+    node: &'h NodeHandle,
     handle: &'h ReplicaHandle,
     /// A value that changes with every client request at this node.
     turn: u32,
@@ -68,10 +70,11 @@ pub(super) struct Throttle<'h> {
 }
 
 impl<'h> Throttle<'h> {
-    pub(super) fn new(handle: &'h ReplicaHandle) -> Self {
+    pub(super) fn new(node: &'h NodeHandle, handle: &'h ReplicaHandle) -> Self {
         Self {
+            node,
             handle,
-            turn: handle.node().shards.requests.turn(),
+            turn: node.shards.requests.turn(),
             revision: handle.replica.engine.history().next(),
             clients_until: Instant::now() + CLIENTS_ASSUMED,
             delay: QueueingDelay::default(),
@@ -80,7 +83,7 @@ impl<'h> Throttle<'h> {
 
     fn has_clients(&mut self) -> bool {
         let (shared, now) = (&self.handle.replica, Instant::now());
-        let (turn, history) = (shared.node.shards.requests.turn(), shared.engine.history());
+        let (turn, history) = (self.node.shards.requests.turn(), shared.engine.history());
         // Only the keys matter, so the values of patched strings are not built.
         let changes = history.unresolved_since(mem::replace(&mut self.revision, history.next()), 1);
         let changes = changes.and_then(|it| it.resolve_under(None));
@@ -94,7 +97,7 @@ impl<'h> Throttle<'h> {
         let has_clients = now < self.clients_until;
         // The initial assumption is no evidence for the next migration.
         if is_seen || !has_clients {
-            shared.node.shards.had_clients.store(is_seen, Ordering::Relaxed);
+            self.node.shards.had_clients.store(is_seen, Ordering::Relaxed);
         }
         has_clients
     }

@@ -14,12 +14,14 @@ use kv_core::{Batch, Command, Reply, SlotSet, StateMachine, begin_payload};
 use stdx::{GroupId, LogIndex, NodeId, Term};
 use wal::CorruptError;
 
-use super::{
-    Found, Lost, Revived, Survivor, SurvivorError, apply, copy, open_damaged, open_engine,
-};
+use super::apply;
+use super::copy;
+use super::open_damaged;
+use super::open_engine;
+use super::{Found, Lost, Revived, Survivor, SurvivorError};
 use crate::disk::{DataDir, group_dir};
 use crate::ids::HOME_GROUP;
-use crate::snapshot::pending_installation;
+use crate::replica::snapshot::pending_installation;
 
 /// A group's surviving state.
 struct SurvivingGroup {

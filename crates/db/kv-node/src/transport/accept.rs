@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::features::level::FULL_STOP;
+use crate::levels::FULL_STOP;
 use crate::transport::authorize::{is_authorized, refuse};
 use crate::transport::dial::{keep_alive, prepare};
 use crate::transport::frame::{FrameError, ItemBuilder, ItemReader, Kind, PREFACE};

@@ -30,7 +30,7 @@ pub(crate) struct Fragments {
 }
 
 impl Fragments {
-    pub(super) fn new(id: u64, replies: &[Reply]) -> Self {
+    pub(crate) fn new(id: u64, replies: &[Reply]) -> Self {
         let mut header = BytesMut::new();
         begin_success(&mut header, id);
         let segments = encode_replies_shared(header, replies);

@@ -31,7 +31,7 @@
 //!              | cluster time in ms u64 | is leader u8
 //! levels       nothing, or 3 u8 | length u32 | supported u32 | enabled u32 | pledged u32 | founding u8
 //! proofs       nothing, or 2 u8 | cache of verified passwords, see passwords::Proofs
-//! report       nothing, or 4 u8 | length u32 | see node/reports.rs
+//! report       nothing, or 4 u8 | length u32 | see reports.rs
 //! ```
 //!
 //! A node with data sends its cluster's unique id after its levels: see standing.rs.
@@ -39,7 +39,7 @@
 //! A node ignores the rest of an item from the first section that it does not know.
 //!
 //! Integers are little-endian. The version in the preface no longer changes: a new kind of item or
-//! field belongs to a [`Feature`](crate::features::level::Feature), and is sent only once that is
+//! field belongs to a [`Feature`](crate::levels::Feature), and is sent only once that is
 //! enabled.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -52,7 +52,7 @@ use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::error::ExecuteError;
-use crate::features::{Advertisement, Levels};
+use crate::levels::negotiation::{Advertisement, Levels};
 use crate::transport::routes::Route;
 use crate::transport::stores::Replacement;
 

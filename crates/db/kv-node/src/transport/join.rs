@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::bootstrap::Standing;
 use crate::error::AdminError;
-use crate::features::{Advertisement, Levels};
+use crate::levels::negotiation::{Advertisement, Levels};
 use crate::transport::dial::{CONNECT_TIMEOUT, dial_either};
 use crate::transport::frame::{
     FrameError, ItemBuilder, ItemReader, Kind, PREFACE, put_levels, put_text, take_levels,
@@ -227,7 +227,7 @@ async fn exchange(
 }
 
 /// The standing of `peer` in an answer. A node with another cluster name is not that peer.
-pub(super) fn decode_standing(
+pub(crate) fn decode_standing(
     mut body: Bytes,
     cluster: u64,
     peer: NodeId,

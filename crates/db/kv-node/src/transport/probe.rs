@@ -102,7 +102,7 @@ async fn probe(
     }
 }
 
-pub(super) fn decode_answer(mut body: Bytes) -> Result<Answer, FrameError> {
+pub(crate) fn decode_answer(mut body: Bytes) -> Result<Answer, FrameError> {
     let (address, mut ages) = (take_text(&mut body)?, Vec::new());
     while !body.is_empty() {
         let node = NodeId::new(take_u64(&mut body)?);

@@ -28,7 +28,7 @@ impl ReadLeaseItems {
     }
 }
 
-pub(super) fn decode_read_leases(
+pub(crate) fn decode_read_leases(
     mut body: Bytes,
 ) -> Result<Vec<(GroupId, ReadLeaseMessage)>, FrameError> {
     let mut messages = Vec::new();

@@ -29,7 +29,7 @@ const STANDING: u8 = 65;
 const ADMISSIONS: [Admission; 4] =
     [Admission::Member, Admission::LostData, Admission::Invited, Admission::NotMember];
 
-pub(super) fn take_cluster_id(body: &mut Bytes) -> Result<Option<u64>, FrameError> {
+pub(crate) fn take_cluster_id(body: &mut Bytes) -> Result<Option<u64>, FrameError> {
     if body.first() != Some(&CLUSTER_ID) {
         return Ok(None);
     }

@@ -6,7 +6,7 @@
 use bytes::{BufMut as _, Bytes};
 use stdx::{GroupId, NodeId};
 
-use crate::node::handle::ReplicaHandle;
+use crate::shards::handle::NodeHandle;
 use crate::transport::frame::{FrameError, Kind, take_u64};
 use crate::transport::peers::Transport;
 use crate::transport::session::{Connection, PeerSession, SessionError};
@@ -30,23 +30,23 @@ pub(super) async fn open(
 
 /// Runs a coordinator's steps until it disconnects.
 pub(crate) async fn answer_verify(
-    home: &ReplicaHandle,
+    node: &NodeHandle,
     mut body: Bytes,
     connection: Connection,
 ) -> Result<(), FrameError> {
     let (group, id) = (GroupId::new(take_u64(&mut body)?), take_u64(&mut body)?);
-    let mut peer = PeerSession::accept(&home.transport, body, connection).await?;
-    let outcome = serve(home, group, id, &mut peer).await;
+    let mut peer = PeerSession::accept(node.transport(), body, connection).await?;
+    let outcome = serve(node, group, id, &mut peer).await;
     peer.close(outcome).await
 }
 
 async fn serve(
-    home: &ReplicaHandle,
+    node: &NodeHandle,
     group: GroupId,
     id: u64,
     peer: &mut PeerSession,
 ) -> Result<(), SessionError> {
-    let mut session = Session::open(home, group, id).await.map_err(SessionError::Refused)?;
+    let mut session = Session::open(node, group, id).await.map_err(SessionError::Refused)?;
     let mut reply = Bytes::new();
     loop {
         let step = Step::decode(&peer.ask(&reply).await?).ok_or(SessionError::UNEXPECTED)?;

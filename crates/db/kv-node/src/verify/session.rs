@@ -14,9 +14,10 @@ use tokio::time::timeout;
 
 use crate::clock;
 use crate::error::describe;
-use crate::node::handle::ReplicaHandle;
-use crate::node::replica::Replica;
-use crate::verify::state::Verdict;
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::state::Replica;
+use crate::replica::verification::Verdict;
+use crate::shards::handle::NodeHandle;
 
 /// How long a verification waits for an earlier one of the same replica.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -66,12 +67,8 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) async fn open(
-        home: &ReplicaHandle,
-        group: GroupId,
-        id: u64,
-    ) -> Result<Self, String> {
-        let handle = home.of_group(group).ok_or("it has no replica at present")?;
+    pub(super) async fn open(node: &NodeHandle, group: GroupId, id: u64) -> Result<Self, String> {
+        let handle = node.of_group(group).ok_or("it has no replica at present")?;
         let turn = Arc::clone(&handle.replica.verification.turn).lock_owned();
         let turn = timeout(TURN_WAIT_MAX, turn).await;
         let turn = Arc::new(turn.map_err(|_| "another verification is running")?);

@@ -8,8 +8,8 @@ use std::time::Instant;
 
 use accounts::name::{NameError, fold};
 use accounts::people::{Account, Known, Token, Use};
-use kv_node::accounts::{Attempt, Busy, Passwords, sha256};
 use parking_lot::Mutex;
+use passwords::{Attempt, Busy, Passwords, sha256};
 use thiserror::Error;
 use unicode_normalization::UnicodeNormalization as _;
 

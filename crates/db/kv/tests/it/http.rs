@@ -48,7 +48,7 @@ async fn metrics_health_and_the_page() {
     assert!(value("process_cpu_seconds_total") >= 0.0);
     let page = include_str!("../../../../../docs/operations/metrics.md");
     let shown = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    let counted = include_str!("../../../kv-node/src/node/telemetry.rs").split("!(\"").skip(1);
+    let counted = include_str!("../../../kv-node/src/replica/telemetry.rs").split("!(\"").skip(1);
     let names = shown.chain(counted).map(|rest| {
         let end = rest.find(|c: char| c != '_' && !c.is_ascii_alphanumeric());
         &rest[..end.unwrap_or(rest.len())]

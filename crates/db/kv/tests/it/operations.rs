@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kv::client::{Client, Expiry, Options};
 use kv_core::{Batch, Command};
-use kv_node::shards::Health;
+use kv_node::api::shards::Health;
 use kv_proto::kv::v1 as pb;
 use stdx::{ByteSize, Prng};
 use testkit::DEADLINE;

@@ -5,8 +5,8 @@ use std::io::{self, BufRead as _, BufReader, Read as _};
 use kv_core::collections::{Call, Op, Token, tokens};
 use kv_core::pinned::{Handle, no_op};
 use kv_core::{Batch, Command, Once, Reply, RequestName};
+use kv_node::api::shards::Order;
 use kv_node::api::{PinnedReplies, Pipeline};
-use kv_node::shards::Order;
 use kv_resp::Options;
 use tokio::task::spawn_blocking;
 

@@ -1,5 +1,6 @@
 //! Nodes that resync from their peers after finding corrupt files.
 
+use std::collections::BTreeSet;
 use std::error::Error as _;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +9,6 @@ use std::time::Duration;
 use kv_core::overlay::{OptimisticCommand, Stored};
 use kv_core::{Batch, Command, Kind};
 use kv_node::node::NodeStatus;
-use stdx::ByteSize;
 use testkit::DEADLINE;
 use testkit::clock::eventually;
 
@@ -132,21 +132,10 @@ async fn only_the_present_directory_of_a_node_may_ask_for_a_resync() {
 
 /// The delta fits no replica, as if the node that ran the script had been damaged and was gone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_that_a_delta_does_not_fit_stop_serving_its_key_and_the_first_is_repaired() {
-    let mut cluster = TestCluster::new(3);
-    cluster.tune = |config| {
-        config.checkpoint_log = ByteSize::mib(1);
-        config.log_keep = ByteSize::mib(1);
-    };
-    for id in [1, 2, 3].map(n) {
-        cluster.start(id).await;
-    }
-    let (handle, filler) = (cluster.handle(cluster.leader().await), "v".repeat(64 << 10));
-    // A repaired node then gets a snapshot, and does not replay the delta.
-    for _ in 0..80 {
-        set(&handle, "other", &filler).await;
-    }
-    cluster.until("shorter logs", |all| all.iter().all(|it| it.first_index.get() > 1)).await;
+async fn replicas_that_a_delta_does_not_fit_stop_serving_its_key_and_are_repaired_in_turn() {
+    let mut cluster = TestCluster::started(3).await;
+    let handle = cluster.handle(cluster.leader().await);
+    set(&handle, "other", "value").await;
     set(&handle, "key", "value").await;
     let record =
         Stored { kind: Kind::Hash, expires_ms: 0, counted_from_ms: 0, clock: None, value: b"?" };
@@ -155,24 +144,29 @@ async fn replicas_that_a_delta_does_not_fit_stop_serving_its_key_and_the_first_i
     // The leader may stop before it answers.
     let _outcome = handle.database().execute(batch).await;
     drop(handle);
-    let stopped = || cluster.nodes.iter().find(|it| it.1.failed().borrow().is_some());
-    eventually(2 * DEADLINE, "a node's turn", async || stopped().is_some()).await;
-    let first = *stopped().unwrap().0;
-    let mut applied = Vec::new();
-    for id in [1, 2, 3].map(n).into_iter().filter(|it| *it != first) {
-        let handle = cluster.handle(id);
-        let refuses = async || handle.database().view().get(b"key").is_err();
-        eventually(DEADLINE, "a refused read", refuses).await;
-        assert!(handle.database().view().get(b"other").unwrap().is_some());
-        applied.push(handle.monitor().status().applied);
+    let mut waiting = BTreeSet::from([1, 2, 3].map(n));
+    while !waiting.is_empty() {
+        let stopped = || {
+            let stopped = cluster.nodes.iter().filter(|it| it.1.failed().borrow().is_some());
+            Vec::from_iter(stopped.map(|it| *it.0))
+        };
+        eventually(2 * DEADLINE, "a node's turn", async || !stopped().is_empty()).await;
+        let [next] = stopped()[..] else { panic!("{:?} have stopped together", stopped()) };
+        assert!(waiting.remove(&next), "{next} is repaired twice");
+        for id in &waiting {
+            let handle = cluster.handle(*id);
+            let refuses = async || handle.database().view().get(b"key").is_err();
+            eventually(DEADLINE, "a refused read", refuses).await;
+            assert!(handle.database().view().get(b"other").unwrap().is_some());
+        }
+        // A real node restarts by itself. The log is short, so it replays the delta.
+        cluster.kill(next);
+        cluster.start(next).await;
     }
-    // A real node restarts by itself.
-    cluster.kill(first);
-    cluster.start(first).await;
-    let handle = cluster.handle(first);
-    let serves = async || {
-        applied.iter().any(|it| handle.monitor().status().applied >= *it)
-            && handle.database().view().get(b"key").is_ok_and(|it| it.is_some())
-    };
-    eventually(DEADLINE, "the repaired key", serves).await;
+    let votes = |it: &NodeStatus| it.members.iter().filter(|it| it.voter).count() == 3;
+    cluster.until("three voters", |all| all.iter().all(votes)).await;
+    for id in [1, 2, 3].map(n) {
+        assert!(get(&cluster.handle(id), "key").await.is_some());
+        assert!(!cluster.data_dir(id).join("engine/DIVERGED").exists());
+    }
 }

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use kv_core::{Command, Reply};
+use kv_node::api::shards::CONTROLLER;
 use kv_node::node::{AdminError, Handle};
-use kv_node::shards::CONTROLLER;
 use stdx::NodeId;
 
 use crate::cluster::{TestCluster, n, within};

@@ -2,8 +2,8 @@
 
 use kv_core::shards::{Decision, Part, PartStep, StagedStep, staged_id};
 use kv_core::{Command, Once, Reply, RequestName, Transaction, hash_slot};
+use kv_node::api::shards::Configuration;
 use kv_node::node::Handle;
-use kv_node::shards::Configuration;
 use stdx::ByteSize;
 
 use crate::cluster::{TestCluster, n};

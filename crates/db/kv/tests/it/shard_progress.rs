@@ -24,7 +24,10 @@ async fn ask(connection: &mut MultiplexedConnection, words: &str) -> String {
 }
 
 /// Waits until a node's report on the migration out of group 1 satisfies `is_it`.
-async fn wait_for_progress(handle: &Handle, is_it: impl Fn(&kv_node::shards::Departure) -> bool) {
+async fn wait_for_progress(
+    handle: &Handle,
+    is_it: impl Fn(&kv_node::api::shards::Departure) -> bool,
+) {
     within("what is told of the move", async {
         loop {
             if let Ok(configuration) = handle.admin().shards(None).await

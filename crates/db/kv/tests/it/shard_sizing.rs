@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kv_core::{Batch, Command};
+use kv_node::api::shards::{Configuration, Sizing};
 use kv_node::node::{Handle, NodeStatus};
-use kv_node::shards::{Configuration, Sizing};
 use shard_core::NodeZones;
 use tokio::task::JoinSet;
 

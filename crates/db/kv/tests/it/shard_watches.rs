@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use kv::client::{Change, Client, Options, Watch, change};
 use kv_core::{Batch, Command, Deadline, Expiry, Once, Put, Reply, ReplyError, RequestName};
+use kv_node::api::shards::{FollowError, Following};
 use kv_node::node::{ExecuteError, Handle};
-use kv_node::shards::follow::{FollowError, Following};
 use kv_proto::kv::v1 as pb;
 use kv_proto::kv::v1::kv_client::KvClient;
 use shard_core::Configuration;

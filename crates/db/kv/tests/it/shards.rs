@@ -10,8 +10,8 @@ use kv_core::{
     Batch, Claimant, Command, Compare, Deadline, Expiry, Fence, Fenced, LockCommand, Put, Reply,
     ReplyError, Transaction, hash_slot,
 };
+use kv_node::api::shards::Configuration;
 use kv_node::node::Handle;
-use kv_node::shards::Configuration;
 use stdx::{GroupId, NodeId, Prng};
 use tokio::task::JoinSet;
 
@@ -44,7 +44,7 @@ pub(crate) async fn set(handle: &Handle, key: &str, value: &str) {
 /// Changes the configuration, and waits until all slot migrations have finished.
 pub(crate) async fn change(
     handle: &Handle,
-    change: impl Fn(&Configuration) -> Result<Configuration, kv_node::shards::ChangeError>,
+    change: impl Fn(&Configuration) -> Result<Configuration, kv_node::api::shards::ChangeError>,
 ) -> Configuration {
     within("a change of groups", handle.admin().change_shards(change)).await.unwrap();
     settled(handle).await

@@ -31,8 +31,8 @@ use std::ops::Range;
 
 use kv_core::{Batch, Command, Compare, SlotSet, Transaction, hash_slot};
 use kv_node::api::ReplyStream;
+use kv_node::api::shards::Order;
 use kv_node::node::Handle;
-use kv_node::shards::Order;
 use kv_proto::kv::v1::operation::Operation;
 use kv_resp::{Options, RespServer};
 use stdx::Prng;

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use kv_core::{Batch, Command, ListQuery, Reply, Transaction, hash_slot};
+use kv_node::api::shards::{Configuration, Order};
 use kv_node::node::Handle;
-use kv_node::shards::{Configuration, Order};
 use kv_resp::Options;
 use resp::Value;
 

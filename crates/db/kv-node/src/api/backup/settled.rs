@@ -9,42 +9,43 @@ use tokio::runtime::Handle;
 
 use crate::error::ExecuteError;
 use crate::ids::HOME_GROUP;
-use crate::node::handle::{ReplicaHandle, execute_error};
+use crate::replica::handle::execute_error;
 use crate::shards::client::GroupClient;
+use crate::shards::handle::NodeHandle;
 
 /// A barrier may expire while the snapshot waits for a checkpoint.
 const BARRIERS_MAX: usize = 3;
 
 /// Needs the leader only if it meets a staged transaction.
 pub(super) fn snapshot(
-    home: &ReplicaHandle,
+    node: &NodeHandle,
     runtime: &Handle,
 ) -> Result<Box<dyn SnapshotSource>, EngineError> {
     let failed = |error: ExecuteError| EngineError::SnapshotRead(io::Error::other(error));
-    let (groups, id) = (GroupClient::new(home), stdx::random_id().to_le_bytes());
+    let (groups, id) = (GroupClient::new(node), stdx::random_id().to_le_bytes());
     runtime.block_on(groups.until_remapped());
-    let mut snapshot = try_snapshot(home)?;
+    let mut snapshot = try_snapshot(node)?;
     for _ in 0..BARRIERS_MAX {
         if snapshot.is_some() {
             break;
         }
         runtime.block_on(groups.until_remapped());
         runtime.block_on(groups.settle(&id, &[HOME_GROUP])).map_err(failed)?;
-        let caught_up = runtime.block_on(home.read_barrier()).map_err(execute_error);
-        let taken = caught_up.map_err(failed).and_then(|()| try_snapshot(home));
+        let caught_up = runtime.block_on(node.home.read_barrier()).map_err(execute_error);
+        let taken = caught_up.map_err(failed).and_then(|()| try_snapshot(node));
         runtime.block_on(groups.resume(&id, &[HOME_GROUP])).map_err(failed)?;
         snapshot = taken?;
     }
     snapshot.ok_or_else(|| failed(ExecuteError::Overloaded))
 }
 
-fn try_snapshot(home: &ReplicaHandle) -> Result<Option<Box<dyn SnapshotSource>>, EngineError> {
+fn try_snapshot(node: &NodeHandle) -> Result<Option<Box<dyn SnapshotSource>>, EngineError> {
     let is_halfway = |it: &StateMachine| it.is_staging() || it.remap().is_some();
-    if is_halfway(home.replica.data.blocking_view().machine()) {
+    if is_halfway(node.home.replica.data.blocking_view().machine()) {
         return Ok(None);
     }
     // One may begin before the snapshot is cut, which only its own header tells.
-    let source = home.replica.engine.snapshot()?;
+    let source = node.home.replica.engine.snapshot()?;
     let mut snapshot = Peeked { source, header: Cursor::default(), is_peeking: true };
     if is_halfway(SnapshotReader::open(&mut snapshot)?.machine()) {
         return Ok(None);

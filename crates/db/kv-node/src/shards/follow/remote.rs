@@ -17,9 +17,9 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use crate::node::handle::ReplicaHandle;
-use crate::node::watches::{PROGRESS_PERIOD, Subject, WatchError};
+use crate::replica::watches::{PROGRESS_PERIOD, Subject, WatchError};
 use crate::shards::follow::{Delivery, FollowError, begin_here, leaves_here};
+use crate::shards::handle::NodeHandle;
 use crate::transport::frame::{
     FrameError, HEADER_BYTES, ITEM_BYTES_MAX, ItemBuilder, ItemReader, Kind, put_chunk, put_text,
     take_chunk, take_text, take_u8, take_u64,
@@ -63,23 +63,23 @@ pub(crate) struct Answers {
 /// Sends a request to a node that has a replica. The first reply is a position: where the changes
 /// begin, or whether slots leave.
 pub(crate) async fn ask(
-    handle: &ReplicaHandle,
+    node: &NodeHandle,
     group: GroupId,
     question: &Question,
 ) -> Result<(LogIndex, Answers), FollowError> {
     let away = |reason| FollowError::Away { group, reason };
-    let known = handle.node().shards.known();
+    let known = node.shards.known();
     let nodes = known.and_then(|known| {
         let group = known.configuration.groups.get(&group)?;
         Some(group.nodes.clone())
     });
-    let (mut nodes, live) = (nodes.unwrap_or_default(), handle.transport.live_nodes());
-    nodes.retain(|node| *node != handle.node().identity.node);
-    nodes.sort_by_key(|node| (!live.contains(node), *node));
+    let (mut nodes, live) = (nodes.unwrap_or_default(), node.transport().live_nodes());
+    nodes.retain(|it| *it != node.id());
+    nodes.sort_by_key(|it| (!live.contains(it), *it));
     let mut failure = away("no other node has it".into());
-    for &node in &nodes {
-        let asked = ask_one(&handle.transport, (node, &nodes), group, question);
-        let answered = timeout(handle.node().config.read_timeout, asked).await;
+    for &peer in &nodes {
+        let asked = ask_one(node.transport(), (peer, &nodes), group, question);
+        let answered = timeout(node.config().read_timeout, asked).await;
         let error = match answered {
             Ok(Ok(Ok(answer))) => return Ok(answer),
             Ok(Ok(Err(refused))) => refused,
@@ -215,7 +215,7 @@ fn refused(group: GroupId, mut body: Bytes) -> Result<FollowError, FrameError> {
 
 /// Serves a peer's request about a group until the peer disconnects.
 pub(crate) async fn answer_follow(
-    home: &ReplicaHandle,
+    node: &NodeHandle,
     mut body: Bytes,
     reader: &mut ItemReader<ReadHalf>,
     mut writer: WriteHalf,
@@ -224,8 +224,8 @@ pub(crate) async fn answer_follow(
     let what = take_u8(&mut body)?;
     let from = LogIndex::new(take_u64(&mut body)?);
     let mut about = take_chunk(&mut body)?;
-    let known = home.transport.check_hello(Kind::Hello, body, None);
-    let handle = home.of_group(group);
+    let known = node.transport().check_hello(Kind::Hello, body, None);
+    let handle = node.of_group(group);
     let behind = || FollowError::Away { group, reason: "it cannot write its log".into() };
     let end = match (known, handle, what) {
         (Err(error), ..) => Some(FollowError::Away { group, reason: error.to_string().into() }),

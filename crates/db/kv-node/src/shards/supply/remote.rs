@@ -7,7 +7,7 @@ use bytes::{BufMut as _, Bytes};
 use stdx::{GroupId, NodeId};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::node::handle::ReplicaHandle;
+use crate::shards::handle::NodeHandle;
 use crate::shards::supply::{CHUNKS_MAX, Chunk, Source};
 use crate::transport::frame::{FrameError, Kind, put_chunk, take_chunk, take_u64};
 use crate::transport::peers::Transport;
@@ -56,23 +56,23 @@ async fn pass_on(
 
 /// Serves a peer's snapshot request until the peer disconnects.
 pub(crate) async fn answer_fetch(
-    home: &ReplicaHandle,
+    node: &NodeHandle,
     mut body: Bytes,
     connection: Connection,
 ) -> Result<(), FrameError> {
     let (group, barrier) = (GroupId::new(take_u64(&mut body)?), take_chunk(&mut body)?);
-    let mut peer = PeerSession::accept(&home.transport, body, connection).await?;
-    let outcome = serve(home, group, barrier, &mut peer).await;
+    let mut peer = PeerSession::accept(node.transport(), body, connection).await?;
+    let outcome = serve(node, group, barrier, &mut peer).await;
     peer.close(outcome).await
 }
 
 async fn serve(
-    home: &ReplicaHandle,
+    node: &NodeHandle,
     group: GroupId,
     barrier: Bytes,
     peer: &mut PeerSession,
 ) -> Result<(), SessionError> {
-    let handle = home.of_group(group).ok_or_else(|| SessionError::refused("it has no replica"))?;
+    let handle = node.of_group(group).ok_or_else(|| SessionError::refused("it has no replica"))?;
     let (turn, its_turn) = oneshot::channel();
     let (sender, mut chunks) = mpsc::channel(CHUNKS_MAX);
     Source { barrier, turn: its_turn, chunks: sender }.spawn(&handle);

@@ -57,7 +57,7 @@ impl Wait {
             Some(invitation) if is_in_one_group => Take::Invited(nth, invitation),
             Some(_) => return None,
             None if is_in_one_group && has_blocked && available > 1 => {
-                let round = self.waiting.round(database, nth, available);
+                let round = self.waiting.round(nth, available);
                 round.map_or(Take::Alone(Some(nth)), |round| Take::Leading(nth, round))
             }
             None => Take::Alone(Some(nth)),
@@ -91,7 +91,7 @@ impl Wait {
         let replies = match take {
             Take::Alone(_) | Take::InDoubt => frontend.execute_alone(batch).await,
             Take::Leading(_, round) => {
-                Ok(vec![round.lead(frontend.handle.database(), batch).await])
+                Ok(vec![frontend.handle.database().lead_round(round, batch).await])
             }
             Take::Invited(_, invitation) => Ok(vec![invitation.accept(batch).await]),
         };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kv_node::push::{Waiting, Wanted};
+use kv_node::api::push::{Waiting, Wanted};
 use stdx::NodeId;
 use tokio::task::JoinSet;
 

@@ -153,7 +153,7 @@ async fn events_fire_once_across_a_failover_a_restart_and_a_new_group() {
     returned.until("CONFIG GET notify-keyspace-events", "$E").await;
     let mut returned = subscribe(&site, leader).await;
     write_and_hear(&mut [&mut subscriber, &mut returned], 2).await;
-    let join = |it: &kv_node::shards::Configuration| it.join(group(2), vec![leader, other]);
+    let join = |it: &kv_node::api::shards::Configuration| it.join(group(2), vec![leader, other]);
     change(&site.cluster.handle(other), join).await;
     write_and_hear(&mut [&mut subscriber, &mut returned], 3).await;
 }

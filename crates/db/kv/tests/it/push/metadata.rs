@@ -3,7 +3,7 @@
 use std::sync::mpsc::sync_channel;
 use std::time::Instant;
 
-use kv_node::accounts::AGE_MAX;
+use kv_node::api::accounts::AGE_MAX;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 

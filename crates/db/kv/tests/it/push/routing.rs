@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::hash_slot;
+use kv_node::api::push::{BusTraffic, Cluster};
+use kv_node::api::shards::Configuration;
 use kv_node::config::Config;
-use kv_node::push::{BusTraffic, Cluster};
-use kv_node::shards::Configuration;
 use stdx::NodeId;
 use testkit::DEADLINE;
 use testkit::clock::eventually;

@@ -359,5 +359,5 @@ async fn eviction_expiry_swaps_and_large_values_match_the_model_on_one_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn eviction_expiry_swaps_and_large_values_match_the_model_on_three_groups() {
-    assert_model(Shape::ThreeGroups(kv_node::shards::Order::Strict), 2).await;
+    assert_model(Shape::ThreeGroups(kv_node::api::shards::Order::Strict), 2).await;
 }

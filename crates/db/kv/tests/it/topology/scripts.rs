@@ -10,7 +10,7 @@ use super::deployment::{Connection, Deployment, Shape, Transport};
 use super::table::Request;
 use crate::frontends::{Client, show};
 
-const SHARDED: Shape = Shape::ThreeGroups(kv_node::shards::Order::PerKey);
+const SHARDED: Shape = Shape::ThreeGroups(kv_node::api::shards::Order::PerKey);
 
 /// Runs the commands in its arguments, which `;` separates, and returns all replies.
 const BATCH: &str = "local replies, words = {}, {}
@@ -138,7 +138,7 @@ async fn scripts_and_cross_shard_commands_reply_as_redis_on_three_groups() {
 #[tokio::test(flavor = "multi_thread")]
 async fn scripts_flush_and_swap_databases_as_in_redis() {
     equals_redis(Shape::OneNode, 2).await;
-    equals_redis(Shape::ThreeGroups(kv_node::shards::Order::Strict), 2).await;
+    equals_redis(Shape::ThreeGroups(kv_node::api::shards::Order::Strict), 2).await;
 }
 
 /// The databases are too large to be flushed or swapped at once, and the commits are staged.
