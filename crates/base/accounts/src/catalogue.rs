@@ -85,7 +85,7 @@ impl Catalogue {
 
     /// Whether a command is a container of subcommands.
     #[must_use]
-    pub fn is_container(&self, name: &[u8]) -> bool {
+    pub(crate) fn is_container(&self, name: &[u8]) -> bool {
         let name = name.to_ascii_lowercase();
         let is_in = |it: &Entry| {
             let rest = it.name.as_bytes().strip_prefix(&*name);
@@ -95,13 +95,13 @@ impl Catalogue {
     }
 
     /// The indexes of the commands in any of these categories.
-    pub fn of_category(&self, categories: Categories) -> impl Iterator<Item = usize> {
+    pub(crate) fn of_category(&self, categories: Categories) -> impl Iterator<Item = usize> {
         let commands = self.commands.iter().enumerate();
         commands.filter(move |(_, it)| it.categories.meet(categories)).map(|(at, _)| at)
     }
 
     /// A command and its subcommands.
-    pub fn with_subcommands(&self, command: usize) -> impl Iterator<Item = usize> {
+    pub(crate) fn with_subcommands(&self, command: usize) -> impl Iterator<Item = usize> {
         let name = self.name(command);
         let belongs = move |it: &Entry| {
             let rest = it.name.strip_prefix(name);

@@ -16,7 +16,7 @@ use crate::commands::{Access, Categories};
 use crate::password;
 
 /// The maximum number of passwords per user. A login may have to verify each.
-pub const PASSWORDS_MAX: usize = 16;
+pub(crate) const PASSWORDS_MAX: usize = 16;
 
 /// The maximum length of a password, which must fit in an HTTP header.
 pub const PASSWORD_BYTES_MAX: usize = 4_096;

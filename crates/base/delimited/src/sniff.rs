@@ -9,8 +9,7 @@ mod header;
 mod numbers;
 
 pub use header::{
-    Cell, Evidence, best_header, evidence, first_numbers, has_name, header_below_titles, is_lone,
-    lone_titles,
+    Cell, Evidence, evidence, first_numbers, has_name, header_below_titles, is_lone, lone_titles,
 };
 pub use numbers::{
     Decimal, Points, decimal, doubt_about_point, is_any_number, is_missing, is_number,

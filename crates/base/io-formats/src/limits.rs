@@ -15,6 +15,6 @@ pub const COPY_BYTES_MAX: u64 = 5 << 30;
 /// The maximum number of concurrent server-side copies.
 pub const COPIES_AT_ONCE: usize = 16;
 /// The timeout of one server-side copy.
-pub const COPY_TIMEOUT: Duration = Duration::from_secs(3_600);
+pub(crate) const COPY_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The first and the longest pause between two status checks of such a copy.
 pub const COPY_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));

@@ -20,7 +20,7 @@ use listen::Boxed;
 pub use port::{Port, Serving};
 pub use request::{Refusal, Request};
 use serde_json::Value;
-pub use signals::{StopSignal, StopSignals, is_hangup_ignored};
+pub use signals::{StopSignal, StopSignals};
 
 /// The future result of a [`Service`]'s method.
 pub type Reply<'a, T> = Boxed<'a, Result<T, Refusal>>;

@@ -66,7 +66,8 @@ impl NodeClock {
     }
 
     /// Changes the drift from `now` on.
-    pub fn set_drift(&mut self, now: Instant, drift_ppm: i32) {
+    #[cfg(test)]
+    fn set_drift(&mut self, now: Instant, drift_ppm: i32) {
         *self = Self::new(now, self.local(now), drift_ppm);
     }
 }

@@ -265,7 +265,7 @@ impl<P: Process, T> World<P, T> {
     }
 
     /// Makes a node's clock jump forwards.
-    pub fn jump_clock(&mut self, id: NodeId, by: Duration) {
+    pub(crate) fn jump_clock(&mut self, id: NodeId, by: Duration) {
         if let Some(host) = self.hosts.get_mut(&id) {
             host.clock.jump(self.now, by);
             let nanos = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);

@@ -525,7 +525,7 @@ fn predict(args: &PredictArgs) -> Result<ExitCode> {
 }
 
 async fn worker(args: WorkerArgs) -> Result<ExitCode> {
-    let mut listener = args.listener.door().await?;
+    let mut listener = args.listener.open().await?;
     launch::restrict_to_owner(&mut listener, None)?;
     let fetch_tls = certificates(args.fetch_tls_dir.as_ref())?.or_else(|| listener.tls.clone());
     let config = WorkerConfig {

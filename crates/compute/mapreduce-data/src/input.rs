@@ -65,14 +65,3 @@ pub(crate) fn check_record(format: &Format, bytes: &[u8]) -> Result<(), UserErro
 pub fn plan_splits(inputs: &[String], options: &InputOptions) -> Result<Vec<Split>, InputError> {
     plan::plan(inputs, options)
 }
-
-/// Like [`plan_splits`], for a job with `options.splits_min` slots. Splits of 32 MiB or more are
-/// resized, to at most a tenth above `options.split_bytes`, so that the last wave of tasks fills
-/// every slot.
-///
-/// # Errors
-///
-/// As for [`plan_splits`].
-pub fn plan_waves(inputs: &[String], options: &InputOptions) -> Result<Vec<Split>, InputError> {
-    plan_files(find_inputs(inputs)?, options)
-}

@@ -63,7 +63,7 @@ pub use input::{
     Block, Contents, Encoding, Found, NextList, NumberGroup, NumberTable, Place, Reader, Table,
     TableColumn, VisitTexts, absolute_input, check_input, find_inputs, find_record, group_splits,
     group_splits_into, input_digest, input_mark, len_now, open_range, parquet_metadata,
-    parquet_size, plan_files, plan_splits, plan_waves, read_columns_like,
+    parquet_size, plan_files, plan_splits, read_columns_like,
 };
 pub use map::{run_map, run_map_of};
 pub use planning::{plan_inputs, plan_job, prepare};

@@ -90,7 +90,7 @@ impl InputPlan<'_> {
 
     /// The options for a job that reads a table.
     #[must_use]
-    pub fn scan_options(&self) -> ScanOptions {
+    pub(crate) fn scan_options(&self) -> ScanOptions {
         ScanOptions {
             header: self.header,
             is_format_chosen: self.is_format_chosen,

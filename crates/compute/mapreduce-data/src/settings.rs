@@ -90,7 +90,7 @@ pub const FILES_DIRECTORY: &str = "files";
 /// The file that collects the standard error of streaming programs, inside an attempt's directory.
 pub const STDERR_FILE: &str = "stderr";
 /// The file to which they append the records that they leave out, as JSON, in the same directory.
-pub const REJECTED_FILE: &str = "rejected.jsonl";
+pub(crate) const REJECTED_FILE: &str = "rejected.jsonl";
 
 /// Which of how many equal ranges of its split's rows a map task takes, given [`ROW_RANGES`].
 #[must_use]

@@ -227,7 +227,7 @@ impl Schema {
     /// # Errors
     ///
     /// A message that lists the columns, or names the file that lacks this one.
-    pub fn find_key(&self, wanted: &str) -> Result<usize, String> {
+    pub(crate) fn find_key(&self, wanted: &str) -> Result<usize, String> {
         let index = self.find(wanted)?;
         match self.gaps.iter().find(|(column, _)| *column == index) {
             Some((_, file)) => Err(format!("{file} has no column `{}`", self.columns[index].name)),

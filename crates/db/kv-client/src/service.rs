@@ -99,7 +99,7 @@ impl ServiceArgs {
     /// # Errors
     ///
     /// If the certificates are unusable, or the cluster does not answer.
-    pub async fn door(&self) -> Result<ServiceListener, ServiceError> {
+    pub async fn open(&self) -> Result<ServiceListener, ServiceError> {
         let tls = self.tls_dir.as_deref();
         let tls = tls.map(|dir| Tls::open_server(dir, Demand::Always));
         let tls = tls.transpose()?;

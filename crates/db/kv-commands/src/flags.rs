@@ -47,11 +47,11 @@ impl Flags {
     /// Does not end the effect of `CLIENT CACHING`.
     pub const KEEPS_CACHING: Self = Self(1 << 19);
     /// Its keys are not qualified by the selected database.
-    pub const UNQUALIFIED: Self = Self(1 << 20);
+    pub(crate) const UNQUALIFIED: Self = Self(1 << 20);
     /// It, or one of its subcommands, may carry a password.
     pub const SECRET: Self = Self(1 << 21);
     /// It runs in the log, and its reply has stored values: see [`crate::ReplyWindow`].
-    pub const FETCHES: Self = Self(1 << 22);
+    pub(crate) const FETCHES: Self = Self(1 << 22);
     /// It reads only metadata, which does not protect a key from eviction.
     pub const NO_TOUCH: Self = Self(1 << 28);
     /// It reads the accesses to its key, which all nodes record.

@@ -37,7 +37,7 @@ const COLLECTED_BYTES_MAX: usize = 4 << 20;
 
 /// The SHA-1 digest of some bytes, in lower-case hexadecimal.
 #[must_use]
-pub fn sha1_hex(bytes: &[u8]) -> String {
+pub(crate) fn sha1_hex(bytes: &[u8]) -> String {
     hex::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes))
 }
 

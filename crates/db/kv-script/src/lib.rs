@@ -38,4 +38,4 @@ pub use api::Host;
 pub use budget::{Abort, KillSwitch, Limits};
 pub use functions::{FunctionInfo, Library};
 pub use header::{Flags, LibraryHeader};
-pub use interpreter::{Call, Interpreter, STACK_BYTES, Script, sha1_hex};
+pub use interpreter::{Call, Interpreter, STACK_BYTES, Script};

@@ -15,7 +15,8 @@ use bytes::Bytes;
 pub use batch::{Answer, Answers, Batch, Collection, Event, Operation, Refusal};
 pub use hub::{Health, Hub, HubMessage, Snapshot};
 pub(crate) use query::Mode;
-pub use query::{Query, QueryMessage, Transaction, Unsent, WISH_AGAIN};
+pub(crate) use query::WISH_AGAIN;
+pub use query::{Query, QueryMessage, Transaction, Unsent};
 
 /// What the query actors share with the rest of the process.
 #[derive(Clone, Debug, Default)]

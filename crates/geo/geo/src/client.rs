@@ -21,7 +21,7 @@ use crate::proto as pb;
 use crate::proto::query_client::QueryClient;
 
 /// The gRPC metadata entry that makes `Add`, `Deposit`, `Spend` and `Transfer` safe to retry.
-pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
+pub(crate) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 /// The largest response: one page of a list.
 const ANSWER_BYTES: usize = 16 << 20;

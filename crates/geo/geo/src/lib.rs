@@ -47,9 +47,7 @@ pub mod proto {
     tonic::include_proto!("kontiki.geo.v1");
 }
 
-pub use client::{
-    Always, Client, IDEMPOTENCY_KEY, Router, Session, Signature, SignedStub, idempotent,
-};
+pub use client::{Always, Client, Router, Session, Signature, SignedStub, idempotent};
 pub use data_dir::PlaceError;
 pub use geo_core::AccountError;
 pub use journal::JournalError;

@@ -25,7 +25,7 @@ pub const WINDOW_MESSAGES_MAX: usize = 65_536;
 pub const ACKS_PENDING_MAX: usize = 4_096;
 
 /// The largest number that fits every peer's sequence number (Go's `int`).
-pub const WIRE_NUMBER_MAX: u64 = i64::MAX.unsigned_abs();
+pub(crate) const WIRE_NUMBER_MAX: u64 = i64::MAX.unsigned_abs();
 
 /// The datagram size that every version 2 path must support.
 pub const DATAGRAM_BYTES_BASE: usize = 1_200;

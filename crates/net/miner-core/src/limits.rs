@@ -20,7 +20,7 @@ pub const CHECKS_MAX: usize = 16;
 
 /// The highest speed that a worker may claim: above any real machine's, and low enough that sums
 /// stay finite.
-pub const SPEED_MAX: f64 = 1e15;
+pub(crate) const SPEED_MAX: f64 = 1e15;
 
 /// The largest stored job record, in bytes.
 pub const RECORD_BYTES_MAX: usize = 1 << 20;

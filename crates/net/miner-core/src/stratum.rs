@@ -18,7 +18,7 @@ pub const LINE_BYTES_MAX: usize = 4_096;
 /// The number of a session's latest jobs for which shares are still accepted.
 pub const JOBS_MAX: usize = 8;
 /// The target interval between shares.
-pub const SHARE_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const SHARE_INTERVAL: Duration = Duration::from_secs(10);
 /// The lowest share difficulty: about 16 hashes. Below 2^-32 miners miscalculate the target.
 pub const DIFFICULTY_MIN: f64 = 1.0 / 268_435_456.0;
 

@@ -31,7 +31,7 @@ pub const LINES_MAX: usize = 100;
 pub const HOLDS_MAX: usize = 2_000;
 
 /// The number of wishes for one item that are stored and notified as one page.
-pub const WISHES_TOGETHER: usize = 200;
+pub(crate) const WISHES_TOGETHER: usize = 200;
 
 /// The limit on requests per transaction. This many of the longest descriptions, fully escaped, fit
 /// its 16 MiB.
@@ -43,13 +43,13 @@ pub const SNAPSHOT_ROUND_REQUESTS_MAX: usize = ROUND_REQUESTS_MAX / 3;
 
 /// The target number of records that one transaction compares or writes. The database's limit is
 /// 10,000.
-pub const ROUND_RECORDS_AIM: usize = 4_000;
+pub(crate) const ROUND_RECORDS_AIM: usize = 4_000;
 
 /// Records that are kept in memory between transactions.
 pub const HELD_MAX: usize = 200_000;
 
 /// The number of catalogue changes that are retained, so that a lagging server can catch up.
-pub const EDITS_KEPT: u64 = 1 << 16;
+pub(crate) const EDITS_KEPT: u64 = 1 << 16;
 
 /// Characters of a short text: a shop, category, rate or carrier name, an option, a SKU or a
 /// tracking number.

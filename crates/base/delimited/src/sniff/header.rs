@@ -1,11 +1,10 @@
 //! Finding the titles and the header. The rule depends on what the reader knows about its table:
-//! the names of the columns ([`best_header`]), that it holds numbers ([`first_numbers`]), or nothing
-//! ([`evidence`], [`header_below_titles`]).
+//! that it holds numbers ([`first_numbers`]), or nothing ([`evidence`], [`header_below_titles`]).
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use super::{DELIMITERS, numbers, stated_delimiter};
+use super::numbers;
 
 /// The most rows above a header that are recognized as titles or comments.
 const TITLE_ROWS_MAX: usize = 20;
@@ -33,25 +32,6 @@ impl Cell for Cow<'_, [u8]> {
     fn is_number(&self) -> bool {
         numbers::is_any_number(self)
     }
-}
-
-/// The index of the line, and the delimiter, that `score` rates highest as a header; the first of
-/// equals.
-pub fn best_header<S: Ord>(
-    text: &str,
-    score: impl Fn(&str, char) -> Option<S>,
-) -> Option<(usize, char)> {
-    let stated = stated_delimiter(text.lines().next()?.as_bytes());
-    let mut best = (None, None);
-    for (at, line) in text.lines().take(TITLE_ROWS_MAX).enumerate() {
-        for delimiter in DELIMITERS.into_iter().chain(stated.filter(|_| at > 0)).map(char::from) {
-            let score = score(line, delimiter);
-            if score > best.0 {
-                best = (score, Some((at, delimiter)));
-            }
-        }
-    }
-    best.1
 }
 
 /// Whether a row has exactly one cell that is not empty.

@@ -117,7 +117,10 @@ pub fn check_input(file: &Found, options: &InputOptions) -> Result<(), InputErro
     Ok(())
 }
 
-/// As [`crate::plan_waves`], for files that [`find_inputs`] has found.
+/// Splits the files that [`find_inputs`] has found, for a job with `options.splits_min` slots.
+///
+/// Splits of 32 MiB or more are resized, to at most a tenth above `options.split_bytes`, so that the
+/// last wave of tasks fills every slot.
 ///
 /// # Errors
 ///
@@ -523,7 +526,7 @@ mod tests {
             fs::write(part, "x\n").unwrap();
         }
         let inputs = [dir.path().display().to_string()];
-        let splits = crate::plan_waves(&inputs, &InputOptions::default()).unwrap();
+        let splits = plan_files(find_inputs(&inputs).unwrap(), &InputOptions::default()).unwrap();
         let found: Vec<String> = splits.into_iter().map(|split| split.location).collect();
         assert_eq!(found, parts);
     }

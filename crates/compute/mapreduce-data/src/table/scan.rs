@@ -204,7 +204,7 @@ impl<'a> Scan<'a> {
 
     /// Takes the first row of a file named `.csv` or `.tsv` for a header unless it looks like data,
     /// as DuckDB and pandas do.
-    pub fn assume_header(&mut self) {
+    pub(crate) fn assume_header(&mut self) {
         let name = self.possible_name(0).map(str::to_owned);
         self.suggest_names(name.as_slice());
     }

@@ -128,7 +128,7 @@ pub(crate) async fn coordinator(
     let store = args.store()?;
     let mut config = CoordinatorConfig {
         listen: args.listen,
-        listener: args.listener.door().await?,
+        listener: args.listener.open().await?,
         store,
         registry: program.registry,
     };
@@ -168,7 +168,7 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
         coordinators: args.at.coordinator,
         slots,
         listen: args.listen,
-        listener: args.listener.door().await?,
+        listener: args.listener.open().await?,
         advertise: args.advertise,
         dir: args.dir.unwrap_or_else(std::env::temp_dir),
         name: args.name.unwrap_or_else(|| format!("worker {}", std::process::id())),

@@ -179,7 +179,7 @@ mod tests {
         let json = serde_json::to_string(&MapInput::from(split.clone())).unwrap();
         assert_eq!(json, serde_json::to_string(&split).unwrap());
         assert_eq!(serde_json::from_str::<MapInput>(&json).unwrap().single(), Some(&split));
-        // An earlier release ignores the marks.
+        // A reader of plain splits ignores the marks.
         let marked = MapInput::from(split.clone()).with_marks(vec![Some(7)]);
         let json = serde_json::to_string(&marked).unwrap();
         assert_eq!(serde_json::from_str::<MapInput>(&json).unwrap(), marked);

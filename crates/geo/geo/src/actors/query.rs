@@ -49,7 +49,7 @@ const QUEUED_BYTES_MAX: usize = 32 << 20;
 const UNSENT_MAX: usize = 1 << 21;
 
 /// The interval at which a region that still lacks coins repeats its request.
-pub const WISH_AGAIN: Duration = Duration::from_secs(1);
+pub(crate) const WISH_AGAIN: Duration = Duration::from_secs(1);
 
 /// A message for a query actor.
 #[derive(Debug)]
