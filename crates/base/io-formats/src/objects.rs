@@ -2,7 +2,7 @@
 //!
 //! Endpoints and credentials come from the stores' standard environment variables
 //! (`AWS_ACCESS_KEY_ID`, `AWS_ENDPOINT_URL`, `GOOGLE_SERVICE_ACCOUNT`,
-//! `AZURE_STORAGE_ACCOUNT_NAME`, ..), and for S3 also from the profile files. Tasks are blocking
+//! `AZURE_STORAGE_ACCOUNT_NAME`, ..), and from the files that `settings` names. Tasks are blocking
 //! code, so requests run on a small private runtime while the caller waits on a channel. That works
 //! on any thread, including one of another runtime.
 
@@ -19,9 +19,12 @@ use tokio::runtime::Runtime;
 use tokio::task::AbortHandle;
 
 mod azure;
+mod client;
 mod profile;
+mod settings;
 
 pub(crate) use azure::{CopyStatus, copy_status};
+use client::Client;
 
 /// The size of one range request.
 const RANGE_BYTES: u64 = 8 << 20;
@@ -42,66 +45,20 @@ pub fn split_url(location: &str) -> Result<(&str, &str), String> {
     Ok((&location[..end], location[end..].trim_start_matches('/')))
 }
 
-/// Creates a client for a bucket (`s3://bucket`). `defaults` supplies options that the environment
-/// does not set.
+/// Creates a client for a bucket (`s3://bucket`), which follows rotated credentials. `defaults`
+/// supplies options that the environment does not set.
 ///
 /// # Errors
 ///
 /// If the URL, the store's variables or its profile files are invalid.
-pub fn connect(bucket: &str, defaults: &[(&str, &str)]) -> Result<Arc<dyn ObjectStore>, String> {
+pub fn connect(
+    bucket: &str,
+    defaults: &'static [(&'static str, &'static str)],
+) -> Result<Arc<dyn ObjectStore>, String> {
     // The client panics without a crypto provider. One that is already installed is fine.
     let _chosen = rustls::crypto::ring::default_provider().install_default();
     let url = url::Url::parse(&format!("{bucket}/")).map_err(|error| error.to_string())?;
-    let text = |name: std::ffi::OsString| name.into_string().ok();
-    let mut environment: Vec<(String, String)> = std::env::vars_os()
-        .filter_map(|(name, value)| Some((text(name)?, text(value)?)))
-        .filter(|(name, value)| is_option(name) && !value.is_empty())
-        .collect();
-    if matches!(url.scheme(), "s3" | "s3a") {
-        let from_profile = profile::variables(&environment, std::env::home_dir().as_deref())?;
-        environment.extend(from_profile);
-    }
-    if url.scheme() == "az" {
-        environment = [azure::aliases(&environment), environment].concat();
-    }
-    let defaults = defaults.iter().copied().chain(plain_http(&environment));
-    let defaults = defaults.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    // Later options override earlier ones.
-    let options = defaults.chain(environment.iter().cloned());
-    if url.scheme() == "az" {
-        return azure::connect(&url, options).map_err(|error| error.to_string());
-    }
-    let store = object_store::parse_url_opts(&url, options);
-    let (store, _) = store.map_err(|error| error.to_string())?;
-    Ok(store.into())
-}
-
-/// Allows plain HTTP if the configured endpoint starts with `http://`. The stores' own tools need
-/// no further opt-in, but the library does.
-fn plain_http(environment: &[(String, String)]) -> Option<(&'static str, &'static str)> {
-    let is_plain = |(name, value): &(String, String)| {
-        let scheme = value.get(..7).unwrap_or_default();
-        ENDPOINTS.contains(&name.as_str()) && scheme.eq_ignore_ascii_case("http://")
-    };
-    let found = environment.iter().any(is_plain);
-    found.then_some(("allow_http", "true"))
-}
-
-/// Environment variables that set a store's endpoint.
-const ENDPOINTS: [&str; 5] = [
-    "AWS_ENDPOINT",
-    "AWS_ENDPOINT_URL",
-    "AWS_ENDPOINT_URL_S3",
-    "AZURE_ENDPOINT",
-    "AZURE_STORAGE_ENDPOINT",
-];
-
-/// Whether a variable of the environment is meant for a store. The library also takes short names,
-/// and a `TOKEN` or `ENDPOINT` may be another program's.
-fn is_option(name: &str) -> bool {
-    let prefixes = ["AWS_", "GOOGLE_", "AZURE_"];
-    // The last variable names the managed identity endpoint on Azure hosts.
-    prefixes.iter().any(|prefix| name.starts_with(prefix)) || name == "IDENTITY_ENDPOINT"
+    Ok(Arc::new(Client::new(url, defaults)?))
 }
 
 /// The runtime of all requests. It starts at first use, since most programs only use files.

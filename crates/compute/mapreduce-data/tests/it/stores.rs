@@ -129,9 +129,11 @@ pub(crate) fn environment(url: &str, key: &str) -> Vec<(&'static str, String)> {
 pub(crate) struct Request {
     pub(crate) method: String,
     pub(crate) path: String,
-    query: String,
+    pub(crate) query: String,
     pub(crate) headers: BTreeMap<String, String>,
-    body: Vec<u8>,
+    pub(crate) body: Vec<u8>,
+    /// The status, code and message with which the gate refuses it.
+    pub(crate) refusal: Option<(&'static str, &'static str, &'static str)>,
 }
 
 impl Request {
@@ -188,7 +190,7 @@ fn read_request(reader: &mut BufReader<&TcpStream>) -> Option<Request> {
     let length: usize = length.and_then(|text| text.parse().ok()).unwrap_or(0);
     let mut body = vec![0; length];
     reader.read_exact(&mut body).ok()?;
-    Some(Request { method, path, query, headers, body })
+    Some(Request { method, path, query, headers, body, refusal: None })
 }
 
 /// `a%2Fb` is `a/b`.
@@ -231,6 +233,10 @@ fn dialect(request: &Request) -> Option<Dialect> {
 }
 
 fn answer(request: &Request, shared: &Shared) -> Answer {
+    if let Some((status, code, message)) = request.refusal {
+        let body = format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
+        return (status, String::new(), body.into_bytes());
+    }
     let Some(dialect) = dialect(request) else {
         return error("403 Forbidden", "AccessDenied");
     };

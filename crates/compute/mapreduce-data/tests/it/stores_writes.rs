@@ -60,7 +60,10 @@ pub(super) fn change(
             let number = request.parameter("partNumber").unwrap().parse().unwrap();
             let parts = uploads.entry(upload).or_default();
             parts.insert(number, request.body.clone());
-            done("200 OK")
+            // The client repeats a part's checksum when it completes the upload.
+            let checksums = request.headers.iter().filter(|it| it.0.starts_with("x-amz-checksum-"));
+            let echo = checksums.map(|(name, value)| format!("{name}: {value}\r\n"));
+            ("200 OK", echo.chain([STAMPS.to_owned()]).collect(), Vec::new())
         }
         ("PUT", None) => put(request, dialect, objects, copies),
         ("POST", Some(upload)) => {

@@ -14,3 +14,4 @@ mod status;
 #[expect(dead_code, reason = "other crates' tests use the rest")]
 #[path = "../../../../compute/mapreduce-data/tests/it/stores.rs"]
 mod stores;
+mod strict_stores;

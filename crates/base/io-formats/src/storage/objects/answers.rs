@@ -14,6 +14,9 @@ const STATUS: &str = "non-2xx status code: ";
 /// Cloud metadata endpoints, which the library queries if it was given no credentials.
 const METADATA_HOSTS: [&str; 3] = ["169.254.169.254", "169.254.170.2", "metadata.google.internal"];
 
+/// The length at which a store's explanation is cut.
+const MESSAGE_CHARS_MAX: usize = 500;
+
 /// Classifies an error of the object store at `location`.
 #[must_use]
 pub fn explain(location: &str, error: &Error) -> StorageError {
@@ -65,14 +68,22 @@ impl Read for Explained {
     }
 }
 
-/// Shortens a status and an XML error document to `403 Forbidden, AccessDenied`.
+/// Shortens a status and an XML error document to `403 Forbidden, AccessDenied: Access Denied`.
 fn short(answer: &str) -> String {
     let (status, body) = answer.split_once(": ").unwrap_or((answer, ""));
-    let code = body.split_once("<Code>");
-    match code.and_then(|(_, rest)| rest.split_once("</Code>")) {
-        Some((code, _)) => format!("{status}, {code}"),
-        None => status.trim().to_owned(),
-    }
+    let element = |name: &str| {
+        let (_, rest) = body.split_once(&format!("<{name}>"))?;
+        // Azure appends lines with the request's id and time.
+        rest.split_once(&format!("</{name}>"))?.0.trim().lines().next()
+    };
+    let code = element("Code").map(|code| format!(", {code}"));
+    let message = element("Message").map(|message| {
+        let entities =
+            [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&apos;", "'"), ("&amp;", "&")];
+        let unescape = |text: String, (entity, character)| text.replace::<&str>(entity, character);
+        entities.into_iter().fold(format!(": {message:.MESSAGE_CHARS_MAX$}"), unescape)
+    });
+    [status.trim().to_owned()].into_iter().chain(code).chain(message).collect()
 }
 
 fn innermost(error: &Error) -> String {
@@ -97,13 +108,13 @@ mod tests {
         let answer = |status: &str, code: &str| {
             said(&format!(
                 "Error performing PUT http://x/b/out in 1ms - Server returned non-2xx status code: \
-                 {status}: <?xml?><Error><Code>{code}</Code><Message>m</Message></Error>"
+                 {status}: <?xml?><Error><Code>{code}</Code><Message>It&apos;s so.\nId:1</Message></Error>"
             ))
         };
         let refused = answer("403 Forbidden", "InvalidAccessKeyId");
         assert_eq!(
             refused.to_string(),
-            "access to s3://b/out was refused (403 Forbidden, InvalidAccessKeyId)"
+            "access to s3://b/out was refused (403 Forbidden, InvalidAccessKeyId: It's so.)"
         );
         assert!(refused.advice().unwrap().contains("AWS_ACCESS_KEY_ID"));
         let missing = answer("404 Not Found", "NoSuchBucket");
