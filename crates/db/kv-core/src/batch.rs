@@ -125,11 +125,16 @@ impl Batch {
     #[inline]
     pub fn push_call<'a>(
         &mut self,
-        op: &Op,
+        op: &'static Op,
         arguments: impl ExactSizeIterator<Item = &'a [u8]>,
         seed: u64,
     ) {
-        Call::encode_parts(&mut self.bytes, op, arguments, seed);
+        if op.has_level_13_options() {
+            // Its number depends on its arguments.
+            Call::new(op, arguments, seed).encode(&mut self.bytes);
+        } else {
+            Call::encode_parts(&mut self.bytes, op, arguments, seed);
+        }
         self.count += 1;
     }
 

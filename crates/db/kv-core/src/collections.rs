@@ -118,7 +118,11 @@ static BY_NUMBER: [Option<&Op>; 1_100] = {
     while module < MODULES.len() {
         let mut row = 0;
         while row < MODULES[module].len() {
-            table[MODULES[module][row].number as usize] = Some(&MODULES[module][row]);
+            let op = &MODULES[module][row];
+            table[op.number as usize] = Some(op);
+            if let Some(old) = op.predecessor {
+                table[old.op.number as usize] = Some(&old.op);
+            }
             row += 1;
         }
         module += 1;

@@ -147,6 +147,9 @@ pub const PARTS_BYTES_MAX: usize = 64 << 20;
 /// The most entries that one `XREADGROUP` delivers for the first time, or one `XAUTOCLAIM` claims.
 pub const STREAM_DELIVERY_ENTRIES_MAX: usize = 10_000;
 
+/// The most pending entries of a group, by id, among which `XREADGROUP CLAIM` looks for idle ones.
+pub const STREAM_CLAIM_CANDIDATES_MAX: u64 = 100_000;
+
 /// Bytes of new entries after which one `XREADGROUP` ends. A reply counts up to nine times as much.
 pub const STREAM_DELIVERY_BYTES_AIM: usize = 3 << 20;
 

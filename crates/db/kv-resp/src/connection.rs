@@ -73,6 +73,7 @@ use super::limits;
 use super::session::{Flow, Frontend, Session};
 
 pub(super) use self::auth::{allows, explain};
+pub(super) use self::check::check_level;
 pub(super) use self::notices::{run_job, track};
 
 /// Why processing stopped.

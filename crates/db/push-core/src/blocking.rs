@@ -25,6 +25,8 @@ pub struct BlockingCommand {
     keys: Range<usize>,
     wanted: Wanted,
     timeout: Duration,
+    /// It also claims the pending entries that have been idle for this long.
+    claim_idle: Option<Duration>,
     /// An attempt has completed and found nothing. From then on a key of another type counts as
     /// empty, as in Redis.
     has_waited: bool,
@@ -42,11 +44,12 @@ impl BlockingCommand {
             let wanted = if kind == Kind::List { Wanted::List } else { Wanted::SortedSet };
             Some((wanted, parse_timeout(timeout).ok()?))
         };
+        let mut claim_idle = None;
         let (wanted, timeout) = match op.blocking? {
             Blocking::Pop(kind) => element(kind, args.last()?)?,
             Blocking::MultiPop(kind) => element(kind, args[1])?,
             Blocking::Move => element(Kind::List, args.last()?)?,
-            Blocking::Stream => stream_options(&args[1..keys.start - 1])?,
+            Blocking::Stream => stream_options(&args[1..keys.start - 1], &mut claim_idle)?,
         };
         if op.blocking == Some(Blocking::Move) {
             keys.end = keys.start + 1;
@@ -57,6 +60,7 @@ impl BlockingCommand {
             keys,
             wanted,
             timeout,
+            claim_idle,
             has_waited: false,
         };
         let Ok(reply) = match command.wanted {
@@ -127,6 +131,37 @@ impl BlockingCommand {
         let keys = self.keys().iter();
         let reads = keys.map(|key| Call::new(op, [&**key].into_iter().chain(group), 0));
         Some(reads.map(Command::Call).collect())
+    }
+
+    /// Whether it also waits for pending entries to become idle, which no write announces.
+    #[must_use]
+    pub const fn claims(&self) -> bool {
+        self.claim_idle.is_some()
+    }
+
+    /// The reads that find the next entry to claim. There are none before the command has waited.
+    #[must_use]
+    pub fn probe_claims(&self) -> Option<Vec<Command<'_>>> {
+        let Wanted::Group(group) = &self.wanted else { return None };
+        let op = const { Op::named("stream.oldest-delivery") };
+        let reads = self.keys().iter().map(|key| Call::new(op, [&**key, &**group], 0));
+        (self.claims() && self.has_waited).then(|| reads.map(Command::Call).collect())
+    }
+
+    /// The least time until there is an entry to claim, by the replies to [`Self::probe_claims`] and
+    /// the date `now`. An entry that is not pending yet cannot be due sooner.
+    #[must_use]
+    pub fn time_to_claim(&self, replies: &[Reply], now: Duration) -> Option<Duration> {
+        let delivered = replies.iter().filter_map(|reply| match reply {
+            Reply::Integer(date_ms) => Some(Duration::from_millis(date_ms.unsigned_abs())),
+            _ => None,
+        });
+        let idle = self.claim_idle?;
+        Some(match delivered.min() {
+            Some(oldest) => idle.saturating_sub(now.saturating_sub(oldest)),
+            // Zero would mean that an entry is due.
+            None => idle.max(Duration::from_millis(1)),
+        })
     }
 
     /// The reads to repeat before taking from the key with this index, if the probe was not atomic.
@@ -210,13 +245,18 @@ impl BlockingCommand {
 }
 
 /// Reads the options before `STREAMS`.
-fn stream_options(options: &[&[u8]]) -> Option<(Wanted, Duration)> {
+fn stream_options(
+    options: &[&[u8]],
+    claim_idle: &mut Option<Duration>,
+) -> Option<(Wanted, Duration)> {
     let (mut wanted, mut timeout) = (Wanted::Entries, None);
     let mut words = options.iter();
+    let duration = |text| Some(Duration::from_millis(u64::try_from(parse_i64(text)?).ok()?));
     while let Some(word) = words.next() {
         if is(word, "BLOCK") {
-            let millis = u64::try_from(parse_i64(words.next()?)?).ok()?;
-            timeout = Some(Duration::from_millis(millis));
+            timeout = Some(duration(words.next()?)?);
+        } else if is(word, "CLAIM") {
+            *claim_idle = Some(duration(words.next()?)?);
         } else if is(word, "GROUP") {
             wanted = Wanted::Group(Bytes::copy_from_slice(words.next()?));
             words.next()?;

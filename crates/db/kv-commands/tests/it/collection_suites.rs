@@ -175,3 +175,15 @@ fn lcs_matches_redis() {
         |LCS K K IDX MINMATCHLEN N WITHMATCHLEN",
     );
 }
+
+#[test]
+fn conditions_on_a_hash_and_scans_without_scores_match_valkey() {
+    let templates = "! HSETEX K NX FIELDS 1 F D|! HSETEX K xx PXAT DATEMS FIELDS 2 F D F D\
+        |! HSETEX K XX FNX KEEPTTL FIELDS 1 F D|! HSETEX K FXX NX FIELDS 1 F D\
+        |! HSETEX K NX nx FNX FIELDS 1 NX XX|! HSETEX K NX XX FIELDS 1 F D|! HSETEX K FIELDS 1 NX D\
+        |! ~~ HGETALL K|! HPEXPIRETIME K FIELDS 2 F F|! DEL K|! SET text x\
+        |! ZADD z I E|! ZADD large 5,E..|! ZPOPMIN large 90|! ~ ZSCAN z 0 NOSCORES COUNT 9999\
+        |! ~ ZSCAN large 0 COUNT 9999 MATCH e1* noscores|! ~~ ZSCAN z 0 MATCH NOSCORES COUNT 9999\
+        |! ZSCAN text 0 NOSCORES|! ZSCAN absent 0 NOSCORES|! ZSCAN z 0 NOSCORES COUNT 0";
+    Suite { groups: &[], templates, fill }.run_against_valkey();
+}

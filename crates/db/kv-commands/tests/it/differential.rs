@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
+use std::path::PathBuf;
 
 use bytes::BytesMut;
 use kv_commands::{CommandTable, Flags};
 use resp::{Protocol, encode_request};
 use stdx::Prng;
-use testkit::Redis;
+use testkit::{Redis, peers};
 
 use crate::server::Server;
 
@@ -45,11 +46,19 @@ struct Template {
 
 impl Suite {
     pub(crate) fn run(&self) {
+        self.run_against(peers::program("redis-server"));
+    }
+
+    /// For the commands that only Valkey has.
+    pub(crate) fn run_against_valkey(&self) {
+        self.run_against(peers::valkey());
+    }
+
+    fn run_against(&self, program: Option<PathBuf>) {
         let (table, mut templates) = (CommandTable::new(), self.parse());
         self.assert_coverage(&table, &templates);
-        let Some(redis) = Redis::start_with(&["--notify-keyspace-events", "EA"]) else {
-            return;
-        };
+        let Some(program) = program else { return };
+        let redis = Redis::start_program(&program, &["--notify-keyspace-events", "EA"]);
         let version = Peer::connect(&redis).version();
         templates.retain(|template| template.version() <= version);
         for seed in 0..seed_count() {

@@ -192,3 +192,46 @@ fn any_score_is_a_position_and_any_area_can_be_searched() {
             antipode",
     );
 }
+
+#[test]
+fn a_claiming_read_takes_the_longest_idle_entries_and_then_new_ones() {
+    let mut server = stream(5, "v");
+    server.expect(
+        "XREADGROUP GROUP g a COUNT 1 CLAIM 0 STREAMS s > => *1 *2 s *1 *4 1-0 *2 f v :0 :0
+         XCLAIM s g a 0 1-0 IDLE 100 JUSTID => *1 1-0
+         XREADGROUP GROUP g a COUNT 1 STREAMS s > => *1 *2 s *1 *2 1-1 *2 f v
+         XCLAIM s g a 0 1-1 IDLE 900 RETRYCOUNT 7 JUSTID => *1 1-1
+         XREADGROUP GROUP g b CLAIM 100 COUNT 3 STREAMS s > => *1 *2 s *3 \
+             *4 1-1 *2 f v :900 :7 *4 1-0 *2 f v :100 :1 *4 1-2 *2 f v :0 :0
+         XPENDING s g - + 9 => *3 *4 1-0 b :0 :2 *4 1-1 b :0 :8 *4 1-2 b :0 :1
+         XREADGROUP GROUP g b CLAIM 0 COUNT 1 STREAMS s 0 => *1 *2 s *1 *2 1-0 *2 f v
+         XDEL s 1-0 1-3 1-4 => :3
+         XREADGROUP GROUP g c CLAIM 1 STREAMS s > => *-1
+         XREADGROUP GROUP g c CLAIM 0 NOACK COUNT 1 STREAMS s > => *1 *2 s *1 *4 1-1 *2 f v :0 :8
+         XPENDING s g - + 9 c => *1 *4 1-1 c :0 :9
+         XREADGROUP GROUP g c CLAIM -1 STREAMS s > => -ERR min-idle-time must be a positive integer",
+    );
+}
+
+#[test]
+fn claimed_and_new_entries_share_the_limits_of_one_delivery() {
+    let mut server = stream(4, &"v".repeat(1 << 20));
+    assert_eq!(delivered(&mut server, "XREADGROUP GROUP g a COUNT 1 STREAMS s >"), 1);
+    assert_eq!(delivered(&mut server, "XREADGROUP GROUP g b CLAIM 0 STREAMS s >"), 2);
+    assert_eq!(delivered(&mut server, "XREADGROUP GROUP g a COUNT 1 STREAMS s >"), 1);
+    assert_eq!(delivered(&mut server, "XREADGROUP GROUP g b CLAIM 0 STREAMS s >"), 2);
+    assert_eq!(delivered(&mut server, "XREADGROUP GROUP g a STREAMS s >"), 1);
+}
+
+/// The centroid of such a polygon is near a pole, or on the far side of the world.
+#[test]
+fn a_polygon_that_spans_much_of_the_world_finds_all_its_members() {
+    let mut server = Server::default();
+    server.expect(
+        "GEOADD places -170 84.5 a 0 84.5 b 170 84.5 c -100 0 d 100 0 e => :5
+         GEOSEARCHSTORE found places BYPOLYGON 4 -180 84 180 84 180 85 -180 85 => :3
+         GEOSEARCHSTORE found places BYPOLYGON 5 -175 84 0 84 175 84 175 85 -175 85 => :3
+         GEOSEARCHSTORE found places BYPOLYGON 4 -180 -1 180 -1 180 1 -180 1 => :2
+         GEOSEARCHSTORE found places BYPOLYGON 4 -179 -85 179 -85 179 85 -179 85 => :5",
+    );
+}

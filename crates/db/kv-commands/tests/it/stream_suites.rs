@@ -17,8 +17,8 @@ const STREAMS: &str = "XADD K 9-* F V|XADD K 9-* F V F V|XADD s 9-* F V|XADD s 9
     |! XREADGROUP GROUP G C NOACK STREAMS K >|! XREADGROUP GROUP G C STREAMS s t > AFTER\
     |! XREADGROUP GROUP G C COUNT N STREAMS K AFTER|@7.2 XREADGROUP GROUP G C STREAMS K >\
     |XACK K G ID ID|XPENDING K G|^ XPENDING K G FROM TO N|^ XPENDING K G - + 9 C\
-    |! ^ XPENDING K G IDLE IDLE_MS - + N|! XCLAIM K G C IDLE_MS ID ID CLAIM CLAIM\
-    |! XCLAIM s g C 0 ID ID ID CLAIM|! XAUTOCLAIM K G C IDLE_MS FROM\
+    |! ^ XPENDING K G IDLE IDLE_MS - + N|! XCLAIM K G C IDLE_MS ID ID CLAIM_OPTION CLAIM_OPTION\
+    |! XCLAIM s g C 0 ID ID ID CLAIM_OPTION|! XAUTOCLAIM K G C IDLE_MS FROM\
     |! XAUTOCLAIM K G C IDLE_MS - COUNT N JUSTID|XGROUP CREATE K G AFTER\
     |XGROUP CREATE s g 0 MKSTREAM|XGROUP CREATE K G $ MKSTREAM ENTRIESREAD N\
     |XGROUP SETID K G AFTER|XGROUP SETID K G FROM ENTRIESREAD N|XGROUP DESTROY K h\
@@ -54,6 +54,22 @@ const GEO: &str = "GEOADD K POINT M POINT M POINT M|GEOADD s POINT M POINT M POI
     |! GEORADIUSBYMEMBER K M RADIUS STORE target STOREDIST distances\
     |! ZRANGE target 0 -1 WITHSCORES|! ZRANGE K 0 -1 WITHSCORES|! DEL t|! SET string x";
 
+/// Each entry is backdated to a time of its own, so that their order does not depend on the clock.
+const CLAIMS: &str = "! XADD s 9-* F V|! XGROUP CREATE s g 0 MKSTREAM|! XACK s g ID|! XDEL s ID\
+    |! XCLAIM s g C 0 9-1 TIME 4000 FORCE|! XCLAIM s g C 0 9-2 TIME 1000 FORCE RETRYCOUNT 5\
+    |! XCLAIM s g C 0 9-7 TIME 3000 FORCE|! XCLAIM s g C 0 9-9 TIME 2000 FORCE\
+    |! @8.4 ^ XREADGROUP GROUP G C COUNT N CLAIM 3600000 STREAMS K >\
+    |! @8.4 ^ XREADGROUP CLAIM 3600000 NOACK GROUP g C STREAMS s >\
+    |! @8.4 XREADGROUP GROUP g C CLAIM IDLE_MS STREAMS s 0|! ^ XPENDING s g - + 99";
+
+const POLYGONS: &str = "! GEOADD s POINT M POINT M POINT M|! GEOSEARCH K POLYGON\
+    |! GEOSEARCH s POLYGON OPTION OPTION|! GEOSEARCH s OPTION POLYGON POLYGON\
+    |! GEOSEARCHSTORE target K POLYGON OPTION|! ZRANGE target 0 -1 WITHSCORES\
+    |! GEOSEARCHSTORE distances s POLYGON STOREDIST|! ZRANGE distances 0 -1\
+    |! GEOSEARCH s POLYGON AREA|! GEOSEARCH s AREA POLYGON|! GEOSEARCH s POLYGON FROMLONLAT POINT\
+    |! GEOSEARCH s FROMLONLAT POINT POLYGON|! GEOSEARCH s BYPOLYGON N POINT POINT EDGE\
+    |! GEOSEARCH s BYPOLYGON x POINT POINT|! GEORADIUS s POINT RADIUS POLYGON|! SET string x";
+
 /// The choices for a placeholder. `|` separates them, and a space the words of one.
 fn choices(placeholder: &str) -> Option<&'static str> {
     Some(match placeholder {
@@ -76,7 +92,7 @@ fn choices(placeholder: &str) -> Option<&'static str> {
         }
         "POLICY" => "KEEPREF|DELREF|ACKED",
         "IDLE_MS" => "0|0|0|-5|3600000|3600000|x",
-        "CLAIM" => {
+        "CLAIM_OPTION" => {
             "FORCE|FORCE|JUSTID|IDLE 7200000|IDLE -1|TIME 1000|TIME 9000000000000|RETRYCOUNT 7\
             |RETRYCOUNT -1|LASTID 9-3|IDLE x|TIME x|RETRYCOUNT x|LASTID x|OTHER"
         }
@@ -96,6 +112,14 @@ fn choices(placeholder: &str) -> Option<&'static str> {
         "OPTION" => "ASC|DESC|COUNT 3|COUNT 2 ANY|ANY|WITHDIST|WITHDIST|WITHHASH|WITHCOORD",
         _ => return None,
     })
+}
+
+/// A polygon within a town or a country, whose edges may cross.
+fn polygon(prng: &mut Prng) -> String {
+    let (count, reach) = (prng.range(3..8), [0.03, 6.0][prng.index(2)]);
+    let mut near = |center: f64| center + (prng.below(2_000_000) as f64 / 1e6 - 1.0) * reach;
+    let vertices = (0..count).map(|_| format!(" {:.6} {:.6}", near(13.4), near(52.5)));
+    [format!("BYPOLYGON {count}")].into_iter().chain(vertices).collect()
 }
 
 /// A position within a town, a country or the whole world, or near a pole or the date line.
@@ -119,6 +143,7 @@ fn fill(placeholder: &str, prng: &mut Prng) -> Option<Vec<String>> {
     let text = match placeholder {
         "M" => format!("m{}", prng.below(40)),
         "POINT" => point(prng),
+        "POLYGON" => polygon(prng),
         "RADIUS" => format!("{} {}", size(prng), unit(prng)),
         "ORIGIN" if prng.chance(1, 2) => format!("FROMMEMBER m{}", prng.below(40)),
         "ORIGIN" => format!("FROMLONLAT {}", point(prng)),
@@ -153,4 +178,14 @@ fn hyperloglogs_match_redis() {
 #[test]
 fn geo_matches_redis() {
     run(&["geo"], GEO);
+}
+
+#[test]
+fn claiming_reads_match_redis() {
+    run(&[], CLAIMS);
+}
+
+#[test]
+fn polygons_match_valkey() {
+    Suite { groups: &[], templates: POLYGONS, fill }.run_against_valkey();
 }

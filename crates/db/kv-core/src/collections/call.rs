@@ -26,7 +26,8 @@ impl<'a> Call<'a> {
     /// that [is random](Op::is_random).
     pub fn new(op: &'static Op, arguments: impl IntoIterator<Item = &'a [u8]>, seed: u64) -> Self {
         let name = core::iter::once(op.name.as_bytes());
-        Self::of(op, name.chain(arguments).collect(), seed)
+        let args: Vec<_> = name.chain(arguments).collect();
+        Self::of(op.for_arguments(&args), args, seed)
     }
 
     fn of(op: &'static Op, args: Vec<&'a [u8]>, seed: u64) -> Self {
@@ -105,7 +106,7 @@ impl<'a> Call<'a> {
         Self::encode_parts(buf, self.op, self.args()[1..].iter().copied(), self.seed);
     }
 
-    /// Encodes what [`Self::new`] would make of these parts.
+    /// Encodes a call with the number of this very row.
     #[inline]
     pub(crate) fn encode_parts(
         buf: &mut BytesMut,

@@ -91,12 +91,17 @@ pub(super) struct Page {
 }
 
 impl Scan {
-    pub(super) fn parse(cursor: u64, args: &Args<'_>) -> Result<Self, Failure> {
+    /// `names_only` is the command's option that leaves out the values, if it has one.
+    pub(super) fn parse(
+        cursor: u64,
+        args: &Args<'_>,
+        names_only: Option<&str>,
+    ) -> Result<Self, Failure> {
         let mut scan =
             Self { cursor, count: COUNT_DEFAULT, pattern: None, with_values: args[0] != b"sscan" };
         let mut words = args[3..].iter().copied();
         while let Some(word) = words.next() {
-            if is(word, "NOVALUES") && args[0] == b"hscan" {
+            if names_only.is_some_and(|option| is(word, option)) {
                 scan.with_values = false;
                 continue;
             }

@@ -1,26 +1,41 @@
 //! Geospatial indexes: sorted sets whose scores are geohashes.
 
 mod geohash;
+mod polygon;
 mod query;
 mod search;
 
 use self::geohash::Point;
-use self::query::{parse_point, parse_unit};
+use self::query::{Query, parse_point, parse_unit};
+use super::op::{Predecessor, Syntax};
 use super::sorted_set::SortedSet;
 use super::{Args, Done, Failure, KeySpec, Keyspace, Op, Output, is, sorted_sets};
+
+const TWO: KeySpec = KeySpec::Range(1, 2);
 
 pub(super) const OPS: &[Op] = &[
     Op::write(800, "geoadd", -5, geoadd),
     Op::read(801, "geopos", -2, geopos),
     Op::read(802, "geohash", -2, geohash),
     Op::read(803, "geodist", -4, geodist),
-    Op::read(804, "geosearch", -7, search::run),
-    Op::write(805, "geosearchstore", -8, search::run).keys(KeySpec::Range(1, 2)),
+    Op::read(810, "geosearch", -7, search::run_with_polygons)
+        .succeeds(&without_polygons(Op::read(804, "geosearch", -7, search::run))),
+    Op::write(811, "geosearchstore", -8, search::run_with_polygons)
+        .keys(TWO)
+        .succeeds(&without_polygons(Op::write(805, "geosearchstore", -8, search::run).keys(TWO))),
     Op::write(806, "georadius", -6, search::run).keys(KeySpec::Found(query::radius_keys)),
     Op::read(807, "georadius_ro", -6, search::run),
     Op::write(808, "georadiusbymember", -5, search::run).keys(KeySpec::Found(query::radius_keys)),
     Op::read(809, "georadiusbymember_ro", -5, search::run),
 ];
+
+const fn without_polygons(op: Op) -> Predecessor {
+    Predecessor {
+        op,
+        options: &["BYPOLYGON"],
+        parses: |args| Query::parse(args, Syntax::Level12, &mut |_| Ok(None)).is_ok(),
+    }
+}
 
 /// Runs as the `ZADD` of the positions' scores, and emits its event.
 fn geoadd(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {

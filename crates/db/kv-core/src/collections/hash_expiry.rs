@@ -2,6 +2,7 @@
 
 use super::arguments::at_least;
 use super::hash::{Hash, date_ms};
+use super::op::{Predecessor, Syntax};
 use super::{Args, Done, Failure, Keyspace, Op, Output, integer, is};
 
 pub(super) const OPS: &[Op] = &[
@@ -16,7 +17,13 @@ pub(super) const OPS: &[Op] = &[
     Op::free(138, "hpersist", -5, hpersist),
     Op::free(139, "hgetdel", -5, hgetdel),
     Op::write(140, "hgetex", -5, hgetex),
-    Op::write(141, "hsetex", -6, hsetex),
+    Op::write(142, "hsetex", -6, |k, a, o| hsetex(k, a, o, Syntax::Level13)).succeeds(
+        &Predecessor {
+            op: Op::write(141, "hsetex", -6, |k, a, o| hsetex(k, a, o, Syntax::Level12)),
+            options: &["NX", "XX"],
+            parses: |args| SetRequest::parse(args, 0, Syntax::Level12).is_ok(),
+        },
+    ),
 ];
 
 /// The latest date that Redis accepts for a field, in milliseconds.
@@ -316,32 +323,65 @@ fn get_and_change(
     Ok(())
 }
 
-fn hsetex(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
-    let (context, mut change, mut must_exist) = ((date_ms(keyspace), args[0]), None, None);
-    let pairs = fields_among_options(&args[2..], 2, BAD_COUNT, |word, rest| {
-        if !is(word, "FXX") && !is(word, "FNX") {
-            return parse_change((word, rest), ("KEEPTTL", Change::Keep), context, &mut change);
+/// The arguments of `HSETEX`.
+struct SetRequest<'a> {
+    pairs: &'a [[&'a [u8]; 2]],
+    change: Option<Change>,
+    key_must_exist: Option<bool>,
+    fields_must_exist: Option<bool>,
+}
+
+impl<'a> SetRequest<'a> {
+    fn parse(args: &'a Args<'a>, now_ms: u64, syntax: Syntax) -> Result<Self, Failure> {
+        let (mut change, mut key_must_exist, mut fields_must_exist) = (None, None, None);
+        let pairs = fields_among_options(&args[2..], 2, BAD_COUNT, |word, rest| {
+            if syntax == Syntax::Level13 && (is(word, "XX") || is(word, "NX")) {
+                let must_exist = is(word, "XX");
+                let is_consistent = *key_must_exist.get_or_insert(must_exist) == must_exist;
+                return is_consistent.then_some(true).ok_or(Failure::SYNTAX);
+            }
+            if !is(word, "FXX") && !is(word, "FNX") {
+                let own = ("KEEPTTL", Change::Keep);
+                return parse_change((word, rest), own, (now_ms, args[0]), &mut change);
+            }
+            let refusal = "ERR Only one of FXX or FNX arguments can be specified";
+            match fields_must_exist.replace(is(word, "FXX")) {
+                Some(_) => Err(Failure::fixed(refusal)),
+                None => Ok(true),
+            }
+        })?;
+        Ok(Self { pairs: pairs.as_chunks().0, change, key_must_exist, fields_must_exist })
+    }
+
+    /// Whether its conditions hold.
+    fn is_allowed(&self, keyspace: &mut Keyspace<'_>, key: &[u8]) -> Result<bool, Failure> {
+        if self.key_must_exist.or(self.fields_must_exist).is_none() {
+            return Ok(true);
         }
-        let refusal = "ERR Only one of FXX or FNX arguments can be specified";
-        match must_exist.replace(is(word, "FXX")) {
-            Some(_) => Err(Failure::fixed(refusal)),
-            None => Ok(true),
+        let hash = Hash::open(keyspace, key)?;
+        if self.key_must_exist.is_some_and(|it| it != hash.is_some()) {
+            return Ok(false);
         }
-    })?;
-    let (pairs, _) = pairs.as_chunks::<2>();
-    if let Some(must_exist) = must_exist {
-        let hash = Hash::open(keyspace, args[1])?;
-        for [field, _] in pairs {
+        let Some(must_exist) = self.fields_must_exist else { return Ok(true) };
+        for [field, _] in self.pairs {
             if hash.map_or(Ok(false), |hash| hash.contains(keyspace, field))? != must_exist {
-                out.count(0);
-                return Ok(());
+                return Ok(false);
             }
         }
+        Ok(true)
+    }
+}
+
+fn hsetex(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output, syntax: Syntax) -> Done {
+    let request = SetRequest::parse(args, date_ms(keyspace), syntax)?;
+    if !request.is_allowed(keyspace, args[1])? {
+        out.count(0);
+        return Ok(());
     }
     let (hash, mut events) = (Hash::open_or_create(keyspace, args[1])?, Events::default());
-    for [field, value] in pairs {
+    for [field, value] in request.pairs {
         hash.update(keyspace, field, value)?;
-        match change {
+        match request.change {
             Some(change) => events.apply(keyspace, hash, field, change).map(drop)?,
             None => hash.set_deadline(keyspace, field, None)?,
         }

@@ -230,7 +230,7 @@ fn hscan(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done
     let Some(hash) = Hash::open(keyspace, args[1])? else {
         return Page::write_empty(out);
     };
-    let scan = Scan::parse(cursor, args)?;
+    let scan = Scan::parse(cursor, args, Some("NOVALUES"))?;
     let page = hash.fields.page(keyspace, &scan)?;
     page.write(out, |field, value, out| {
         if !hash.is_due(keyspace, field)? {

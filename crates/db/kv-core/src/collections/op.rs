@@ -1,6 +1,6 @@
 //! One row of the table of collection commands.
 
-use super::failure::Done;
+use super::failure::{Done, is};
 use super::insertable::Insertion;
 use super::keyspace::{Collection, Keyspace};
 use super::lookahead::Lookahead;
@@ -46,6 +46,28 @@ pub enum Blocking {
     Stream,
 }
 
+/// The options that a command knows.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Syntax {
+    Level12,
+    Level13,
+}
+
+/// The row that a command had before feature level 13 gave it another option.
+///
+/// Invalid calls are logged too. One that an earlier release refused for that option must fail
+/// again when it is replayed, so the old number keeps the old syntax. Every call that does not need
+/// the option is still written with the old number, which all nodes understand.
+#[derive(Debug)]
+pub(super) struct Predecessor {
+    pub(super) op: Op,
+    /// The words of the new options.
+    pub(super) options: &'static [&'static str],
+    /// Whether arguments of the right arity are valid in the old syntax, where such a word may be a
+    /// name or a value.
+    pub(super) parses: fn(&Args<'_>) -> bool,
+}
+
 /// One command.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -77,6 +99,7 @@ pub struct Op {
     pub(super) spans_databases: bool,
     pub(super) expect: Option<Expect>,
     pub(super) insertion: Option<&'static Insertion>,
+    pub(super) predecessor: Option<&'static Predecessor>,
     pub(super) run: Run,
 }
 
@@ -98,6 +121,7 @@ impl Op {
             spans_databases: false,
             expect: None,
             insertion: None,
+            predecessor: None,
             run,
         }
     }
@@ -167,6 +191,34 @@ impl Op {
         Self { spans_databases: true, ..self }
     }
 
+    pub(super) const fn succeeds(self, predecessor: &'static Predecessor) -> Self {
+        Self { predecessor: Some(predecessor), ..self }
+    }
+
+    /// Returns true if it has options that are new at feature level 13.
+    #[must_use]
+    pub const fn has_level_13_options(&self) -> bool {
+        self.predecessor.is_some()
+    }
+
+    /// Returns true if these arguments have such an option, so that a node of the previous release
+    /// could not decode the call.
+    #[must_use]
+    pub fn needs_level_13(&self, args: &Args<'_>) -> bool {
+        self.predecessor.is_some_and(|old| {
+            let is_new = |word: &&[u8]| old.options.iter().any(|option| is(word, option));
+            self.accepts(args.len()) && args.iter().any(is_new) && !(old.parses)(args)
+        })
+    }
+
+    /// The oldest row that understands these arguments.
+    pub(super) fn for_arguments(&'static self, args: &Args<'_>) -> &'static Self {
+        match self.predecessor {
+            Some(old) if !self.needs_level_13(args) => &old.op,
+            _ => self,
+        }
+    }
+
     /// Returns true if the arity allows this many arguments, the name included.
     #[must_use]
     pub const fn accepts(&self, arguments: usize) -> bool {
@@ -220,6 +272,11 @@ mod tests {
             let found = Op::numbered(op.number.into()).map(|found| found.name);
             assert_eq!(found, Some(op.name));
             assert_eq!(Op::named(op.name).number, op.number);
+            if let Some(old) = op.predecessor.map(|it| &it.op) {
+                let found = Op::numbered(old.number.into()).unwrap();
+                assert_eq!((found.name, found.arity, found.effect), (op.name, op.arity, op.effect));
+                assert!(!found.has_level_13_options());
+            }
         }
     }
 }

@@ -231,7 +231,7 @@ fn sscan(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done
     let Some(set) = open(keyspace, args[1])? else {
         return Page::write_empty(out);
     };
-    let page = set.page(keyspace, &Scan::parse(cursor, args)?)?;
+    let page = set.page(keyspace, &Scan::parse(cursor, args, None)?)?;
     page.write(out, |member, _, out| {
         out.bulk(member);
         Ok(())

@@ -11,6 +11,7 @@ use super::arguments::{MultiPop, non_negative, window};
 use super::cursor::{Page, Scan, parse_cursor};
 use super::insertable::{IfPresent, Insertion};
 use super::lookahead::{KEYS_MAX, Lookahead};
+use super::op::Predecessor;
 use super::sample::{Sample, pairs_if};
 use super::sorted_set::SortedSet;
 use super::{Args, Collection, Direction, Done, Failure, KeySpec, Keyspace, Op, Output, is};
@@ -47,7 +48,11 @@ pub(super) const OPS: &[Op] = &[
     Op::read(409, "zrank", -3, |k, a, o| rank(k, a, o, Forward)),
     Op::read(410, "zrevrank", -3, |k, a, o| rank(k, a, o, Backward)),
     Op::read(411, "zrandmember", -2, zrandmember).random(),
-    Op::read(412, "zscan", -3, zscan),
+    Op::read(413, "zscan", -3, |k, a, o| zscan(k, a, o, Some("NOSCORES"))).succeeds(&Predecessor {
+        op: Op::read(412, "zscan", -3, |k, a, o| zscan(k, a, o, None)),
+        options: &["NOSCORES"],
+        parses: |args| Scan::parse(0, args, None).is_ok(),
+    }),
 ];
 
 /// The arguments for a score and its member.
@@ -353,16 +358,26 @@ fn zrandmember(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -
     })
 }
 
-fn zscan(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+fn zscan(
+    keyspace: &mut Keyspace<'_>,
+    args: &Args<'_>,
+    out: &mut Output,
+    names_only: Option<&str>,
+) -> Done {
     let cursor = parse_cursor(args[2])?;
     let Some(set) = SortedSet::open(keyspace, args[1])? else {
         return Page::write_empty(out);
     };
-    let page = set.page(keyspace, &Scan::parse(cursor, args)?)?;
+    let mut scan = Scan::parse(cursor, args, names_only)?;
+    // The scores are read in any case, because they reveal the stale entries of the index.
+    let with_scores = core::mem::replace(&mut scan.with_values, true);
+    let page = set.page(keyspace, &scan)?;
     page.write(out, |member, encoded, out| {
         if let Some(score) = set.confirm(keyspace, member, encoded)? {
             out.bulk(member);
-            out.bulk(resp::format_f64(score).as_bytes());
+            if with_scores {
+                out.bulk(resp::format_f64(score).as_bytes());
+            }
         }
         Ok(())
     })

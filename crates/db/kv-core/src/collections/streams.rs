@@ -8,11 +8,13 @@ mod delete;
 mod entries;
 mod groups;
 mod id;
+mod idle;
 mod info;
 pub(super) mod payload;
 mod read;
 mod stored;
 
+use super::op::{Predecessor, Syntax};
 use super::{Args, Blocking, Failure, KeySpec, Op};
 
 const SECOND: KeySpec = KeySpec::Range(2, 2);
@@ -29,12 +31,21 @@ pub(super) const OPS: &[Op] = &[
     Op::free(605, "xtrim", -4, entries::xtrim).bounded(),
     Op::write(606, "xsetid", -3, entries::xsetid),
     Op::read(607, "xread", -4, read::xread)
-        .keys(KeySpec::Found(read::keys))
+        .keys(KeySpec::Found(|args| read::keys(args, Syntax::Level12)))
         .blocks(Blocking::Stream),
     // Consumers must be able to drain a stream on a full disk.
-    Op::free(608, "xreadgroup", -7, read::xreadgroup)
-        .keys(KeySpec::Found(read::keys))
-        .blocks(Blocking::Stream),
+    Op::free(623, "xreadgroup", -7, |k, a, o| read::xreadgroup(k, a, o, Syntax::Level13))
+        .keys(KeySpec::Found(|args| read::keys(args, Syntax::Level13)))
+        .blocks(Blocking::Stream)
+        .succeeds(&Predecessor {
+            op: Op::free(608, "xreadgroup", -7, |k, a, o| {
+                read::xreadgroup(k, a, o, Syntax::Level12)
+            })
+            .keys(KeySpec::Found(|args| read::keys(args, Syntax::Level12)))
+            .blocks(Blocking::Stream),
+            options: &["CLAIM"],
+            parses: |args| !read::keys(args, Syntax::Level12).is_empty(),
+        }),
     Op::free(609, "xack", -4, claim::xack).bounded(),
     // Read-only, but it reports idle times, and a view's clock does not advance between entries.
     Op::free(610, "xpending", -3, info::xpending),
@@ -54,6 +65,8 @@ pub(super) const OPS: &[Op] = &[
     // Used by blocking reads; clients cannot send them.
     Op::read(690, "stream.last-id", 2, read::last_id),
     Op::read(691, "stream.undelivered", 3, read::undelivered),
+    // Only for a blocked `XREADGROUP CLAIM`, and so never sent below feature level 13.
+    Op::read(692, "stream.oldest-delivery", 3, idle::oldest_delivery),
 ];
 
 fn text(argument: &[u8]) -> std::borrow::Cow<'_, str> {

@@ -23,7 +23,8 @@ const NUMBERS: &str = "0 1 1 1 2 2 3 -1 -2 70 500 1.5 inf -inf nan 4294967296 \
 const WORDS: &str = "m1 m2 m77 g c * - + $ > ( (1 [m 0-0 1-1 5-* i8 u63 #1 ~ = km NX XX GT LT CH \
     INCR LEFT RIGHT MIN MAX COUNT LIMIT MATCH REV BYSCORE BYLEX WITHSCORES WITHVALUES WEIGHTS \
     AGGREGATE BEFORE RANK MAXLEN MINID FIELDS EX PXAT KEEPTTL STORE BY GET ALPHA REPLACE STREAMS \
-    GROUP BIT AND NOT SET INCRBY MKSTREAM IDLE FORCE FULL FROMLONLAT FROMMEMBER BYRADIUS ANY";
+    GROUP BIT AND NOT SET INCRBY MKSTREAM IDLE FORCE FULL FROMLONLAT FROMMEMBER BYRADIUS ANY \
+    BYPOLYGON NOSCORES CLAIM";
 
 #[derive(Default, PartialEq)]
 pub(crate) struct Replica(pub(crate) StateMachine, pub(crate) MapTable);
@@ -243,6 +244,55 @@ fn replicas_agree_after_every_entry_of_mixed_commands_scripts_and_expiry() {
             (leader.0.apply_entry(&mut leader.1, &entry, Some(&mut Vec::new()))).unwrap();
             follower.0.apply_entry(&mut follower.1, &entry, None).unwrap();
             assert!(leader == follower, "seed {seed}, step {step}");
+        }
+    }
+}
+
+/// The bytes of a call with this command number. The number has two bytes, after the opcode.
+fn numbered(number: u16, line: &str) -> BytesMut {
+    let mut bytes = BytesMut::new();
+    call(line).encode(&mut bytes);
+    let [low, high] = [number & 0x7f | 0x80, number >> 7].map(|it| u8::try_from(it).unwrap());
+    bytes[1..3].copy_from_slice(&[low, high]);
+    bytes
+}
+
+#[test]
+fn only_a_new_option_gets_a_new_number_and_an_earlier_log_still_refuses_it() {
+    for (old, new, plain, extended) in [
+        (141, 142, "hsetex h FIELDS 1 NX XX", "hsetex h XX FIELDS 1 a b"),
+        (412, 413, "zscan z 0 MATCH NOSCORES", "zscan z 0 NOSCORES"),
+        (
+            608,
+            623,
+            "xreadgroup GROUP g claim STREAMS x >",
+            "xreadgroup GROUP g c CLAIM 1 STREAMS x >",
+        ),
+        (
+            804,
+            810,
+            "geosearch z FROMMEMBER bypolygon BYRADIUS 1 m",
+            "geosearch z BYPOLYGON 3 0 0 1 0 0 1",
+        ),
+        (
+            805,
+            811,
+            "geosearchstore bypolygon z FROMLONLAT 0 0 BYRADIUS 1 m",
+            "geosearchstore y z BYPOLYGON 3 0 0 1 0 0 1",
+        ),
+    ] {
+        for (number, line) in [(old, plain), (new, extended)] {
+            let mut bytes = BytesMut::new();
+            call(line).encode(&mut bytes);
+            assert_eq!(bytes, numbered(number, line), "{line}");
+        }
+        for (number, is_refused) in [(old, true), (new, false)] {
+            let (mut replica, bytes) = (filled(3), numbered(number, extended));
+            replica.apply(&call("xgroup|create create x g 0"), false);
+            let reply = replica.apply(&Command::decode(&mut &bytes[..]).unwrap(), true).unwrap();
+            let is_error = matches!(&reply, Reply::Output(output)
+                if matches!(tokens(output).next(), Some(Token::Error(_))));
+            assert_eq!(is_error, is_refused, "{extended} as {number}: {reply:?}");
         }
     }
 }

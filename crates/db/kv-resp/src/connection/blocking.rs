@@ -40,6 +40,9 @@ use crate::session::Frontend;
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
 
+/// The least time between two reads of the pending entries, unless a key changes.
+const CLAIM_INTERVAL_MIN: Duration = Duration::from_millis(50);
+
 const UNBLOCKED: CommandError =
     CommandError::fixed("UNBLOCKED client unblocked via CLIENT UNBLOCK");
 
@@ -57,6 +60,8 @@ struct Wait {
     /// A pop that is in flight, or whose outcome is unknown. It is settled before anything else.
     in_doubt: Option<Pop>,
     deadline: Option<Instant>,
+    /// When a command that claims idle entries next looks for one.
+    claim_at: Option<Instant>,
     overtime: Overtime,
     /// An attempt has begun since the deadline.
     has_timed_out: bool,
@@ -113,6 +118,7 @@ impl Connection {
             request: Bytes::copy_from_slice(&self.input[consumed]),
             waiting: database.wait_for(blocking.wanted().clone(), blocking.keys().to_vec()),
             deadline: blocking.timeout().and_then(|it| Instant::now().checked_add(it)),
+            claim_at: blocking.claims().then(Instant::now),
             blocking,
             session: core::mem::take(&mut self.pop_session),
             in_doubt: None,
@@ -267,6 +273,10 @@ impl Wait {
                     let is_needed = self.overtime.needs_attempt(self.waiting.is_behind());
                     let is_over = core::mem::replace(&mut self.has_timed_out, true);
                     return (is_over || !is_needed && backoff.is_none()).then_some(Ok(None));
+                }
+                () = until(self.claim_at), if may_end && backoff.is_none() => {
+                    self.claim_at = Some(Instant::now() + CLAIM_INTERVAL_MIN);
+                    return None;
                 }
                 // A later key may be affected, or a wake-up may have been lost.
                 Ok(()) = outages.changed() => {}

@@ -1,6 +1,7 @@
 //! Finds the command of a request, or the reason to reject it.
 
-use kv_commands::{Command, Lookup, unknown};
+use kv_commands::{Command, Lookup, Spec, unknown};
+use kv_node::api::Feature;
 use resp::Request;
 
 use crate::denials::Reason;
@@ -36,6 +37,7 @@ pub(super) fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Comman
     match frontend.commands.lookup(request) {
         Lookup::Known(command) if command.spec.accepts(request.len()) => {
             check_lengths(command.spec, request)?;
+            check_level(frontend, command.spec, request)?;
             Ok(command)
         }
         Lookup::Known(command) => {
@@ -47,4 +49,25 @@ pub(super) fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Comman
             Err(Rejected::Error(unknown::subcommand(container.name, request)))
         }
     }
+}
+
+/// Refuses an option that some node may not understand yet.
+#[inline]
+pub(crate) fn check_level(
+    frontend: &Frontend,
+    spec: &Spec,
+    request: &Request<'_>,
+) -> Result<(), CommandError> {
+    let Some(op) = spec.op.filter(|op| op.has_level_13_options()) else { return Ok(()) };
+    if frontend.handle.database().supports(Feature::Level13) {
+        return Ok(());
+    }
+    let args = Vec::from_iter([op.name.as_bytes()].into_iter().chain(request.iter().skip(1)));
+    if op.needs_level_13(&args) {
+        return Err(CommandError::generic(format!(
+            "this option of '{}' needs feature level 13: finish the upgrade of all nodes",
+            op.name
+        )));
+    }
+    Ok(())
 }

@@ -588,6 +588,7 @@ impl Host {
             }
         };
         crate::error::check_lengths(command.spec, request)?;
+        crate::connection::check_level(frontend, command.spec, request)?;
         let user = caller.user.as_deref().ok_or(NOT_ALLOWED)?;
         if !user.is_unrestricted()
             && let Err(denied) = allows(frontend, user, command, request)

@@ -7,12 +7,14 @@ use std::ops::Range;
 
 use libm::{asin, cos, sin};
 
+use super::polygon::Polygon;
+
 const LONGITUDE_MAX: f64 = 180.0;
 /// The limit of the Web Mercator projection.
 const LATITUDE_MAX: f64 = 85.051_128_78;
 const EARTH_RADIUS_METERS: f64 = 6_372_797.560_856;
 const HALF_EQUATOR_METERS: f64 = 20_037_726.37;
-const RADIANS_PER_DEGREE: f64 = std::f64::consts::PI / 180.0;
+pub(super) const RADIANS_PER_DEGREE: f64 = std::f64::consts::PI / 180.0;
 /// The bits of each coordinate in a score.
 const DEPTH_MAX: u32 = 26;
 
@@ -23,11 +25,12 @@ pub(super) struct Point {
     pub(super) latitude: f64,
 }
 
-/// The extent of a search area, in meters.
-#[derive(Clone, Copy, Debug, PartialEq)]
+/// The extent of a search area. Lengths are in meters.
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum Shape {
     Circle { radius: f64 },
     Box { width: f64, height: f64 },
+    Polygon(Polygon),
 }
 
 /// A cell of the grid that has `2^depth` columns and rows.
@@ -96,8 +99,9 @@ impl Point {
 
 impl Shape {
     /// The distance of a point from the center, if it lies within the shape.
-    pub(super) fn distance_within(self, center: Point, point: Point) -> Option<f64> {
-        match self {
+    pub(super) fn distance_within(&self, center: Point, point: Point) -> Option<f64> {
+        match *self {
+            Self::Polygon(ref polygon) => polygon.contains(point).then(|| center.distance(point)),
             Self::Circle { radius } => Some(center.distance(point)).filter(|&it| it <= radius),
             Self::Box { width, height } => {
                 let abreast = Point { longitude: center.longitude, latitude: point.latitude };
@@ -110,11 +114,11 @@ impl Shape {
 
     /// At most nine disjoint ranges of scores that cover the shape: the center's cell, and those of
     /// its neighbors that the shape reaches. Their order is that of an unsorted reply.
-    pub(super) fn cover(self, center: Point) -> Vec<Range<f64>> {
+    pub(super) fn cover(&self, center: Point) -> Vec<Range<f64>> {
         const STEPS: [(i32, i32); 9] =
             [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
-        let (low, high) = self.bounds(center);
-        let mut cell = Cell::containing(center, self.depth(center), LATITUDE_MAX);
+        let ((low, high), radius) = self.extent(center);
+        let mut cell = Cell::containing(center, depth(radius, center), LATITUDE_MAX);
         let (outer_low, outer_high) =
             (cell.step(-1, -1).south_west(), cell.step(1, 1).north_east());
         let is_too_small = outer_low.longitude > low.longitude
@@ -123,6 +127,9 @@ impl Shape {
             || outer_high.latitude < high.latitude;
         if is_too_small && cell.depth > 1 {
             cell = Cell::containing(center, cell.depth - 1, LATITUDE_MAX);
+        }
+        if let Self::Polygon(_) = self {
+            cell = cell.grown_to_cover(low, high);
         }
         let (inner_low, inner_high) = (cell.south_west(), cell.north_east());
         let mut ranges = Vec::new();
@@ -139,44 +146,53 @@ impl Shape {
         ranges
     }
 
-    /// Half the width and half the height.
-    fn reach(self) -> (f64, f64) {
-        match self {
-            Self::Circle { radius } => (radius, radius),
-            Self::Box { width, height } => (width / 2.0, height / 2.0),
+    /// The south-west and north-east corners of the bounding box, and the radius of a circle around
+    /// the center that contains the shape.
+    fn extent(&self, center: Point) -> ((Point, Point), f64) {
+        match *self {
+            Self::Circle { radius } => (bounds(center, radius, radius), radius),
+            Self::Box { width, height } => {
+                let (across, along) = (width / 2.0, height / 2.0);
+                (bounds(center, across, along), (across * across + along * along).sqrt())
+            }
+            Self::Polygon(ref polygon) => {
+                let (low, high) = polygon.bounds();
+                let corners = [
+                    low,
+                    high,
+                    Point { latitude: high.latitude, ..low },
+                    Point { latitude: low.latitude, ..high },
+                ];
+                let distances = corners.into_iter().map(|corner| center.distance(corner));
+                ((low, high), distances.fold(0.0, f64::max))
+            }
         }
     }
+}
 
-    /// The south-west and north-east corners of the bounding box.
-    fn bounds(self, center: Point) -> (Point, Point) {
-        let (across, along) = self.reach();
-        let along = along / EARTH_RADIUS_METERS / RADIANS_PER_DEGREE;
-        // A meter spans the most longitude at the edge that is nearer to a pole.
-        let edge = center.latitude.abs() + along;
-        let across = across / EARTH_RADIUS_METERS / cos(radians(edge)) / RADIANS_PER_DEGREE;
-        let corner = |sign: f64| Point {
-            longitude: center.longitude + sign * across,
-            latitude: center.latitude + sign * along,
-        };
-        (corner(-1.0), corner(1.0))
-    }
+/// The corners of the box that reaches this many meters across and along the meridian.
+fn bounds(center: Point, across: f64, along: f64) -> (Point, Point) {
+    let along = along / EARTH_RADIUS_METERS / RADIANS_PER_DEGREE;
+    // A meter spans the most longitude at the edge that is nearer to a pole.
+    let edge = center.latitude.abs() + along;
+    let across = across / EARTH_RADIUS_METERS / cos(radians(edge)) / RADIANS_PER_DEGREE;
+    let corner = |sign: f64| Point {
+        longitude: center.longitude + sign * across,
+        latitude: center.latitude + sign * along,
+    };
+    (corner(-1.0), corner(1.0))
+}
 
-    /// The depth at which a cell is about as large as the shape.
-    fn depth(self, center: Point) -> u32 {
-        let (across, along) = self.reach();
-        let radius = match self {
-            Self::Circle { radius } => radius,
-            Self::Box { .. } => (across * across + along * along).sqrt(),
-        };
-        let doubled = std::iter::successors(Some(radius), |meters| Some(meters * 2.0));
-        let doublings = (0..DEPTH_MAX + 3).zip(doubled);
-        let doublings = doublings.take_while(|&(_, meters)| meters < HALF_EQUATOR_METERS);
-        let levels = doublings.last().map_or(0, |(level, _)| level);
-        // Cells are narrower near the poles.
-        let latitude = center.latitude.abs();
-        let polar = u32::from(latitude > 66.0) + u32::from(latitude > 80.0);
-        levels.saturating_sub(polar).clamp(1, DEPTH_MAX)
-    }
+/// The depth at which a cell is about as large as a circle.
+fn depth(radius: f64, center: Point) -> u32 {
+    let doubled = std::iter::successors(Some(radius), |meters| Some(meters * 2.0));
+    let doublings = (0..DEPTH_MAX + 3).zip(doubled);
+    let doublings = doublings.take_while(|&(_, meters)| meters < HALF_EQUATOR_METERS);
+    let levels = doublings.last().map_or(0, |(level, _)| level);
+    // Cells are narrower near the poles.
+    let latitude = center.latitude.abs();
+    let polar = u32::from(latitude > 66.0) + u32::from(latitude > 80.0);
+    levels.saturating_sub(polar).clamp(1, DEPTH_MAX)
 }
 
 impl Cell {
@@ -192,6 +208,24 @@ impl Cell {
             column: index(point.longitude, LONGITUDE_MAX),
             row: index(point.latitude, latitude_max),
             depth,
+        }
+    }
+
+    /// The cell or ancestor whose neighbors cover a box. The centroid of a polygon that spans much
+    /// of the world can be far from the middle of its box, or beyond the grid.
+    fn grown_to_cover(self, low: Point, high: Point) -> Self {
+        let last = (1 << self.depth) - 1;
+        let mut cell = Self { column: self.column.min(last), row: self.row.min(last), ..self };
+        loop {
+            let (outer_low, outer_high) = (cell.corner(-1.0), cell.corner(2.0));
+            let covers = outer_low.longitude <= low.longitude
+                && outer_low.latitude <= low.latitude
+                && outer_high.longitude >= high.longitude
+                && outer_high.latitude >= high.latitude;
+            if covers || cell.depth == 1 {
+                return cell;
+            }
+            cell = Self { column: cell.column / 2, row: cell.row / 2, depth: cell.depth - 1 };
         }
     }
 
@@ -237,7 +271,7 @@ impl Cell {
     }
 }
 
-fn radians(degrees: f64) -> f64 {
+pub(super) fn radians(degrees: f64) -> f64 {
     degrees * RADIANS_PER_DEGREE
 }
 

@@ -1,8 +1,10 @@
 //! The arguments of `GEOSEARCH`, `GEORADIUS` and their variants.
 
 use super::geohash::{Point, Shape};
+use super::polygon::Polygon;
+use crate::collections::op::Syntax;
 use crate::collections::{Args, Direction, Done, Failure, integer, is};
-use crate::number::parse_f64;
+use crate::number::{parse_f64, parse_i64};
 
 /// Finds the position of a member. `None` if the source key is absent.
 type Locate<'l> = dyn FnMut(&[u8]) -> Result<Option<Point>, Failure> + 'l;
@@ -27,6 +29,7 @@ pub(super) struct Details {
 enum Origin {
     Member,
     Coordinates,
+    Centroid,
 }
 
 /// A valid search. `center` and `area` are present if the source key exists.
@@ -74,7 +77,11 @@ pub(super) fn radius_keys(args: &Args<'_>) -> Vec<usize> {
 }
 
 impl<'a> Query<'a> {
-    pub(super) fn parse(args: &Args<'a>, locate: &mut Locate<'_>) -> Result<Self, Failure> {
+    pub(super) fn parse(
+        args: &Args<'a>,
+        syntax: Syntax,
+        locate: &mut Locate<'_>,
+    ) -> Result<Self, Failure> {
         let (mut query, form) = (Self::default(), Form::of(args[0]));
         let mut rest = match form {
             Form::Search => &args[2..],
@@ -98,6 +105,9 @@ impl<'a> Query<'a> {
         while let [name, tail @ ..] = rest {
             rest = match query.set_flag(name, form) {
                 true => tail,
+                false if syntax == Syntax::Level13 && is(name, "BYPOLYGON") => {
+                    query.set_polygon(tail)?
+                }
                 false => query.set_option(name, tail, form, locate)?,
             };
         }
@@ -123,6 +133,31 @@ impl<'a> Query<'a> {
         true
     }
 
+    /// Consumes the vertices of a polygon, which is both the area and the origin, and returns the
+    /// arguments after them.
+    fn set_polygon<'r>(&mut self, values: &'r Args<'a>) -> Result<&'r Args<'a>, Failure> {
+        let is_first = self.origin.is_none() && self.area.is_none();
+        let (count, rest) = match values {
+            [count, rest @ ..]
+                if !rest.is_empty() && (is_first || self.origin == Some(Origin::Centroid)) =>
+            {
+                (count, rest)
+            }
+            _ => return Err(Failure::SYNTAX),
+        };
+        let count = parse_i64(count).ok_or(Failure::fixed("ERR invalid number of vertices"))?;
+        let count = usize::try_from(count).ok().filter(|it| *it >= Polygon::VERTICES_MIN);
+        let (numbers, tail) = count
+            .and_then(|count| rest.split_at_checked(count.saturating_mul(2)))
+            .ok_or(Failure::fixed("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices"))?;
+        let pairs = numbers.as_chunks().0.iter();
+        let vertices = pairs.map(|[longitude, latitude]| parse_point(longitude, latitude));
+        let polygon = Polygon::new(vertices.collect::<Result<_, _>>()?);
+        (self.origin, self.center) = (Some(Origin::Centroid), Some(polygon.centroid()));
+        self.area = Some((Shape::Polygon(polygon), 1.0));
+        Ok(tail)
+    }
+
     /// Consumes the values of an option, and returns the arguments after them.
     fn set_option<'r>(
         &mut self,
@@ -132,8 +167,10 @@ impl<'a> Query<'a> {
         locate: &mut Locate<'_>,
     ) -> Result<&'r Args<'a>, Failure> {
         let can_store = form == Form::Radius { can_store: true };
-        let is_search = |option: &str| !matches!(form, Form::Radius { .. }) && is(name, option);
-        let is_box = self.area.map(|it| matches!(it.0, Shape::Box { .. }));
+        let takes_shape =
+            !matches!(form, Form::Radius { .. }) && self.origin != Some(Origin::Centroid);
+        let is_search = |option: &str| takes_shape && is(name, option);
+        let is_box = self.area.as_ref().map(|it| matches!(it.0, Shape::Box { .. }));
         Ok(match values {
             [count, tail @ ..] if is(name, "COUNT") => {
                 let count = usize::try_from(integer(count)?).ok().filter(|&it| it > 0);

@@ -4,8 +4,12 @@ use super::geohash::{Point, Shape};
 use super::query::{Details, Query, source};
 use super::{position, write_distance, write_point};
 use crate::collections::budget::Budget;
+use crate::collections::op::Syntax;
 use crate::collections::sorted_set::SortedSet;
 use crate::collections::{Args, Direction, Done, Failure, Keyspace, Output, sorted_sets};
+
+/// To test a point against this many edges counts as one more element of the [`Budget`].
+const EDGES_PER_ELEMENT: usize = 64;
 
 struct Match {
     member: Vec<u8>,
@@ -14,13 +18,26 @@ struct Match {
 }
 
 pub(super) fn run(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+    search(keyspace, args, out, Syntax::Level12)
+}
+
+pub(super) fn run_with_polygons(
+    keyspace: &mut Keyspace<'_>,
+    args: &Args<'_>,
+    out: &mut Output,
+) -> Done {
+    search(keyspace, args, out, Syntax::Level13)
+}
+
+fn search(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output, syntax: Syntax) -> Done {
     let set = SortedSet::open(keyspace, source(args))?;
-    let query = Query::parse(args, &mut |member| match position(keyspace, set, member)? {
+    let query = Query::parse(args, syntax, &mut |member| match position(keyspace, set, member)? {
         None if set.is_some() => Err(Failure::fixed("ERR could not decode requested zset member")),
         point => Ok(point),
     })?;
     let mut matches = Vec::new();
-    if let (Some(set), Some(center), Some((shape, unit_meters))) = (set, query.center, query.area) {
+    if let (Some(set), Some(center), Some((shape, unit_meters))) = (set, query.center, &query.area)
+    {
         matches = find(keyspace, set, center, shape, &query)?;
         matches.iter_mut().for_each(|it| it.distance /= unit_meters);
     }
@@ -43,7 +60,7 @@ fn find(
     keyspace: &mut Keyspace<'_>,
     set: SortedSet,
     center: Point,
-    shape: Shape,
+    shape: &Shape,
     query: &Query<'_>,
 ) -> Result<Vec<Match>, Failure> {
     let count = query.count.unwrap_or(usize::MAX);
@@ -58,6 +75,10 @@ fn find(
     };
     let is_complete = |matches: &[Match]| query.takes_any && matches.len() >= count;
     let (mut matches, mut budget) = (Vec::new(), Budget::default());
+    let cost = match shape {
+        Shape::Polygon(polygon) => 1 + (polygon.vertex_count() / EDGES_PER_ELEMENT) as u64,
+        Shape::Circle { .. } | Shape::Box { .. } => 1,
+    };
     for scores in shape.cover(center) {
         if is_complete(&matches) {
             break;
@@ -65,7 +86,7 @@ fn find(
         let ranks =
             set.count_below(keyspace, scores.start)?..set.count_below(keyspace, scores.end)?;
         set.scan(keyspace, ranks, Direction::Forward, |member, score| {
-            if budget.spend(1, member.len()).is_err() {
+            if budget.spend(cost, member.len()).is_err() {
                 return false;
             }
             if let Some(distance) = shape.distance_within(center, Point::of_score(score)) {

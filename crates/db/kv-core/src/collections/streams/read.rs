@@ -3,8 +3,9 @@
 use std::ops::Range;
 
 use super::id::Id;
-use super::no_key_or_group;
-use super::stored::{Consumer, ENTRIES, Group, Pending, Stream, write_entry};
+use super::stored::{Consumer, ENTRIES, Group, Pending, Stream, write_delivery, write_entry};
+use super::{idle, no_key_or_group};
+use crate::collections::op::Syntax;
 use crate::collections::{self, Args, Direction, Done, Failure, Keyspace, Output, integer, is};
 use crate::limits::{STREAM_DELIVERY_BYTES_AIM, STREAM_DELIVERY_ENTRIES_MAX};
 use crate::number::parse_i64;
@@ -15,19 +16,21 @@ struct Request<'a> {
     /// The names of the group and the consumer.
     reader: Option<(&'a [u8], &'a [u8])>,
     needs_ack: bool,
+    /// Pending entries that have been idle for this long are claimed first.
+    claim_idle_ms: Option<u64>,
     /// The positions of the keys. Their ids follow.
     keys: Range<usize>,
 }
 
 impl<'a> Request<'a> {
-    fn parse(args: &Args<'a>) -> Result<Self, Failure> {
+    fn parse(args: &Args<'a>, syntax: Syntax) -> Result<Self, Failure> {
         let has_group = is(args[0], "XREADGROUP");
         let only_with_group = |option: &str| {
             Err(Failure::new(format!(
                 "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
             )))
         };
-        let (mut count, mut reader, mut needs_ack) = (0, None, true);
+        let (mut count, mut reader, mut needs_ack, mut claim_idle_ms) = (0, None, true, None);
         let mut rest = &args[1..];
         let streams = loop {
             rest = match rest {
@@ -37,6 +40,10 @@ impl<'a> Request<'a> {
                 }
                 [name, value, tail @ ..] if is(name, "COUNT") => {
                     count = integer(value)?.max(0).unsigned_abs();
+                    tail
+                }
+                [name, value, tail @ ..] if syntax == Syntax::Level13 && is(name, "CLAIM") => {
+                    claim_idle_ms = Some(parse_idle_time(value)?);
                     tail
                 }
                 [name, tail @ ..] if is(name, "STREAMS") && !tail.is_empty() => break tail.len(),
@@ -68,6 +75,7 @@ impl<'a> Request<'a> {
             count: if count == 0 { u64::MAX } else { count },
             reader,
             needs_ack,
+            claim_idle_ms,
             keys: args.len() - streams..args.len() - streams / 2,
         })
     }
@@ -87,8 +95,14 @@ fn check_timeout(text: &[u8]) -> Done {
     }
 }
 
-pub(super) fn keys(args: &Args<'_>) -> Vec<usize> {
-    Request::parse(args).map_or_else(|_| Vec::new(), |request| request.keys.collect())
+fn parse_idle_time(text: &[u8]) -> Result<u64, Failure> {
+    let invalid = Failure::fixed("ERR min-idle-time is not an integer or out of range");
+    u64::try_from(parse_i64(text).ok_or(invalid)?)
+        .map_err(|_| Failure::fixed("ERR min-idle-time must be a positive integer"))
+}
+
+pub(super) fn keys(args: &Args<'_>, syntax: Syntax) -> Vec<usize> {
+    Request::parse(args, syntax).map_or_else(|_| Vec::new(), |request| request.keys.collect())
 }
 
 /// A reply with the entries of each stream that has any; null if none has.
@@ -117,7 +131,7 @@ impl Sections {
 }
 
 pub(super) fn xread(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
-    let request = Request::parse(args)?;
+    let request = Request::parse(args, Syntax::Level12)?;
     let mut sections = Sections::default();
     let knows_last = keyspace.rules().knows_last_stream_id();
     for (key, id) in request.streams(args) {
@@ -148,8 +162,13 @@ pub(super) fn xread(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Outp
     Ok(())
 }
 
-pub(super) fn xreadgroup(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
-    let request = Request::parse(args)?;
+pub(super) fn xreadgroup(
+    keyspace: &mut Keyspace<'_>,
+    args: &Args<'_>,
+    out: &mut Output,
+    syntax: Syntax,
+) -> Done {
+    let request = Request::parse(args, syntax)?;
     let missing = Failure::fixed("ERR Missing GROUP option for XREADGROUP");
     let (group_name, consumer_name) = request.reader.ok_or(missing)?;
     let mut sections = Sections::default();
@@ -172,17 +191,24 @@ pub(super) fn xreadgroup(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut
             sections.begin(key, out);
             redeliver(&mut stream, group, consumer, start, request.count, out)?;
             out.end();
-        } else if let ranks = stream.ranks_after(group.delivered_id)?
-            && !ranks.is_empty()
-        {
-            sections.begin(key, out);
-            let ids = write_new(&mut stream, ranks, &request, out)?;
-            out.end();
-            advance(&mut stream, &mut group, &ids)?;
-            stream.save_group(group_name, group)?;
-            if request.needs_ack {
-                make_pending(&mut stream, group, consumer, &ids)?;
-                consumer.active_ms = Some(stream.now_ms);
+        } else {
+            let mut share = Share::new(&request);
+            let due = match request.claim_idle_ms {
+                Some(idle_ms) => idle::due(&mut stream, group, idle_ms, share.entries_left)?,
+                None => Vec::new(),
+            };
+            let ranks = stream.ranks_after(group.delivered_id)?;
+            if !due.is_empty() || !ranks.is_empty() {
+                sections.begin(key, out);
+                claim(&mut stream, (group, &mut consumer), &due, &mut share, out)?;
+                let ids = write_new(&mut stream, ranks, &request, &mut share, out)?;
+                out.end();
+                advance(&mut stream, &mut group, &ids)?;
+                stream.save_group(group_name, group)?;
+                if request.needs_ack {
+                    make_pending(&mut stream, group, consumer, &ids)?;
+                    consumer.active_ms = Some(stream.now_ms);
+                }
             }
         }
         stream.save_consumer(group, consumer_name, consumer)?;
@@ -191,7 +217,7 @@ pub(super) fn xreadgroup(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut
     Ok(())
 }
 
-fn open_group<'s, 'k>(
+pub(super) fn open_group<'s, 'k>(
     keyspace: &'s mut Keyspace<'k>,
     key: &'s [u8],
     name: &[u8],
@@ -200,26 +226,81 @@ fn open_group<'s, 'k>(
     Stream::with_group(keyspace, key, name)?.ok_or_else(missing)
 }
 
-/// Writes one stream's share of a delivery, at least one entry, and returns the ids. The limits
-/// keep a backlog from stalling the log or exceeding a reply; the next call continues.
+/// What is left of one stream's share of a delivery, which has at least one entry. The limits keep
+/// a backlog from stalling the log or exceeding a reply; the next call continues.
+struct Share {
+    entries_left: usize,
+    bytes_left: usize,
+    has_any: bool,
+}
+
+impl Share {
+    fn new(request: &Request<'_>) -> Self {
+        let (streams, count) = (request.keys.len(), usize::try_from(request.count));
+        Self {
+            entries_left: count
+                .unwrap_or(usize::MAX)
+                .min(STREAM_DELIVERY_ENTRIES_MAX / streams)
+                .max(1),
+            bytes_left: STREAM_DELIVERY_BYTES_AIM / streams,
+            has_any: false,
+        }
+    }
+
+    /// Counts an entry, unless it does not fit. After that, none does.
+    const fn admits(&mut self, fields: &[u8]) -> bool {
+        let fits = fields.len() <= self.bytes_left;
+        let is_admitted = self.entries_left > 0 && (fits || !self.has_any);
+        self.entries_left = if fits { self.entries_left.saturating_sub(1) } else { 0 };
+        self.bytes_left = self.bytes_left.saturating_sub(fields.len());
+        self.has_any = true;
+        is_admitted
+    }
+}
+
+/// Gives pending entries to a consumer, and writes them with their earlier state.
+fn claim(
+    stream: &mut Stream<'_, '_>,
+    (group, consumer): (Group, &mut Consumer),
+    due: &[(Id, Pending)],
+    share: &mut Share,
+    out: &mut Output,
+) -> Done {
+    for &(id, old) in due {
+        let fields = stream.entry(id)?.ok_or(Failure::CORRUPT)?;
+        if !share.admits(&fields) {
+            break;
+        }
+        write_delivery(id, &fields, &[old.idle_ms(stream.now_ms), old.deliveries], out)?;
+        let new = Pending {
+            consumer: consumer.number,
+            delivered_ms: stream.now_ms,
+            deliveries: old.deliveries.saturating_add(1),
+        };
+        stream.change_pending(group, id, Some(old), Some(new))?;
+        consumer.active_ms = Some(stream.now_ms);
+    }
+    Ok(())
+}
+
+/// Writes the new entries that fit a share, and returns their ids.
 fn write_new(
     stream: &mut Stream<'_, '_>,
     ranks: Range<u64>,
     request: &Request<'_>,
+    share: &mut Share,
     out: &mut Output,
 ) -> Result<Vec<Id>, Failure> {
-    let streams = request.keys.len();
-    let count = request.count.min((STREAM_DELIVERY_ENTRIES_MAX / streams) as u64);
-    let (mut ids, mut bytes) = (Vec::new(), 0);
+    let state: &[u64] = if request.claim_idle_ms.is_some() { &[0, 0] } else { &[] };
+    let mut ids = Vec::new();
     stream.scan(ENTRIES, ranks, Direction::Forward, |key, fields| {
-        bytes += fields.len();
-        if bytes > STREAM_DELIVERY_BYTES_AIM / streams && !ids.is_empty() {
+        if !share.admits(fields) {
             return Ok(false);
         }
         let id = Id::ending(key)?;
-        write_entry(id, fields, out)?;
+        write_delivery(id, fields, state, out)?;
         ids.push(id);
-        Ok((ids.len() as u64) < count)
+        Ok(share.entries_left > 0)
     })?;
     Ok(ids)
 }

@@ -517,7 +517,12 @@ impl Pending {
 }
 
 /// Writes an id and the stored fields of its entry. Fails once the reply is too large.
-pub(super) fn write_entry(id: Id, mut fields: &[u8], out: &mut Output) -> Done {
+pub(super) fn write_entry(id: Id, fields: &[u8], out: &mut Output) -> Done {
+    write_delivery(id, fields, &[], out)
+}
+
+/// As [`write_entry`], with numbers about the entry's earlier deliveries after its fields.
+pub(super) fn write_delivery(id: Id, mut fields: &[u8], state: &[u64], out: &mut Output) -> Done {
     out.array();
     id.write(out);
     out.array();
@@ -525,6 +530,7 @@ pub(super) fn write_entry(id: Id, mut fields: &[u8], out: &mut Output) -> Done {
         out.bulk(take_string(&mut fields, "a field", usize::MAX).map_err(|_| Failure::CORRUPT)?);
     }
     out.end();
+    state.iter().for_each(|number| out.count(*number));
     out.end();
     out.check()
 }

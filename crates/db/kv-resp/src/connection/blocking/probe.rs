@@ -2,9 +2,10 @@
 
 use kv_core::{Command, Reply};
 use kv_node::api::Freshness;
+use tokio::time::Instant;
 
-use super::Wait;
 use super::pop::settled;
+use super::{CLAIM_INTERVAL_MIN, Wait};
 use crate::error::CommandError;
 use crate::query;
 
@@ -41,7 +42,22 @@ impl Wait {
                 }
             }
         }
-        probed
+        match probed {
+            Ok(Probed::Nothing) => self.probe_claims().await,
+            probed => probed,
+        }
+    }
+
+    /// Finds out whether a pending entry can be claimed, and when to look again.
+    async fn probe_claims(&mut self) -> Result<Probed, CommandError> {
+        let Some(reads) = self.blocking.probe_claims() else {
+            return Ok(Probed::Nothing);
+        };
+        let (replies, _) = self.read(reads).await?;
+        let now = self.frontend.handle.database().time_of_day();
+        let wait = self.blocking.time_to_claim(&replies, now);
+        self.claim_at = wait.and_then(|it| Instant::now().checked_add(it.max(CLAIM_INTERVAL_MIN)));
+        Ok(if wait.is_some_and(|it| it.is_zero()) { Probed::AnyKey } else { Probed::Nothing })
     }
 
     /// The same for only this many of the keys.
