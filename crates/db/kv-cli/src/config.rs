@@ -83,6 +83,10 @@ pub(crate) struct Settings {
     /// Maximum staleness of Redis clients' bounded reads, such as 500ms [default: 1s]
     #[arg(long, env = "KONTIKI_MAX_STALENESS", value_name = "DURATION")]
     max_staleness: Option<Span>,
+    /// Close a Redis connection that sends no request for this long, unless it is blocked or
+    /// subscribed [default: off]
+    #[arg(long, env = "KONTIKI_IDLE_TIMEOUT", value_name = "DURATION")]
+    idle_timeout: Option<Span>,
     /// Listen address of the line protocol, for clients such as `nc` [default: off]
     #[arg(long, env = "KONTIKI_LINE_LISTEN", value_name = "ADDR")]
     line_listen: Option<String>,
@@ -356,6 +360,7 @@ impl Settings {
             listen: resp_listen,
             reach,
             pipeline_order: self.pipeline_order.map_or(usual.pipeline_order, Into::into),
+            idle_timeout: self.idle_timeout.map_or(usual.idle_timeout, |Span(span)| span),
             ..usual
         };
         let line = self.line_listen.map(|listen| line_options(listen, reach));

@@ -58,6 +58,7 @@ pub enum ScriptAction {
     Exists,
     Flush,
     Load,
+    Show,
 }
 
 /// The subcommands of `FUNCTION`.

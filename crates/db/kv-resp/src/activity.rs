@@ -74,7 +74,6 @@ fn details(frontend: &Frontend, client: &Client) -> ClientDetails {
     let labels = client.labels.lock().clone();
     let user = client.caller.lock().who().map(|it| it.name.to_vec());
     let command = client.last_command.load(Ordering::Relaxed);
-    let last_request = Duration::from_millis(client.last_request_ms.load(Ordering::Relaxed));
     ClientDetails {
         name: match labels.name.is_empty() {
             true => labels.library,
@@ -83,6 +82,6 @@ fn details(frontend: &Frontend, client: &Client) -> ClientDetails {
         user,
         database: client.database(),
         command: frontend.commands.spec(command).map(|spec| spec.name),
-        idle: client.since.elapsed().saturating_sub(last_request),
+        idle: client.idle_time(),
     }
 }

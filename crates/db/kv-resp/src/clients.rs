@@ -2,6 +2,7 @@
 
 use core::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use core::task::{Poll, Waker};
+use core::time::Duration;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -14,6 +15,7 @@ use kv_node::api::visitors::{Connections, Frontend, Registration};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::idle::IdleTimer;
 use crate::limits;
 use crate::pushes::Pushes;
 
@@ -56,6 +58,8 @@ pub(super) struct Client {
     pub(super) accepts_heartbeats: AtomicBool,
     pub(super) no_evict: AtomicBool,
     pub(super) no_touch: AtomicBool,
+    /// It has sent `CLIENT CAPA redirect`.
+    pub(super) follows_redirects: AtomicBool,
     /// Held while a blocking pop is in flight, whose reply precedes its invalidations.
     pub(super) popping: tokio::sync::Mutex<()>,
     /// `REPLCONF` has announced `capa eof`, and `rdb-only 1`. `SYNC` needs both.
@@ -67,6 +71,7 @@ pub(super) struct Client {
     pub(super) last_command: AtomicU16,
     /// The time of its last input, in milliseconds after `since`.
     pub(super) last_request_ms: AtomicU64,
+    pub(super) idle_timer: IdleTimer,
     pub(super) pushes: Mutex<Pushes>,
     /// Absent until the client can be sent a notice.
     pub(super) mailbox: OnceLock<Arc<Mailbox>>,
@@ -83,6 +88,12 @@ impl Client {
 
     pub(crate) fn select(&self, database: u8) {
         self.database.store(database, Ordering::Relaxed);
+    }
+
+    /// The time since its last input.
+    pub(super) fn idle_time(&self) -> Duration {
+        let last_request = Duration::from_millis(self.last_request_ms.load(Ordering::Relaxed));
+        self.since.elapsed().saturating_sub(last_request)
     }
 
     /// Ready once the connection was asked to close; until then `waker` is registered.
@@ -227,6 +238,7 @@ impl Clients {
             resp3: AtomicBool::new(false),
             no_evict: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
+            follows_redirects: AtomicBool::new(false),
             accepts_heartbeats: AtomicBool::new(false),
             popping: tokio::sync::Mutex::new(()),
             dump_options: Default::default(),
@@ -234,6 +246,7 @@ impl Clients {
             read_only: AtomicBool::new(read_only),
             last_command: AtomicU16::new(u16::MAX),
             last_request_ms: AtomicU64::new(0),
+            idle_timer: IdleTimer::default(),
             pushes: Mutex::default(),
             mailbox: OnceLock::new(),
             stopped: AtomicBool::new(false),

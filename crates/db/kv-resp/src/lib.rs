@@ -18,6 +18,7 @@ mod eviction;
 mod executor;
 mod flushes;
 mod fuzz;
+mod idle;
 mod limits;
 mod metrics;
 mod pushes;

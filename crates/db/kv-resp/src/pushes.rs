@@ -70,8 +70,10 @@ pub(super) enum Job {
     /// Adds the other nodes' lines for this request to those of this node.
     ListClients(Bytes, String),
     /// Sends `CLIENT KILL` to the other nodes.
-    KillClient {
+    KillClients {
         request: Bytes,
+        /// The connections that this node has closed.
+        killed: u64,
         is_old_form: bool,
     },
     /// Confirms `CLIENT TRACKING ON` once no change can be missed.

@@ -35,6 +35,7 @@ use super::connection::Connection;
 use super::denials::Denials;
 use super::diagnostics::{Monitors, Timings};
 use super::executor::Executor;
+use super::idle::close_idle_clients;
 use super::scans::Scans;
 use super::sentinel::Sentinel;
 use super::session::Frontend;
@@ -57,6 +58,9 @@ pub struct Options {
     pub reach: Reach,
     /// The limit on concurrent clients. `CONFIG SET maxclients` changes it. Default 10,000.
     pub clients_max: usize,
+    /// Closes a connection that sends no request for this long, rounded up to seconds.
+    /// `CONFIG SET timeout` changes it. Default zero, which closes none.
+    pub idle_timeout: Duration,
     /// Threads that serve clients. Default: half of the CPUs, at least 1.
     pub threads: NonZeroUsize,
     /// Gives a connection bounded-staleness reads, unless it sends `READWRITE`. Default false.
@@ -80,6 +84,7 @@ impl Default for Options {
             listen: "127.0.0.1:6379".to_owned(),
             reach: Reach::ThisMachine,
             clients_max: CLIENTS_MAX,
+            idle_timeout: Duration::ZERO,
             threads: NonZeroUsize::new(cpus / 2).unwrap_or(NonZeroUsize::MIN),
             read_only: false,
             max_staleness: Duration::from_secs(1),
@@ -144,11 +149,14 @@ impl RespServer {
             ..handle.admission().entrance(Alpn::Other, NOT_ENCRYPTED)
         };
         let clients = Clients::new(options.clients_max, handle.admission().connections().clone());
+        let idle_timeout_seconds =
+            options.idle_timeout.as_secs() + u64::from(options.idle_timeout.subsec_nanos() > 0);
         let frontend = Arc::new(Frontend {
             handle,
             local_handlers: local_handlers(&commands),
             commands,
             clients,
+            idle_timeout_seconds: idle_timeout_seconds.into(),
             stats,
             denials: Denials::default(),
             lost_pops: 0.into(),
@@ -321,7 +329,9 @@ impl Acceptor {
         let mut users = permissions.watch();
         let frontend = Arc::clone(&self.frontend);
         // It ends with this thread's runtime.
-        tokio::spawn(async move { announce_masters(&frontend).await });
+        tokio::spawn(async move {
+            tokio::join!(announce_masters(&frontend), close_idle_clients(&frontend))
+        });
         // Clients wait in the listener's queue meanwhile.
         self.frontend.handle.monitor().until_peers_are_known().await;
         loop {

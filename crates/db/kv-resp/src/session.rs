@@ -31,6 +31,8 @@ pub(crate) struct Frontend {
     /// The function of each local command, at its index in the table.
     pub(super) local_handlers: Vec<Option<LocalHandler>>,
     pub(super) clients: Clients,
+    /// Connections that are idle for this long are closed, unless it is zero.
+    pub(super) idle_timeout_seconds: AtomicU64,
     pub(super) stats: Stats,
     pub(super) denials: Denials,
     pub(super) entrance: ListenerPolicy,

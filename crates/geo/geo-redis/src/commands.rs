@@ -209,6 +209,7 @@ static ROWS: &[Row] = &[
     lua("script|load", false),
     lua("script|exists", false),
     lua("script|flush", false),
+    lua("script|show", false),
     read("scan", keys::scan),
     read("keys", keys::keys),
     read("dbsize", keys::dbsize),

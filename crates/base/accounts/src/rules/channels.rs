@@ -4,6 +4,11 @@ use stdx::glob::glob_match;
 
 use super::{Selector, User};
 
+/// The patterns with which node-redis follows failovers. They match only Sentinel's own events, so
+/// the permission for `+switch-master`, to which other clients subscribe, covers them.
+const FAILOVER_PATTERNS: [&[u8]; 6] =
+    [b"switch-master", b"[-+]sdown", b"[-+]odown", b"+slave", b"+sentinel", b"+slave-reconf-done"];
+
 impl User {
     /// Checks the channels of a command. One selector must allow the command and all of them.
     ///
@@ -38,8 +43,12 @@ impl User {
 
 impl Selector {
     /// A client's pattern must equal a rule, as in Redis: a glob match would not bound the channels
-    /// that it receives.
+    /// that it receives. The exception is Sentinel's events: see [`FAILOVER_PATTERNS`].
     fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
+        let is_failover = is_pattern && FAILOVER_PATTERNS.contains(&channel);
+        if is_failover && self.allows_channel(b"+switch-master", false) {
+            return true;
+        }
         let allows = |rule: &Vec<u8>| match is_pattern {
             true => rule == channel,
             false => glob_match(rule, channel),

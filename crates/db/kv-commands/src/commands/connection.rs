@@ -64,6 +64,11 @@ const CLIENT: &[Spec] = &[
         "7.2.0",
         "Sets the client's library name or version.",
     ),
+    Spec::local("client|capa", -3).flags(QUIET).docs(
+        "connection",
+        "8.0.0",
+        "Declares the client's capabilities.",
+    ),
     Spec::local("client|info", 2).flags(QUIET).docs(
         "connection",
         "6.2.0",

@@ -32,6 +32,7 @@ const SCRIPT: &[Spec] = &[
     local("script|kill", "2.6.0", "Aborts the script that runs on this node."),
     manages("script|load", 3, "2.6.0", "Stores a script in the cluster.")
         .role(Script(ScriptAction::Load)),
+    manages("script|show", 3, "8.0.0", "The source of a script.").role(Script(ScriptAction::Show)),
     help("script|help", "5.0.0"),
 ];
 

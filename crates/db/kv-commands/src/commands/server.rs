@@ -16,6 +16,19 @@ const DEBUG: &[Spec] = &[
     Spec::local("debug|help", 2).docs("server", "1.0.0", "The subcommands."),
 ];
 
+const MODULE: &[Spec] = &[
+    Spec::local("module|list", 2).flags(OPERATOR).docs(
+        "server",
+        "4.0.0",
+        "The loaded modules: there are none.",
+    ),
+    Spec::local("module|help", 2).flags(Flags::REPEATABLE).docs(
+        "server",
+        "5.0.0",
+        "The subcommands.",
+    ),
+];
+
 const SLOWLOG: &[Spec] = &[
     Spec::local("slowlog|get", -2).flags(Flags::ADMIN.with(Flags::REPEATABLE)).docs(
         "server",
@@ -148,6 +161,7 @@ pub(crate) const SPECS: &[Spec] =
             "Slow commands and large requests.",
         ),
         Spec::container("latency", LATENCY).docs("server", "2.8.13", "Latency spikes."),
+        Spec::container("module", MODULE).docs("server", "4.0.0", "About modules."),
     ];
 
 pub(crate) const COMMAND_SPECS: &[Spec] = &[Spec::local("command", -1)

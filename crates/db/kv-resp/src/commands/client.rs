@@ -1,16 +1,18 @@
 //! `CLIENT`: listing, naming and closing connections.
 
+mod filter;
+
 use core::fmt::Write as _;
 use core::sync::atomic::{AtomicBool, Ordering};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use kv_commands::arguments::{from, integer, is, text};
 use kv_node::api::visitors::{self, Entry};
-use resp::{Decoder, Encoder, Request, encode_request, parse_i64};
+use resp::{Decoder, Encoder, Request, encode_request};
 
+use self::filter::Filter;
 use super::help::write_help;
 use super::tracking::redirect_of;
 use crate::clients::Client;
@@ -80,9 +82,6 @@ fn setinfo(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
 /// The line of a client in `CLIENT LIST`.
 pub(crate) fn describe(frontend: &Frontend, client: &Client) -> String {
     let labels = client.labels.lock().clone();
-    let age = Instant::now().saturating_duration_since(client.since);
-    let idle =
-        age.as_millis().saturating_sub(u128::from(client.last_request_ms.load(Ordering::Relaxed)));
     let command = frontend
         .commands
         .spec(client.last_command.load(Ordering::Relaxed))
@@ -98,7 +97,7 @@ pub(crate) fn describe(frontend: &Frontend, client: &Client) -> String {
     let (mut line, database) = (String::new(), client.database());
     let written = write!(
         line,
-        "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={database} \
+        "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} capa={} db={database} \
          sub={sub} psub={psub} ssub={ssub} \
          multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 \
          tot-mem=0 events=r cmd={command} user={user} redir={redir} resp={} lib-name={} lib-ver={}",
@@ -106,8 +105,9 @@ pub(crate) fn describe(frontend: &Frontend, client: &Client) -> String {
         client.peer,
         client.local,
         text(&labels.name),
-        age.as_secs(),
-        idle / 1_000,
+        client.since.elapsed().as_secs(),
+        client.idle_time().as_secs(),
+        capabilities_of(client),
         if client.resp3.load(Ordering::Relaxed) { 3 } else { 2 },
         text(&labels.library),
         text(&labels.library_version),
@@ -131,6 +131,19 @@ fn flags_of(client: &Client) -> String {
     if set.is_empty() { "N".to_owned() } else { set }
 }
 
+fn capabilities_of(client: &Client) -> &'static str {
+    if client.follows_redirects.load(Ordering::Relaxed) { "r" } else { "" }
+}
+
+/// Unknown capabilities are ignored, so that a client can declare those of later servers.
+fn capa(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    if from(request, 2).any(|word| is(word, "REDIRECT")) {
+        session.client.follows_redirects.store(true, Ordering::Relaxed);
+    }
+    out.ok();
+    Ok(Flow::Continue)
+}
+
 fn info(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     out.verbatim(*b"txt", describe(session.frontend, session.client).as_bytes());
     Ok(Flow::Continue)
@@ -150,70 +163,9 @@ fn describe_other(entry: &Entry) -> String {
     )
 }
 
-/// A filter on clients.
-#[derive(Default)]
-struct Filter {
-    ids: Option<Vec<u64>>,
-    peer: Option<String>,
-    local: Option<String>,
-    user: Option<Vec<u8>>,
-    /// The type is that of a replica or master: there are none.
-    matches_none: bool,
-    /// Whether the type is `pubsub` or `normal`.
-    is_subscribed: Option<bool>,
-    age_secs_min: Option<u64>,
-    skip_me: bool,
-}
-
-impl Filter {
-    /// Whether it names a single connection. Only such a `CLIENT KILL` reaches other nodes, so that
-    /// an operator can still drain one node.
-    const fn names_one(&self) -> bool {
-        self.ids.is_some() || self.peer.is_some()
-    }
-
-    fn takes(&self, client: &Client) -> bool {
-        !self.matches_none
-            && self.is_subscribed.is_none_or(|it| it == client.pushes.lock().is_subscribed())
-            && self.ids.as_ref().is_none_or(|ids| ids.contains(&client.id))
-            && self.peer.as_ref().is_none_or(|peer| *peer == client.peer.to_string())
-            && self.local.as_ref().is_none_or(|local| *local == client.local.to_string())
-            && self.user.as_ref().is_none_or(|user| {
-                let caller = client.caller.lock();
-                caller.who().is_some_and(|known| *known.name == **user)
-            })
-            && self.age_secs_min.is_none_or(|age| client.since.elapsed().as_secs() >= age)
-    }
-
-    /// Whether the filter matches a client of another frontend.
-    fn takes_other(&self, id: u64) -> bool {
-        !self.matches_none
-            && self.is_subscribed != Some(true)
-            && self.ids.as_ref().is_none_or(|ids| ids.contains(&id))
-    }
-
-    fn set_type(&mut self, name: &[u8]) -> Result<(), CommandError> {
-        (self.matches_none, self.is_subscribed) = match name.to_ascii_lowercase().as_slice() {
-            b"normal" => (false, Some(false)),
-            b"pubsub" => (false, Some(true)),
-            b"master" | b"replica" | b"slave" => (true, None),
-            _ => {
-                return Err(CommandError::new(format!("ERR Unknown client type '{}'", text(name))));
-            }
-        };
-        Ok(())
-    }
-}
-
-fn parse_id(argument: &[u8]) -> Result<u64, CommandError> {
-    parse_i64(argument)
-        .and_then(|id| u64::try_from(id).ok())
-        .filter(|&id| id > 0)
-        .ok_or(CommandError::fixed("ERR Invalid client ID"))
-}
-
 fn list(session: &mut Session<'_>, request: &Request<'_>, _out: &mut Encoder<'_>) -> Done {
-    Ok(Job::ListClients(encoded(request)?, list_here(session.frontend, request)?).into())
+    let filter = Filter::parse(session.frontend, request, Some(session.client.id))?;
+    Ok(Job::ListClients(encoded(request)?, list_here(session.frontend, &filter)).into())
 }
 
 fn encoded(request: &Request<'_>) -> Result<Bytes, CommandError> {
@@ -229,103 +181,45 @@ fn encoded(request: &Request<'_>) -> Result<Bytes, CommandError> {
 pub(crate) fn select_for_peer(frontend: &Frontend, request: &[u8]) -> Option<(u64, String)> {
     let mut decoder = Decoder::new(REQUEST);
     let request = decoder.decode(request).ok()??;
-    if is(request.get(1)?, "LIST") {
-        let mut lines = list_here(frontend, &request).ok()?;
-        while lines.len() > PEER_BYTES_MAX {
-            lines.truncate(lines.trim_end().rfind('\n')? + 1);
-        }
-        return Some((0, lines));
+    let is_list = is(request.get(1)?, "LIST");
+    let filter = Filter::parse(frontend, &request, None).ok()?;
+    if !is_list {
+        return filter.named_count().map(|_| (kill_here(frontend, &filter), String::new()));
     }
-    let filter = parse_kill(frontend, &request).ok().filter(Filter::names_one)?;
-    let client = frontend.clients.list().into_iter().find(|it| filter.takes(it))?;
-    client.stop();
-    Some((1, String::new()))
+    let mut lines = list_here(frontend, &filter);
+    while lines.len() > PEER_BYTES_MAX {
+        lines.truncate(lines.trim_end().rfind('\n')? + 1);
+    }
+    Some((0, lines))
 }
 
-fn list_here(frontend: &Frontend, request: &Request<'_>) -> Result<String, CommandError> {
-    let mut filter = Filter::default();
-    match request.get(2) {
-        None => {}
-        Some(word) if is(word, "TYPE") && request.len() == 4 => filter.set_type(&request[3])?,
-        Some(word) if is(word, "ID") && request.len() > 3 => {
-            filter.ids = Some(from(request, 3).map(parse_id).collect::<Result<_, _>>()?);
-        }
-        Some(_) => return Err(CommandError::SYNTAX),
-    }
+fn list_here(frontend: &Frontend, filter: &Filter<'_>) -> String {
     let clients = frontend.clients.list();
-    let mut lines: String = clients
-        .iter()
-        .filter(|client| filter.takes(client))
-        .map(|client| describe(frontend, client))
-        .collect();
+    let clients = clients.iter().filter(|client| filter.matches(client));
     let others = frontend.handle.admission().connections().list();
-    lines.extend(
-        others
-            .iter()
-            .filter(|entry| entry.door != visitors::Frontend::Redis && filter.takes_other(entry.id))
-            .map(describe_other),
-    );
-    Ok(lines)
+    let others = others.iter().filter(|entry| entry.door != visitors::Frontend::Redis);
+    let others = others.filter(|entry| filter.matches_other(entry)).map(describe_other);
+    clients.map(|client| describe(frontend, client)).chain(others).collect()
 }
 
-fn parse_kill(frontend: &Frontend, request: &Request<'_>) -> Result<Filter, CommandError> {
-    // The old form takes an address, and may kill the caller's own connection.
-    if request.len() == 3 {
-        return Ok(Filter { peer: Some(text(&request[2])), ..Filter::default() });
-    }
-    let mut filter = Filter { skip_me: true, ..Filter::default() };
-    let mut words = from(request, 2);
-    while let Some(word) = words.next() {
-        let value = words.next().ok_or(CommandError::SYNTAX)?;
-        if is(word, "ID") {
-            filter.ids = Some(vec![
-                parse_id(value)
-                    .map_err(|_| CommandError::fixed("ERR client-id should be greater than 0"))?,
-            ]);
-        } else if is(word, "TYPE") {
-            filter.set_type(value)?;
-        } else if is(word, "ADDR") {
-            filter.peer = Some(text(value));
-        } else if is(word, "LADDR") {
-            filter.local = Some(text(value));
-        } else if is(word, "USER") {
-            if frontend.handle.admission().permissions().users().get(value).is_none() {
-                return Err(CommandError::new(format!("ERR No such user '{}'", text(value))));
-            }
-            filter.user = Some(value.to_vec());
-        } else if is(word, "MAXAGE") {
-            filter.age_secs_min = Some(u64::try_from(integer(value)?).unwrap_or(0));
-        } else if is(word, "SKIPME") && is(value, "yes") {
-            filter.skip_me = true;
-        } else if is(word, "SKIPME") && is(value, "no") {
-            filter.skip_me = false;
-        } else {
-            return Err(CommandError::SYNTAX);
-        }
-    }
-    Ok(filter)
+/// Closes this node's matching connections, and returns their number.
+fn kill_here(frontend: &Frontend, filter: &Filter<'_>) -> u64 {
+    let mut clients = frontend.clients.list();
+    clients.retain(|client| filter.matches(client));
+    clients.iter().for_each(|client| client.stop());
+    clients.len() as u64
 }
 
 fn kill(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let (filter, is_old_form) = (parse_kill(session.frontend, request)?, request.len() == 3);
-    let (mut count, mut own) = (0, false);
-    for client in session.frontend.clients.list() {
-        let is_own = client.id == session.client.id;
-        if !filter.takes(&client) || (is_own && filter.skip_me) {
-            continue;
-        }
-        count += 1;
-        if is_own {
-            own = true;
-        } else {
-            client.stop();
-        }
+    let filter = Filter::parse(session.frontend, request, Some(session.client.id))?;
+    let (is_old_form, is_own) = (request.len() == 3, filter.matches(session.client));
+    let for_peers = filter.named_count().map(|_| encoded(request)).transpose()?;
+    let killed = kill_here(session.frontend, &filter);
+    if let Some(request) = for_peers.filter(|_| filter.named_count() > Some(killed)) {
+        return Ok(Job::KillClients { request, killed, is_old_form }.into());
     }
-    if count == 0 && filter.names_one() {
-        return Ok(Job::KillClient { request: encoded(request)?, is_old_form }.into());
-    }
-    write_killed(count, is_old_form, out)?;
-    Ok(if own { Flow::Close } else { Flow::Continue })
+    write_killed(killed, is_old_form, out)?;
+    Ok(if is_own { Flow::Close } else { Flow::Continue })
 }
 
 pub(crate) fn write_killed(
@@ -396,6 +290,8 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
     let lines = [
         "CACHING (YES|NO)",
         "    Track the next read in mode OPTIN, or do not in mode OPTOUT.",
+        "CAPA <capability> [<capability> ...]",
+        "    Declare REDIRECT. It has no effect, because every node accepts writes.",
         "GETNAME",
         "    Return the name of the current connection.",
         "GETREDIR",
@@ -406,9 +302,10 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
         "    Return information about the current client connection.",
         "KILL <ip:port>",
         "    Kill connection made from <ip:port>.",
-        "KILL <option> <value> [<option> <value> [...]]",
-        "    Kill connections: ADDR, LADDR, TYPE, USER, SKIPME, ID, MAXAGE.",
-        "LIST [TYPE <type> | ID <id> [...]]",
+        "KILL <filter> <value> [<filter> <value> [...]]",
+        "    Kill the connections that match all filters: SKIPME, MAXAGE, IDLE, and, also with the",
+        "    prefix NOT-, ID, TYPE, ADDR, LADDR, IP, USER, NAME, LIB-NAME, LIB-VER, DB, FLAGS, CAPA.",
+        "LIST [<filter> <value> [...]]",
         "    Return information about the connections of all nodes and frontends.",
         "NO-EVICT (ON|OFF)",
         "    Accepted without effect: clients are never evicted.",
@@ -436,6 +333,7 @@ pub(super) const HANDLERS: Handlers = &[
     ("client|setname", setname),
     ("client|getname", getname),
     ("client|setinfo", setinfo),
+    ("client|capa", capa),
     ("client|info", info),
     ("client|list", list),
     ("client|kill", kill),

@@ -1,6 +1,7 @@
 //! `CONFIG`: the parameters that clients and tools read and set.
 
 use core::ops::RangeInclusive;
+use core::sync::atomic::Ordering;
 use core::time::Duration;
 use std::collections::BTreeMap;
 
@@ -33,7 +34,6 @@ const FIXED: &[(&str, &str)] = &[
     ("enable-debug-command", "no"),
     ("requirepass", ""),
     ("save", ""),
-    ("timeout", "0"),
 ];
 
 /// Parameters that tune Redis's encodings and housekeeping, with its defaults. They change no reply
@@ -76,6 +76,7 @@ const HINTS: &[(&str, &str)] = &[
 /// A valid change of one parameter.
 enum Setting {
     Clients(usize),
+    IdleTimeout(u64),
     SlowerThan(i64),
     SlowCount(usize),
     LargerThan(i64),
@@ -111,6 +112,7 @@ impl Setting {
                 let limit = number(1..=i64::MAX).map_err(|_| "argument must be 1 or more")?;
                 Self::Clients(size(limit))
             }
+            "timeout" => Self::IdleTimeout(number(0..=i32::MAX.into())?.cast_unsigned()),
             "slowlog-log-slower-than" | "commandlog-execution-slower-than" => {
                 Self::SlowerThan(number(-1..=i64::MAX)?)
             }
@@ -202,6 +204,7 @@ fn parameters(frontend: &Frontend, local_port: u16) -> Vec<(&'static str, String
         ("script-time-limit", frontend.executor.time_limit().as_millis().to_string()),
         ("slowlog-log-slower-than", records.slow.threshold.to_string()),
         ("slowlog-max-len", records.slow.count_max.to_string()),
+        ("timeout", frontend.idle_timeout_seconds.load(Ordering::Relaxed).to_string()),
         ("tracking-table-max-keys", tracked_keys_max.to_string()),
     ]);
     parameters.push(("port", local_port.to_string()));
@@ -247,6 +250,9 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
     for setting in settings {
         match setting {
             Setting::Clients(limit) => frontend.clients.set_limit(limit),
+            Setting::IdleTimeout(seconds) => {
+                frontend.idle_timeout_seconds.store(seconds, Ordering::Relaxed);
+            }
             Setting::SlowerThan(micros) => timings.configure(|it| it.slow.threshold = micros),
             Setting::LargerThan(bytes) => timings.configure(|it| it.large.threshold = bytes),
             Setting::LargeCount(count) => timings.configure(|it| it.large.count_max = count),

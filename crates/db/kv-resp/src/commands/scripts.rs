@@ -26,6 +26,8 @@ fn script_help(_: &mut Session<'_>, _: &Request<'_>, out: &mut Encoder<'_>) -> D
         "    Abort the script that runs on this node, and discard its writes.",
         "LOAD <script>",
         "    Store a script in the cluster, and return its digest.",
+        "SHOW <sha1>",
+        "    Return the source of a script that this node knows.",
     ];
     write_help(out, "SCRIPT", &lines);
     Ok(Flow::Continue)

@@ -1,6 +1,7 @@
 //! `SENTINEL`: every node is also a sentinel, which names the home group's leader as the master.
 //!
-//! Any node accepts writes, so an outdated answer costs a hop and never a write.
+//! Any node accepts writes, so an outdated answer costs a hop and never a write. Clients verify a
+//! sentinel's answer with `ROLE`, so that command has the same view.
 
 use std::collections::BTreeSet;
 
@@ -65,8 +66,13 @@ struct View<'a> {
 }
 
 impl<'a> View<'a> {
+    /// The view for a subcommand of `SENTINEL`, whose name for the master is remembered.
     fn new(session: &'a Session<'a>, request: &Request<'_>) -> Self {
         session.frontend.sentinel.add_name(request.get(2));
+        Self::current(session)
+    }
+
+    fn current(session: &'a Session<'a>) -> Self {
         let handle = &session.frontend.handle;
         let (live, leader) = (handle.monitor().live_nodes(), handle.monitor().leader());
         let mut replicas = vec![own_place(session)];
@@ -78,6 +84,11 @@ impl<'a> View<'a> {
         let nodes = replicas.iter().map(|it| it.node);
         let down = nodes.filter(|it| is_isolated || !live.contains(it)).collect();
         Self { session, master: replicas.remove(at.unwrap_or(0)), replicas, down }
+    }
+
+    /// Whether clients can tell a node from the master. They cannot behind a shared address.
+    fn is_replica(&self, place: &Place) -> bool {
+        (&place.host, place.port) != (&self.master.host, self.master.port)
     }
 
     fn write_master(&self, name: &[u8], out: &mut Encoder<'_>) {
@@ -152,8 +163,9 @@ fn replicas(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<
         ("master-host", view.master.host.clone()),
         ("master-port", view.master.port.to_string()),
     ];
-    out.array(view.replicas.len());
-    for place in &view.replicas {
+    let replicas = Vec::from_iter(view.replicas.iter().filter(|it| view.is_replica(it)));
+    out.array(replicas.len());
+    for place in replicas {
         let name = format!("{}:{}", place.host, place.port);
         view.write_node(name.as_bytes(), place, "slave", &details, out);
     }
@@ -170,6 +182,29 @@ fn sentinels(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder
     out.array(peers.len());
     for place in &peers {
         view.write_node(name_of(session, place.node).as_bytes(), place, "sentinel", &[], out);
+    }
+    Ok(Flow::Continue)
+}
+
+fn role(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    if session.frontend.sentinel.is_dedicated {
+        session.frontend.sentinel.write_role(out);
+        return Ok(Flow::Continue);
+    }
+    let (view, own) = (View::current(session), own_place(session));
+    let applied = session.frontend.handle.monitor().status().applied.get().cast_signed();
+    if view.is_replica(&own) {
+        out.array(5);
+        out.bulk(b"slave");
+        out.bulk(view.master.host.as_bytes());
+        out.integer(view.master.port.into());
+        out.bulk(b"connected");
+        out.integer(applied);
+    } else {
+        out.array(3);
+        out.bulk(b"master");
+        out.integer(applied);
+        out.array(0);
     }
     Ok(Flow::Continue)
 }
@@ -201,4 +236,5 @@ pub(super) const HANDLERS: Handlers = &[
     ("sentinel|sentinels", sentinels),
     ("sentinel|myid", super::cluster::myid),
     ("sentinel|help", help),
+    ("role", role),
 ];

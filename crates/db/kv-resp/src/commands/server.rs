@@ -80,17 +80,13 @@ fn debug_help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Enco
     Ok(Flow::Continue)
 }
 
-/// Every node accepts writes, so to a client each is a master without replicas.
-fn role(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    if session.frontend.sentinel.is_dedicated {
-        session.frontend.sentinel.write_role(out);
-        return Ok(Flow::Continue);
-    }
-    let applied = session.frontend.handle.monitor().status().applied;
-    out.array(3);
-    out.bulk(b"master");
-    out.integer(applied.get().cast_signed());
+fn module_list(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     out.array(0);
+    Ok(Flow::Continue)
+}
+
+fn module_help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    write_help(out, "MODULE", &["LIST", "    Return an empty list: there are no modules."]);
     Ok(Flow::Continue)
 }
 
@@ -105,7 +101,8 @@ fn lolwut(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
 pub(super) const HANDLERS: Handlers = &[
     ("debug|sleep", debug_sleep),
     ("debug|help", debug_help),
-    ("role", role),
+    ("module|list", module_list),
+    ("module|help", module_help),
     ("time", time),
     ("wait", wait),
     ("readonly", readonly),

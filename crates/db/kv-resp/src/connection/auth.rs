@@ -265,7 +265,11 @@ impl Connection {
             let is_known = permissions.refresh(&mut self.auth.caller);
             self.auth.set_caller(&self.client, None);
             if was_known && !is_known {
-                self.output.encoder(self.protocol).error("NOAUTH Authentication required.");
+                // A reply to no request would be taken for that of the client's next one.
+                let request = self.decoder.decode(&self.input[self.done..]);
+                if matches!(request, Ok(Some(request)) if !request.is_empty()) {
+                    self.output.encoder(self.protocol).error("NOAUTH Authentication required.");
+                }
                 return Some(Next::Close);
             }
         }

@@ -272,8 +272,9 @@ pub(crate) async fn run_job(
             let (_, others) = Cluster(database).select_clients(request).await;
             out.verbatim(*b"txt", &[own.as_bytes(), &others].concat());
         }
-        Job::KillClient { request, is_old_form } => {
-            write_killed(Cluster(database).select_clients(request).await.0, is_old_form, out)?;
+        Job::KillClients { request, killed, is_old_form } => {
+            let (elsewhere, _) = Cluster(database).select_clients(request).await;
+            write_killed(killed + elsewhere, is_old_form, out)?;
         }
         Job::SlotStats(selection) => write_slot_stats(frontend, selection, out).await?,
         Job::AwaitTracking => {

@@ -53,7 +53,10 @@ impl Connection {
                         Box::pin(notices::add_invalidations(self)).await;
                     }
                     self.flush().await?;
-                    if self.receive().await? == 0 {
+                    self.client.idle_timer.start();
+                    let received = self.receive().await?;
+                    self.client.idle_timer.stop();
+                    if received == 0 {
                         return Ok(Exit::Closed);
                     }
                 }

@@ -205,6 +205,10 @@ impl Scripts {
                     out.integer(find(node, sha).is_some().into());
                 }
             }
+            Role::Script(ScriptAction::Show) => {
+                let missing = CommandError::fixed("NOSCRIPT No matching script.");
+                out.bulk(find(node, &request[2]).ok_or(missing)?.source());
+            }
             Role::Script(ScriptAction::Flush) if !is_flush_mode(request) => {
                 let text = "ERR SCRIPT FLUSH only support SYNC|ASYNC option";
                 return Err(CommandError::fixed(text));

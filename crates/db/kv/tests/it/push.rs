@@ -4,6 +4,7 @@
 mod across;
 mod blocking;
 mod caching;
+mod clients;
 mod contention;
 mod databases;
 mod diagnostics;
@@ -15,6 +16,7 @@ mod export;
 #[cfg(target_os = "linux")]
 mod long_commands;
 mod metadata;
+mod new_options;
 mod outage;
 mod partitions;
 mod permissions;

@@ -90,6 +90,10 @@ impl Scripts {
                     .iter()
                     .for_each(|sha| call.out().integer(self.find(sha).is_some().into()));
             }
+            ScriptAction::Show => {
+                let script = self.find(words[1]).ok_or("NOSCRIPT No matching script.")?;
+                call.out().bulk(script.source());
+            }
             ScriptAction::Flush => {
                 let is_mode = |it: &[u8]| {
                     it.eq_ignore_ascii_case(b"SYNC") || it.eq_ignore_ascii_case(b"ASYNC")

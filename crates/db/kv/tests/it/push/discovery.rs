@@ -92,6 +92,12 @@ async fn nodes_that_advertise_one_address_appear_as_one_primary() {
     for view in ["CLUSTER SLOTS", "CLUSTER NODES"] {
         assert_eq!(client.call(view).await.matches("::1").count(), 1, "{view}");
     }
+    // A client that dials the master may reach any node.
+    for id in 1..=3 {
+        let mut client = site.connect(n(id)).await;
+        assert_eq!(client.call("SENTINEL REPLICAS mymaster").await, "[]");
+        assert!(client.call("ROLE").await.starts_with("[master "));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -118,5 +124,21 @@ async fn a_sentinel_listener_lists_those_of_the_other_nodes() {
         client.until("SENTINEL SENTINELS mymaster", &port(sentinel)).await;
         let ordinary = port(&site.servers[&n(id)]);
         site.connect(n(1)).await.until("SENTINEL SENTINELS mymaster", &ordinary).await;
+    }
+}
+
+/// Predis checks the role of every node that a sentinel names, and retries until it is as promised.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_node_has_the_role_that_the_sentinels_give_it() {
+    let site = Site::of(3).await;
+    site.until_introduced().await;
+    let [leader, followers @ ..] = site.roles().await;
+    let port = |id| site.servers[&id].local_addr().port();
+    let mut sentinel = site.connect(leader).await;
+    sentinel.until("ROLE", "[master ").await;
+    for id in followers {
+        sentinel.until("SENTINEL SLAVES app", &format!(" port {} ", port(id))).await;
+        let role = format!("[slave 127.0.0.1 {} connected ", port(leader));
+        site.connect(id).await.until("ROLE", &role).await;
     }
 }

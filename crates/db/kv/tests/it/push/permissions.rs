@@ -109,3 +109,30 @@ async fn a_node_that_lags_never_calls_an_acknowledged_password_wrong() {
     assert_eq!(client.retry("AUTH late secret").await, "OK");
     assert!(client.retry("AUTH late other").await.starts_with("-WRONGPASS"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_that_deletes_itself_gets_one_reply_and_is_disconnected() {
+    let (site, _admin) = site().await;
+    let mut client = app(&site, "PING").await;
+    assert_eq!(client.call("ACL DELUSER app").await, "1");
+    assert_eq!(client.try_next().await, None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_channel_of_failovers_covers_the_patterns_of_node_redis_and_no_others() {
+    let (site, mut admin) = site().await;
+    admin.retry("ACL SETUSER app resetchannels &+switch-master").await;
+    let mut client = app(&site, "PING").await;
+    for line in ["PSUBSCRIBE *", "PSUBSCRIBE +s*", "PUBLISH +slave x"] {
+        assert!(client.call(line).await.starts_with("-NOPERM"), "{line}");
+    }
+    let patterns = "switch-master [-+]sdown +slave +sentinel [-+]odown +slave-reconf-done";
+    client.send(&format!("PSUBSCRIBE {patterns}")).await;
+    for (pattern, count) in patterns.split(' ').zip(1..) {
+        assert_eq!(client.next().await, format!(">[psubscribe {pattern} {count}]"));
+    }
+    admin.retry("PUBLISH +sdown event").await;
+    assert_eq!(client.next().await, ">[pmessage [-+]sdown +sdown event]");
+    admin.retry("ACL SETUSER app resetchannels").await;
+    assert_eq!(client.try_next().await, None);
+}
