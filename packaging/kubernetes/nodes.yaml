@@ -41,7 +41,8 @@ spec:
         # Otherwise every start would make the private data directory readable by the group.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      terminationGracePeriodSeconds: 30
+      # A rolling update deletes a pod even while another is down, so the node delays its own stop.
+      terminationGracePeriodSeconds: 86430
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -71,6 +72,7 @@ spec:
             # Two empty nodes must not found a cluster while the third, which may have data, is down.
             - { name: KONTIKI_CLUSTER_NAME, value: $(NAMESPACE) }
             - { name: KONTIKI_DATA_DIR, value: /data/node }
+            - { name: KONTIKI_STOP_WAIT, value: 86400s }
             - { name: KONTIKI_TLS_DIR, value: /tls }
             - { name: KONTIKI_RESP_LISTEN, value: "0.0.0.0:6379" }
             - { name: KONTIKI_GRPC_LISTEN, value: "0.0.0.0:7379" }
@@ -90,11 +92,13 @@ spec:
             httpGet: &alive { path: /healthz, port: http, scheme: HTTPS }
             periodSeconds: 2
             failureThreshold: 900
+            terminationGracePeriodSeconds: 30
           # Restart only an unresponsive process: a restart cannot restore a lost quorum.
           livenessProbe:
             httpGet: *alive
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: 30
           # One unavailable group must not take every node out of the service.
           readinessProbe:
             httpGet: { path: "/readyz?partly=1", port: http, scheme: HTTPS }

@@ -24,8 +24,14 @@ const OTHER_VALUES: [&str; 5] = [
 ];
 
 /// Values, a text that they must put into the manifests, and how often.
-const EFFECTS: [(&str, &str, usize); 7] = [
+const EFFECTS: [(&str, &str, usize); 11] = [
     ("backup.location=s3://b/c,backup.keep=3", "[backup, \"s3://b/c\", --keep=3]", 1),
+    // The nodes read the store's Secret from files, which the kubelet updates.
+    ("archive.credentialsSecret=keys,tls.enabled=false", "secretName: \"keys\"", 1),
+    ("archive.credentialsSecret=keys", "/store", 2),
+    // The kubelet must not kill a node that waits for another to return.
+    ("stopWaitSeconds=2000000", "KONTIKI_STOP_WAIT, value: 2000000s ", 1),
+    ("stopWaitSeconds=2000000", "terminationGracePeriodSeconds: 2000030\n", 1),
     ("serviceAccountName=own", "serviceAccountName: ", 5),
     ("jobResources.limits.memory=77Mi", "77Mi", 4),
     // A job mounts the backups' claim at once, or `helm --wait` would wait for the first backup.

@@ -11,6 +11,10 @@ image:
 # go before you lower this.
 replicas: 3
 
+# For how long a deleted pod keeps serving while a group needs it for its majority, because another
+# node is down. An upgrade pauses meanwhile.
+stopWaitSeconds: 86400
+
 resources:
   requests: { cpu: "1", memory: 4Gi }
   limits: { memory: 4Gi }
@@ -68,7 +72,8 @@ podAnnotations: {}
 archive:
   # A folder such as s3://bucket/archive.
   location: ""
-  # A Secret with the object store's environment variables, such as AWS_ACCESS_KEY_ID.
+  # A Secret with the object store's environment variables, such as AWS_ACCESS_KEY_ID. Running nodes
+  # follow changes to its values.
   credentialsSecret: ""
   # An existing ReadWriteMany claim, which is mounted at /archive.
   claimName: ""

@@ -20,12 +20,12 @@ const SERVE_FLAGS: [(&str, &str); 6] = [
     (
         "Cluster",
         "bootstrap-timeout learner max-feature-level cluster-name advertise zone \
-         election-timeout load-period",
+         election-timeout load-period stop-wait",
     ),
     (
         "Clients",
         "resp-advertise sentinel-listen sentinel-name read-mode cluster-view pipeline-order \
-         max-staleness line-listen watch-history script-time-limit",
+         max-staleness idle-timeout line-listen watch-history script-time-limit",
     ),
     (
         "Security",

@@ -5,6 +5,7 @@ use std::io::Read as _;
 use std::net::IpAddr;
 use std::process::ExitCode;
 use std::thread;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
@@ -21,10 +22,12 @@ use crate::backup::archiver::{self, settings::ArchiveSettings};
 use crate::config::scripts::ScriptSettings;
 use crate::config::{self, Settings};
 use crate::error::Hint;
+use crate::span::Span;
 use crate::up::SHAPE_FILE;
 
 mod frontends;
 mod memory;
+mod quorum;
 
 use frontends::Frontends;
 
@@ -50,6 +53,10 @@ pub(crate) struct ServeArgs {
     archive: ArchiveSettings,
     #[command(flatten)]
     scripts: ScriptSettings,
+    /// On SIGTERM, keep serving for up to this time while a group would lose its majority without
+    /// this node [default: 0s]
+    #[arg(long, env = "KONTIKI_STOP_WAIT", value_name = "DURATION")]
+    stop_wait: Option<Span>,
     /// Stop when standard input closes; log with the node's name
     #[arg(long, hide = true)]
     as_child: bool,
@@ -61,6 +68,7 @@ pub(crate) struct ServeConfig {
     node: config::Node,
     archive: ArchiveSettings,
     scripts: ScriptSettings,
+    stop_wait: Duration,
     as_child: bool,
 }
 
@@ -89,6 +97,7 @@ impl ServeArgs {
             node,
             archive: self.archive,
             scripts: self.scripts,
+            stop_wait: self.stop_wait.map_or(Duration::ZERO, |Span(span)| span),
             as_child: self.as_child,
         })
     }
@@ -149,7 +158,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     };
     let mut together = false;
     let failure = tokio::select! {
-        () = signals.asked() => None,
+        () = until_stopping(&mut signals, &handle, serve.stop_wait) => None,
         () = parent => {
             together = true;
             None
@@ -169,6 +178,17 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
         () = stop(handle, frontends, archive, together) => Ok(ExitCode::SUCCESS),
         () = signals.insisted() => {
             bail!(Hint::new("received a second signal: exiting immediately", "nothing is lost, as after a crash"));
+        }
+    }
+}
+
+/// Returns when a signal has come, and the node need not wait for others or gets a second one.
+async fn until_stopping(signals: &mut Signals, handle: &kv_node::node::Handle, wait: Duration) {
+    signals.asked().await;
+    if !wait.is_zero() {
+        tokio::select! {
+            () = quorum::until_dispensable(handle, wait) => {}
+            () = signals.insisted() => {}
         }
     }
 }

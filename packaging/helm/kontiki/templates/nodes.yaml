@@ -31,7 +31,8 @@ spec:
       {{- end }}
     spec:
       {{- include "kontiki.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: 30
+      # A rolling update deletes a pod even while another is down, so the node delays its own stop.
+      terminationGracePeriodSeconds: {{ add 30 (int .Values.stopWaitSeconds) }}
       {{- if .Values.zones.spread }}
       topologySpreadConstraints:
         - maxSkew: 1
@@ -72,6 +73,7 @@ spec:
             # Two empty nodes must not found a cluster while the third, which may have data, is down.
             - { name: KONTIKI_CLUSTER_NAME, value: {{ if ne $name "kontiki" }}{{ $name }}.{{ end }}$(NAMESPACE) }
             - { name: KONTIKI_DATA_DIR, value: /data/node }
+            - { name: KONTIKI_STOP_WAIT, value: {{ int .Values.stopWaitSeconds }}s }
             {{- if .Values.tls.enabled }}
             - { name: KONTIKI_TLS_DIR, value: /tls }
             {{- else }}
@@ -89,6 +91,10 @@ spec:
             - { name: KONTIKI_ARCHIVE, value: {{ quote . }} }
             - { name: KONTIKI_ARCHIVE_RETENTION, value: {{ quote $.Values.archive.retention }} }
             - { name: KONTIKI_ARCHIVE_FULL_INTERVAL, value: {{ quote $.Values.archive.fullInterval }} }
+            {{- end }}
+            {{- if .Values.archive.credentialsSecret }}
+            # Variables keep their first values, whereas the files of a mounted Secret are updated.
+            - { name: OBJECT_STORE_ENV_DIR, value: /store }
             {{- end }}
             {{- range $key, $value := .Values.settings }}
             {{- if kindIs "slice" $value }}{{ $value = join "," $value }}{{ end }}
@@ -113,11 +119,13 @@ spec:
             httpGet: &alive { path: /healthz, port: http, scheme: {{ $scheme }} }
             periodSeconds: 2
             failureThreshold: 900
+            terminationGracePeriodSeconds: 30
           # Restart only an unresponsive process: a restart cannot restore a lost quorum.
           livenessProbe:
             httpGet: *alive
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: 30
           # One unavailable group must not take every node out of the service.
           readinessProbe:
             httpGet: { path: "/readyz?partly=1", port: http, scheme: {{ $scheme }} }
@@ -132,8 +140,15 @@ spec:
             {{- if .Values.archive.claimName }}
             - { name: archive, mountPath: /archive }
             {{- end }}
-      {{- if or .Values.tls.enabled .Values.archive.claimName }}
+            {{- if .Values.archive.credentialsSecret }}
+            - { name: store, mountPath: /store, readOnly: true }
+            {{- end }}
+      {{- if or .Values.tls.enabled .Values.archive.claimName .Values.archive.credentialsSecret }}
       volumes:
+      {{- end }}
+      {{- with .Values.archive.credentialsSecret }}
+        - name: store
+          secret: { secretName: {{ quote . }}, defaultMode: 288 } # 0440
       {{- end }}
       {{- with .Values.archive.claimName }}
         - name: archive

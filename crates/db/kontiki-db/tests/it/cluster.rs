@@ -1,5 +1,6 @@
 //! Nodes and their command-line clients.
 
+use std::fs::File;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -17,6 +18,8 @@ pub(crate) struct Cluster {
     pub(crate) port: u16,
     /// `{id}` stands for each node's id.
     pub(crate) flags: String,
+    /// Nodes write their logs to the files `log-{id}`, and not to the test's output.
+    pub(crate) has_log_files: bool,
     environment: Environment,
 }
 
@@ -32,7 +35,7 @@ impl Cluster {
     pub(crate) fn stopped(size: u16, flags: &str, environment: Environment) -> Self {
         let (dir, port) = (tempfile::tempdir().unwrap(), free_ports(3 * size));
         let nodes = (0..size).map(|_| None).collect();
-        Self { nodes, dir, port, flags: flags.to_owned(), environment }
+        Self { nodes, dir, port, flags: flags.to_owned(), has_log_files: false, environment }
     }
 
     pub(crate) fn restart(&mut self, node: usize) {
@@ -50,6 +53,9 @@ impl Cluster {
         if !self.environment.is_empty() {
             // It tells a test's store which node has sent a request.
             command.env("AWS_SESSION_TOKEN", id.to_string());
+        }
+        if self.has_log_files {
+            command.stderr(File::create(self.dir.path().join(format!("log-{id}"))).unwrap());
         }
         self.nodes[node] = Some(Process(command.stdout(Stdio::null()).spawn().unwrap()));
     }

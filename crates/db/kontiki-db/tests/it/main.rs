@@ -11,6 +11,7 @@ mod import;
 mod manual;
 mod released;
 mod status;
+mod stop_wait;
 #[expect(dead_code, reason = "other crates' tests use the rest")]
 #[path = "../../../../compute/mapreduce-data/tests/it/stores.rs"]
 mod stores;
