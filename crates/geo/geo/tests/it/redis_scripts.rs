@@ -53,6 +53,8 @@ async fn scripts_are_cached_checked_and_rolled_back_when_they_are_stopped() {
     let region = start("eu", &[], Some(dir.path())).await;
     let mut redis = Redis::of(&region).await;
     let sha = redis.ask("SCRIPT LOAD return{KEYS[1],ARGV[1]}").await;
+    let shown = redis.ask(&format!("SCRIPT SHOW {sha}; SCRIPT SHOW x")).await;
+    assert_eq!(shown, "return{KEYS[1],ARGV[1]}; NOSCRIPT");
     let commands = format!(
         "EVALSHA {sha} 1 a b; SCRIPT EXISTS {sha} x; EVALSHA {sha} 2 a; SCRIPT FLUSH; \
          EVALSHA {sha} 0; EVAL ( 0; EVAL_RO redis.call('del','k') 0"

@@ -76,6 +76,13 @@ impl<'a> Filter<'a> {
             let option = option.to_ascii_uppercase();
             let value = *words.peek().ok_or(CommandError::SYNTAX)?;
             if matches!(&option[..], b"ID" | b"NOT-ID") {
+                if parse_i64(value).is_none() {
+                    // These are the errors of Redis.
+                    return Err(CommandError::fixed(match is_kill {
+                        true => "ERR client-id should be greater than 0",
+                        false => "ERR Invalid client ID",
+                    }));
+                }
                 let ids = match &option[..] {
                     b"ID" => filter.ids.get_or_insert_default(),
                     _ => &mut filter.excluded_ids,

@@ -24,7 +24,7 @@ const CASES: &str = "LIST => abcde|LIST SKIPME yes => abcd|LIST NAME b => b|LIST
     |LIST TYPE pubsub => d|LIST NOT-TYPE normal => d|LIST TYPE primary => |LIST ID @a @c => ac\
     |LIST ID @a ID @d TYPE normal => a|LIST NOT-ID @a @b => cde|LIST IP 127.0.0.1 => abcde\
     |LIST IP 127.0.0 => |LIST NOT-IP 127.0.0.1 => |LIST ADDR x => |LIST NOT-LADDR x => abcde\
-    |LIST MAXAGE 9999 => |LIST IDLE 9999 => |LIST ID x => -ERR syntax error\
+    |LIST MAXAGE 9999 => |LIST IDLE 9999 => |LIST ID 1 x => -ERR syntax error\
     |LIST ID 0 => -ERR client-id should be greater than 0|LIST NAME => -ERR syntax error\
     |LIST IDLE 0 => -ERR idle should be greater than 0|LIST NOT-IDLE 1 => -ERR syntax error\
     |LIST MAXAGE x => -ERR maxage is not an integer or out of range\

@@ -157,6 +157,7 @@ pub(super) fn server_reply(request: &[Bytes]) -> Expect {
         [name] if name == "PING" => Expect::simple("PONG"),
         [name, text] if name == "ECHO" => Expect::bulk(Some(text.clone())),
         [name, ..] if name.starts_with(b"EVALSHA") => Expect::Error("NOSCRIPT"),
+        [_, name, _] if name == "SHOW" => Expect::Error("NOSCRIPT"),
         [_, name] if name == "KILL" => Expect::Error("NOTBUSY"),
         [name, ..] if name.starts_with(b"FCALL") => Expect::Error("ERR Function not found"),
         [name, _, _] if name == "FUNCTION" => Expect::Error("ERR"),
