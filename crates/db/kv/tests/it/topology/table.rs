@@ -45,7 +45,8 @@ pub(super) const SERVER: &str = "PING|ECHO x|SELECT 0|TIME|WAIT 0 0|LOLWUT|INFO 
     |ACL WHOAMI|ACL HELP|ROLE|LATENCY DOCTOR|PUBLISH c x|SPUBLISH c x|PUBSUB CHANNELS|PUBSUB NUMPAT\
     |PUBSUB NUMSUB c|PUBSUB SHARDCHANNELS|PUBSUB SHARDNUMSUB c|PUBSUB HELP|SENTINEL MASTERS\
     |SENTINEL GET-MASTER-ADDR-BY-NAME m|SENTINEL MASTER m|SENTINEL REPLICAS m|SENTINEL SLAVES m\
-    |SENTINEL SENTINELS m|SENTINEL MYID|SENTINEL HELP|REPLCONF capa eof";
+    |SENTINEL SENTINELS m|SENTINEL MYID|SENTINEL HELP|REPLCONF capa eof|CLIENT CAPA redirect\
+    |MODULE LIST|MODULE HELP";
 
 /// Commands about the node that fail when they run.
 pub(super) const FAILING: &str = "CONFIG REWRITE|ACL LOAD|ACL SAVE|CLIENT CACHING yes|SYNC\
@@ -59,7 +60,7 @@ pub(super) const UNQUEUED: &str = "KONTIKI.LOCK lock OWNER 3600000|ACL SETUSER o
     |CLUSTER CANCELSLOTMIGRATIONS x|UNWATCH|EXEC|DISCARD|NOSUCHCOMMAND x\
     |EVAL return(1) 0|EVAL_RO return(1) 0|EVALSHA x 0|EVALSHA_RO x 0|FCALL x 0|FCALL_RO x 0\
     |SCRIPT LOAD return(1)|SCRIPT EXISTS x|SCRIPT FLUSH|SCRIPT KILL|SCRIPT HELP|FUNCTION LOAD x\
-    |FUNCTION DUMP|FUNCTION RESTORE x\
+    |SCRIPT SHOW x|FUNCTION DUMP|FUNCTION RESTORE x\
     |FUNCTION DELETE x|FUNCTION FLUSH|FUNCTION KILL|FUNCTION LIST|FUNCTION STATS|FUNCTION HELP";
 
 /// Commands that the generator wraps around others, or that open and close a connection.
@@ -156,6 +157,7 @@ pub(super) fn server_reply(request: &[Bytes]) -> Expect {
         [name] if name == "PING" => Expect::simple("PONG"),
         [name, text] if name == "ECHO" => Expect::bulk(Some(text.clone())),
         [name, ..] if name.starts_with(b"EVALSHA") => Expect::Error("NOSCRIPT"),
+        [_, name, _] if name == "SHOW" => Expect::Error("NOSCRIPT"),
         [_, name] if name == "KILL" => Expect::Error("NOTBUSY"),
         [name, ..] if name.starts_with(b"FCALL") => Expect::Error("ERR Function not found"),
         [name, _, _] if name == "FUNCTION" => Expect::Error("ERR"),
