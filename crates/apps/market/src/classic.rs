@@ -308,13 +308,20 @@ impl Market for Classic {
         let asked = request.into_inner();
         let (id, stars) = (asked.item_id, asked.stars);
         let buyer = plain(&asked.buyer_address);
-        self.shop.console.say(|| format!("{buyer} rated item {id} with {stars} stars."));
         let done = async {
             let buyer = Party::at(&asked.buyer_address)?;
             let rule = move |txn: &mut Transaction<'_>| classic::rate(txn, &buyer, id, stars);
             self.shop.counter.run(rule).await
         };
-        let (status, reason, ()) = classic_status(done.await)?;
+        let done = done.await;
+        self.shop.console.say(|| match &done {
+            Ok(()) => format!("{buyer} rated item {id} with {stars} stars."),
+            Err(refusal) => {
+                let reason = refusal.to_string();
+                format!("Rating of item {id} from {buyer} failed: {}", plain(&reason))
+            }
+        });
+        let (status, reason, ()) = classic_status(done)?;
         Ok(Response::new(pb::RateItemReply { status, reason }))
     }
 

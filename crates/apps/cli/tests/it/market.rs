@@ -153,6 +153,9 @@ fn buy_rate_and_delete(town: &mut Town) {
     assert_eq!(text(&town.buyer(&["rate", "1", "4"])), "SUCCESS\n");
     let line = town.log.until("rated");
     assert_eq!(line, format!("{anna} rated item 1 with 4 stars."));
+    assert_eq!(text(&town.buyer(&["rate", "1", "2"])), "FAIL\n");
+    let line = format!("Rating of item 1 from {anna} failed: {anna} has rated item 1 before");
+    assert_eq!(town.log.next(), line);
     let items = text(&town.seller(&["items"]));
     assert!(items.contains(&format!("Seller: {shop}\nRating: 4.0 / 5\n")));
     let line = format!("Display Items request from {shop}");
