@@ -175,6 +175,7 @@ impl Table {
                 "buy" => self.buy(&player, rest.trim()).await?,
                 "inv" => self.inventory(&player).await?,
                 "solve" => self.battle(&player).await?,
+                "quit" | "exit" => return self.quit().await,
                 _ => self.help().await?,
             }
         }
@@ -254,10 +255,17 @@ impl Table {
             ("buy cpu", "as many as you can pay"),
             ("inv", "what you have"),
             ("solve", "work on the problem of your level"),
+            ("quit", "leave the game; your progress is saved"),
         ] {
             text += &format!("\n  {} {what}", painted(Style::Exit, &format!("{command:<8}")));
         }
         self.say(&text).await
+    }
+
+    /// Ends the session, also from within a battle.
+    async fn quit(&self) -> Result<(), SessionEnd> {
+        self.say("Goodbye. Your progress is saved.").await?;
+        Err(SessionEnd::Gone)
     }
 
     async fn stats(&self, player: &Player) -> Result<(), SessionEnd> {
@@ -433,6 +441,7 @@ impl Table {
                 }
                 "resign" => return self.say("You leave the problem to the others.").await,
                 "inv" => self.inventory(&now).await?,
+                "quit" | "exit" => return self.quit().await,
                 _ => {
                     let text =
                         "solve does the next steps, resign gives up, and inv lists what you have.";

@@ -110,6 +110,20 @@ async fn a_career_from_the_first_coin_to_the_masters() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn quit_ends_the_session_at_either_prompt() {
+    let server = server(1).await;
+    for before in ["stats", "solve"] {
+        let mut player = Player::sit_down(&server, 0).await;
+        player.play("ann").await;
+        player.play(before).await;
+        player.lines.send(PlayRequest { line: "quit".to_owned() }).await.unwrap();
+        let last = player.responses.message().await.unwrap().unwrap();
+        assert!(last.pieces[0].text.starts_with("Goodbye."), "{last:?}");
+        assert_eq!(player.responses.message().await.unwrap(), None);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn odd_input_and_odd_names_do_no_harm() {
     let server = server(1).await;
     let mut player = Player::sit_down(&server, 0).await;
