@@ -15,6 +15,9 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// After this long without progress, the pool probably has no worker.
 const STALLED: Duration = Duration::from_secs(5);
 
+/// The same for a job of which nothing is done yet: a worker's first range is short.
+const NOT_STARTED: Duration = Duration::from_secs(2);
+
 /// A progress bar.
 #[derive(Debug)]
 pub(super) struct Bar {
@@ -92,10 +95,31 @@ impl Pace {
     }
 }
 
+/// Detects a job that stands still, once for each such period.
+#[derive(Debug, Default)]
+struct Stall {
+    /// The latest count of finished nonces, and the time of its first report.
+    latest: Option<(u64, Instant)>,
+    is_reported: bool,
+}
+
+impl Stall {
+    /// Records a progress report. Returns true if it reveals a new stall.
+    fn begins(&mut self, now: Instant, done: u64) -> bool {
+        let Some((_, since)) = self.latest.filter(|(before, _)| *before == done) else {
+            *self = Self { latest: Some((done, now)), is_reported: false };
+            return false;
+        };
+        let limit = if done == 0 { NOT_STARTED } else { STALLED };
+        now.duration_since(since) >= limit && !std::mem::replace(&mut self.is_reported, true)
+    }
+}
+
 /// Progress messages of a pool's client.
 #[derive(Debug)]
 pub(super) struct Watch<'a> {
     bar: Option<Bar>,
+    stall: Stall,
     server: &'a str,
     reconnect_for: Duration,
 }
@@ -104,6 +128,7 @@ impl<'a> Watch<'a> {
     pub(super) fn new(job: &Job, server: &'a str) -> Self {
         Self {
             bar: (job.progress == Progress::Wanted).then(Bar::new),
+            stall: Stall::default(),
             server,
             reconnect_for: job.reconnect_for,
         }
@@ -115,6 +140,8 @@ impl<'a> Watch<'a> {
             News::Progress(done) => {
                 if let Some(bar) = &mut self.bar {
                     bar.show(done.done, done.total);
+                } else if self.stall.begins(Instant::now(), done.done) {
+                    note!("waiting for workers: start one with `kontiki miner worker {server}`");
                 }
             }
             News::Lost => {
@@ -142,6 +169,16 @@ impl<'a> Watch<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_stall_is_reported_once() {
+        let (start, mut stall) = (Instant::now(), Stall::default());
+        let reports = [(0, 0), (1, 0), (2, 0), (3, 0), (4, 10), (8, 10), (9, 10), (20, 10)];
+        let stalls = reports
+            .into_iter()
+            .filter(|(second, done)| stall.begins(start + Duration::from_secs(*second), *done));
+        assert_eq!(Vec::from_iter(stalls), [(2, 0), (9, 10)]);
+    }
 
     #[test]
     fn the_rate_is_that_of_now() {

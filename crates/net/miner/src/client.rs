@@ -112,7 +112,7 @@ impl Job {
 /// [`AskError`] for an invalid job or a server that was never reached; a lost server is an
 /// [`Outcome`].
 pub async fn ask(job: &Job, mut on_progress: impl FnMut(Done)) -> Result<Outcome, AskError> {
-    ask_again(job, progress(&mut on_progress), &mut None).await
+    ask_again(job, job.progress, progress(&mut on_progress), &mut None).await
 }
 
 /// As [`ask`], unless `stop` completes first. Then it closes the connection, so that the pool turns
@@ -126,10 +126,11 @@ pub async fn ask_until(
     mut on_progress: impl FnMut(Done),
     stop: impl Future<Output = ()>,
 ) -> Result<Option<Outcome>, AskError> {
-    ask_telling(job, progress(&mut on_progress), stop).await
+    ask_or_stop(job, job.progress, progress(&mut on_progress), stop).await
 }
 
-/// As [`ask_until`], and also reports lost connections.
+/// As [`ask_until`], and also reports lost connections. A Kontiki server reports progress even if
+/// the job does not ask for it, so that the caller can tell when the pool has no worker.
 ///
 /// # Errors
 ///
@@ -139,9 +140,18 @@ pub async fn ask_telling(
     on_news: impl FnMut(News),
     stop: impl Future<Output = ()>,
 ) -> Result<Option<Outcome>, AskError> {
+    ask_or_stop(job, Progress::Wanted, on_news, stop).await
+}
+
+async fn ask_or_stop(
+    job: &Job,
+    from_kontiki: Progress,
+    on_news: impl FnMut(News),
+    stop: impl Future<Output = ()>,
+) -> Result<Option<Outcome>, AskError> {
     let mut connected = None;
     tokio::select! {
-        outcome = ask_again(job, on_news, &mut connected) => return outcome.map(Some),
+        outcome = ask_again(job, from_kontiki, on_news, &mut connected) => return outcome.map(Some),
         () = stop => {}
     }
     if let Some(client) = connected {
@@ -162,6 +172,7 @@ fn progress(on_progress: &mut impl FnMut(Done)) -> impl FnMut(News) {
 /// at any time.
 async fn ask_again(
     job: &Job,
+    from_kontiki: Progress,
     mut on_news: impl FnMut(News),
     connected: &mut Option<lsp::Client>,
 ) -> Result<Outcome, AskError> {
@@ -178,7 +189,7 @@ async fn ask_again(
                 if core::mem::take(&mut was_lost) {
                     on_news(News::Back);
                 }
-                let outcome = ask_once(job, client, &mut on_news).await?;
+                let outcome = ask_once(job, from_kontiki, client, &mut on_news).await?;
                 if let Outcome::Result(best) = outcome {
                     if puzzle.is_some_and(|puzzle| puzzle.hash(best.nonce) != best.hash) {
                         return Err(AskError::NotAHash);
@@ -204,13 +215,14 @@ async fn ask_again(
     }
 }
 
-/// Runs the job over one connection.
+/// Runs the job over one connection. On a Kontiki server, `from_kontiki` replaces the job's own
+/// choice of progress reports.
 async fn ask_once(
     job: &Job,
+    from_kontiki: Progress,
     client: &lsp::Client,
     on_news: &mut impl FnMut(News),
 ) -> Result<Outcome, AskError> {
-    let wants_progress = job.progress == Progress::Wanted;
     // No original server speaks version 2.
     let is_ours = client.stats().and_then(|stats| stats.version) == Some(Version::V2);
     if let Some(over) = request_bytes(job.problem, &job.message).checked_sub(PAYLOAD_BYTES_MAX)
@@ -219,12 +231,10 @@ async fn ask_once(
     {
         return Err(AskError::TooLong(over));
     }
+    let progress = if is_ours { from_kontiki } else { job.progress };
+    let wants_progress = progress == Progress::Wanted;
     let extension = if job.key.is_some() || wants_progress || job.problem != Problem::Cmu {
-        RequestExtension::Client {
-            key: job.key.clone(),
-            progress: job.progress,
-            problem: job.problem,
-        }
+        RequestExtension::Client { key: job.key.clone(), progress, problem: job.problem }
     } else {
         RequestExtension::None
     };

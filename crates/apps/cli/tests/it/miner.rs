@@ -101,6 +101,20 @@ fn ctest_the_client_prints_disconnected() {
     assert_eq!(waiting.ended(), ("Disconnected\n".to_owned(), Some(1)));
 }
 
+#[test]
+fn a_client_says_that_it_waits_for_a_worker() {
+    let (_server, address) = Process::server("127.0.0.1:0", None);
+    let mut waiting = Process::start(&["client", &address, "msg", "100"]);
+    let mut line = String::new();
+    BufReader::new(waiting.0.stderr.as_mut().unwrap()).read_line(&mut line).unwrap();
+    assert_eq!(
+        line,
+        format!("waiting for workers: start one with `kontiki miner worker {address}`\n")
+    );
+    let _worker = Process::start(&["worker", &address, "--threads", "1"]);
+    assert_eq!(waiting.ended(), (result("msg", 100), Some(0)));
+}
+
 /// A client that never reached a server does not report a disconnection.
 #[test]
 fn a_client_that_finds_no_server_says_so() {
