@@ -100,7 +100,7 @@ struct RunArgs {
     #[arg(long, default_value = "kmeans-out", value_name = "DIR|URL")]
     output: PathBuf,
     /// Also write `dump.txt` and Data/ with the files of every mapper and reducer here, and
-    /// print every call and reply. Slow: for small data.
+    /// print each iteration's centroids and every failed call. Slow: for small data.
     #[arg(long, value_name = "DIR")]
     compat_dir: Option<PathBuf>,
     /// Use running mappers: `host:port`, separated by commas.

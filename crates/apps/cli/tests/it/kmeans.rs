@@ -129,6 +129,7 @@ fn a3_workers_that_fail_half_the_time() {
         "{dump}"
     );
     assert!(stdout.contains(": FAILURE\n"), "it is on the terminal as well");
+    assert!(stdout.contains("iteration 1: ") && !stdout.contains("SUCCESS"), "{stdout}");
 }
 
 #[test]

@@ -21,7 +21,7 @@ struct Open {
 }
 
 impl Journal {
-    /// Writes to a new file, and to the standard output.
+    /// Writes to a new file. Centroids and failures also go to the standard output.
     ///
     /// # Errors
     ///
@@ -37,17 +37,30 @@ impl Journal {
         })
     }
 
-    /// Appends a line. Errors are reported by [`Self::close`].
+    /// Appends a line, and prints it.
     pub(crate) fn line(&self, line: std::fmt::Arguments<'_>) {
+        self.append(line, std::io::stdout());
+    }
+
+    /// Appends a call or its success. These would bury the centroids on a terminal, so they are
+    /// only logged.
+    pub(crate) fn call(&self, line: std::fmt::Arguments<'_>) {
+        if self.open.is_some() {
+            tracing::info!("{line}");
+        }
+        self.append(line, std::io::sink());
+    }
+
+    /// Errors are reported by [`Self::close`].
+    fn append(&self, line: std::fmt::Arguments<'_>, mut echo: impl Write) {
         let Some(open) = &self.open else {
             return;
         };
         let mut inner = open.inner.lock().unwrap_or_else(PoisonError::into_inner);
         let (file, error) = &mut *inner;
         let text = format!("{line}\n");
-        let written = file
-            .write_all(text.as_bytes())
-            .and_then(|()| std::io::stdout().write_all(text.as_bytes()));
+        let written =
+            file.write_all(text.as_bytes()).and_then(|()| echo.write_all(text.as_bytes()));
         if let (Err(new), None) = (written, &error) {
             *error = Some(new);
         }

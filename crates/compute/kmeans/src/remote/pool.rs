@@ -128,14 +128,14 @@ impl Pool {
         let mut last = String::new();
         for _ in 0..ATTEMPTS_MAX {
             let (slot, generation, client, address) = self.worker(preferred).await?;
-            self.journal.line(format_args!("call {task} on {} {slot} at {address}", self.role));
+            self.journal.call(format_args!("call {task} on {} {slot} at {address}", self.role));
             let result = tokio::select! {
                 result = call(client.clone()) => result,
                 status = self.silence(client) => Err(status),
             };
             let status = match result {
                 Ok(Reply::Success(reply)) => {
-                    self.journal.line(format_args!("  {task}: SUCCESS"));
+                    self.journal.call(format_args!("  {task}: SUCCESS"));
                     let placements = self.placements.lock();
                     let placement = (preferred, slot, generation);
                     placements.unwrap_or_else(PoisonError::into_inner).insert(placement);
