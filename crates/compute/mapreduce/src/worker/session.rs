@@ -172,6 +172,7 @@ impl Worker {
             .context("the coordinator refused the session")?
             .into_inner();
         self.was_accepted = true;
+        tracing::info!("joined the coordinator");
         for report in self.unacked.values_mut() {
             report.sent = None;
         }
