@@ -32,6 +32,8 @@ enum Service {
     Mr(mapreduce::cli::MrArgs),
     // The help text is on the argument struct.
     Sim(lab::cli::SimArgs),
+    // The help text is on the argument struct.
+    Demo(tour::DemoArgs),
 }
 
 impl kv_cli::Services for Service {
@@ -48,6 +50,7 @@ impl kv_cli::Services for Service {
             Self::Mud(args) => mud_cli::run(args),
             Self::Mr(args) => mr(args, log),
             Self::Sim(args) => Ok(lab::cli::run(args, &mut io::stdout().lock())?.into()),
+            Self::Demo(args) => tour::run(&args),
         }
     }
 
@@ -58,7 +61,7 @@ impl kv_cli::Services for Service {
             Self::Market(args) => args.check(),
             Self::Mud(args) => args.check().await,
             Self::Mr(args) => args.check().map_err(hints::of_mapreduce),
-            Self::Lsp(_) | Self::Kmeans(_) | Self::Sim(_) => {
+            Self::Lsp(_) | Self::Kmeans(_) | Self::Sim(_) | Self::Demo(_) => {
                 unreachable!("these have no configuration file")
             }
         }

@@ -17,7 +17,8 @@ pub struct Absent(String);
 
 impl Absent {
     /// The commands that only the full binary has.
-    pub const NAMES: [&str; 8] = ["lsp", "geo", "kmeans", "miner", "market", "mud", "mr", "sim"];
+    pub const NAMES: [&str; 9] =
+        ["lsp", "geo", "kmeans", "miner", "market", "mud", "mr", "sim", "demo"];
 
     fn error(&self) -> anyhow::Error {
         let message = format!(

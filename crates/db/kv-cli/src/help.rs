@@ -5,7 +5,8 @@ use std::fmt::Write as _;
 use clap::Command;
 
 /// Headings, each with its commands. A binary shows those that it has.
-const COMMANDS: [(&str, &str); 6] = [
+const COMMANDS: [(&str, &str); 7] = [
+    ("A tour of all systems", "demo"),
     ("Commands that run a database", "up serve config"),
     ("Commands for data", "get put append del list cas txn watch lock"),
     ("Commands for operators", "status top member shard cluster user cert verify wal"),

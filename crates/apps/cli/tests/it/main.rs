@@ -2,12 +2,12 @@
 //! commands work, errors are clear, and no acknowledged write is lost while leaders are killed,
 //! paused and restarted.
 //!
-//! `real_input` loads a word list, `real_files` counts the words of licences; `cargo xtask demo words`
-//! and `cargo xtask demo files` run them at full size.
+//! `real_input` loads a word list, `real_files` counts the words of licences. Their headers name
+//! the variables that run them at full size.
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
-    reason = "tests: helpers are not recognised as such, and the demo tells what it does"
+    reason = "tests: helpers are not recognised as such, and long runs tell what they do"
 )]
 
 mod applications;
@@ -21,6 +21,7 @@ mod commands;
 mod console;
 mod console_services;
 mod courses;
+mod demo;
 mod faults;
 mod geo;
 mod geo_users;

@@ -1,0 +1,63 @@
+//! A TCP relay that can be cut, to partition two processes without privileges.
+
+use std::net::SocketAddr;
+
+use anyhow::{Context as _, Result};
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+use crate::ports::Port;
+
+/// Forwards the connections to its own address to a target.
+#[derive(Debug)]
+pub(crate) struct Relay {
+    port: Port,
+    target: SocketAddr,
+    /// The task that accepts and forwards; empty while the relay is cut.
+    task: JoinSet<()>,
+}
+
+impl Relay {
+    pub(crate) async fn start(target: SocketAddr) -> Result<Self> {
+        let mut relay = Self { port: Port::reserve()?, target, task: JoinSet::new() };
+        relay.heal().await?;
+        Ok(relay)
+    }
+
+    /// Closes all connections, and refuses new ones.
+    pub(crate) async fn cut(&mut self) {
+        self.task.shutdown().await;
+    }
+
+    pub(crate) async fn heal(&mut self) -> Result<()> {
+        let listener = TcpListener::bind(self.address()).await.context("cannot start a relay")?;
+        self.task.spawn(forward_all(listener, self.target));
+        Ok(())
+    }
+
+    pub(crate) const fn address(&self) -> SocketAddr {
+        self.port.address()
+    }
+}
+
+async fn forward_all(listener: TcpListener, target: SocketAddr) {
+    let mut connections = JoinSet::new();
+    loop {
+        tokio::select! {
+            accepted = listener.accept() => match accepted {
+                Ok((client, _)) => drop(connections.spawn(forward(client, target))),
+                Err(error) => return cli_base::note!("the relay to {target} failed: {error}"),
+            },
+            // A failed connection is closed, which its client sees as on any network.
+            Some(_ended) = connections.join_next() => {}
+        }
+    }
+}
+
+async fn forward(mut client: TcpStream, target: SocketAddr) -> std::io::Result<()> {
+    let mut server = TcpStream::connect(target).await?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    copy_bidirectional(&mut client, &mut server).await.map(drop)
+}
