@@ -1,5 +1,6 @@
-//! Determines the commit being built, for `kontiki --version`.
+//! Determines the commit being built, for `kontiki --version`, and whether the profile is `quick`.
 
+use std::env;
 use std::path::Path;
 use std::process::Command;
 
@@ -21,4 +22,10 @@ fn main() {
     let commit = git(&["describe", "--tags", "--always", "--dirty"]);
     let commit = commit.unwrap_or_else(|| "not built from a git checkout".to_owned());
     println!("cargo::rustc-env=KONTIKI_VERSION={version} ({commit})");
+    // Cargo names only the profile from which a custom one inherits.
+    let is_set = |name, value| env::var(name).is_ok_and(|found| found == value);
+    println!("cargo::rustc-check-cfg=cfg(quick_profile)");
+    if is_set("PROFILE", "release") && is_set("OPT_LEVEL", "0") {
+        println!("cargo::rustc-cfg=quick_profile");
+    }
 }

@@ -3,14 +3,15 @@
 //! Exit codes follow grep: 0 is yes, 1 is no (an absent key, a failed comparison), 2 is an error. A
 //! closed output pipe is success.
 
-use std::io;
+use std::os::unix::process::parent_id;
 use std::process::ExitCode;
+use std::{env, fs, io};
 
 use anyhow::Result;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use cli_base::log::{self, LogArgs};
 use cli_base::process::runtime;
-use cli_base::{error, settings};
+use cli_base::{error, note, settings};
 
 use crate::{
     VERSION, backup, cert, client, cluster, data, import, lock, member, recover, serve, shard,
@@ -130,6 +131,11 @@ fn parse<S: Services>() -> Result<Args<S>> {
 }
 
 fn run<S: Services>(args: Args<S>) -> Result<ExitCode> {
+    if cfg!(quick_profile) && !args.log.log_json && !is_started_by_itself() {
+        note!(
+            "note: this is a quick build, which is unfit for measurements; use --release for those"
+        );
+    }
     match args.command {
         Command::Database(database) => match *database {
             DatabaseCommand::Config(config) => {
@@ -149,6 +155,12 @@ fn run<S: Services>(args: Args<S>) -> Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
     }
+}
+
+/// Whether the parent process runs the same binary, as it does for the nodes of `kontiki up`.
+fn is_started_by_itself() -> bool {
+    let parent = fs::read_link(format!("/proc/{}/exe", parent_id()));
+    parent.is_ok_and(|parent| env::current_exe().is_ok_and(|own| own == parent))
 }
 
 /// Runs a service's startup checks.
