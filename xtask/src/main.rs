@@ -58,8 +58,6 @@ enum Command {
     Bench(Forwarded),
     /// Run Celery, Sidekiq, `BullMQ` and other Redis applications while the leader is killed.
     Compat(compat::CompatArgs),
-    /// Run the database, or the compute jobs, on real input, at full size.
-    Demo(suite::DemoArgs),
     /// Build packages of the program into target/dist.
     #[command(visible_alias = "package")]
     Dist(dist::DistArgs),
@@ -103,7 +101,6 @@ fn main() -> ExitCode {
         Command::Sim(args) => suite::sim(&args),
         Command::Bench(args) => forward("bench", &args.words),
         Command::Compat(args) => compat::run(&args),
-        Command::Demo(args) => suite::demo(&args),
         Command::Dist(args) => dist::run(&args),
         Command::Pgo(args) => forward("pgo", &args.words),
         Command::Schedulers(args) => schedulers::run(&args),

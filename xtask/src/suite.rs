@@ -1,4 +1,4 @@
-//! The commands that run cargo on the project: blessing, simulation, documentation, demos.
+//! The commands that run cargo on the project: blessing, simulation and documentation.
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
@@ -107,51 +107,4 @@ pub(crate) const API_DOCS: sh::Cargo<'_> = sh::Cargo {
 pub(crate) fn docs(check: bool) -> Result<()> {
     reference::run(check)?;
     API_DOCS.run()
-}
-
-/// Which demonstration.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Demo {
-    /// A word list goes into a cluster whose nodes are killed, paused and restarted.
-    Words,
-    /// Word count and inverted index over the licences and documentation under /usr/share, and
-    /// k-means on scikit-learn's digits.
-    Files,
-}
-
-/// Arguments of `cargo xtask demo`.
-#[derive(Args, Debug)]
-pub(crate) struct DemoArgs {
-    /// The demonstration.
-    #[arg(value_enum)]
-    demo: Demo,
-    /// For `words`: the number of words; the list of Debian's package wamerican has 104,334.
-    #[arg(long, default_value_t = 104_334)]
-    words: u64,
-    /// For `files`: the number of packages' copyright files, in addition to the licences.
-    #[arg(long, default_value_t = 1_000)]
-    files: u64,
-    /// How long faults are injected.
-    #[arg(long, default_value_t = 120)]
-    seconds: u64,
-    /// Seeds the fault schedule.
-    #[arg(long, default_value_t = 7)]
-    seed: u64,
-}
-
-/// Runs the demo's test at full size, and shows its output.
-pub(crate) fn demo(args: &DemoArgs) -> Result<()> {
-    let test = match args.demo {
-        Demo::Words => "real_input::",
-        Demo::Files => "real_files::",
-    };
-    let words = ["test", "--quiet", "--release", "--package", "kontiki", "--test", "it", "--"];
-    let env = [
-        ("KONTIKI_DEMO_WORDS", args.words.to_string()),
-        ("KONTIKI_DEMO_SECONDS", args.seconds.to_string()),
-        ("KONTIKI_DEMO_SEED", args.seed.to_string()),
-        ("KONTIKI_DEMO_FILES", args.files.to_string()),
-    ];
-    let env: Vec<_> = env.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    sh::run_cargo(&[&words[..], &[test, "--nocapture"]].concat(), &env)
 }
