@@ -117,11 +117,13 @@ pub(crate) fn check_module_docs(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// Only `listen` binds ports, so that its loopback guard covers them all. Tests are exempt.
+/// Only `listen` binds ports, so that its loopback guard covers them all. Tests are exempt, and
+/// so are the tour's reservations of loopback ports, which never listen.
 pub(crate) fn check_listeners(tree: &Tree, report: &mut Report) {
     let product = rust(tree).filter(|file| {
         file.path.starts_with("crates/")
             && !matches!(file.source_of(), Some("listen" | "testkit"))
+            && file.path != "crates/apps/tour/src/ports.rs"
             && !file.path.contains("/examples/")
             && !is_test(&file.path)
     });

@@ -2,9 +2,10 @@
 
 use std::net::SocketAddr;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
+use listen::{Listener, Reach};
 use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use crate::ports::Port;
@@ -19,9 +20,9 @@ pub(crate) struct Relay {
 }
 
 impl Relay {
-    pub(crate) async fn start(target: SocketAddr) -> Result<Self> {
+    pub(crate) fn start(target: SocketAddr) -> Result<Self> {
         let mut relay = Self { port: Port::reserve()?, target, task: JoinSet::new() };
-        relay.heal().await?;
+        relay.heal()?;
         Ok(relay)
     }
 
@@ -30,8 +31,8 @@ impl Relay {
         self.task.shutdown().await;
     }
 
-    pub(crate) async fn heal(&mut self) -> Result<()> {
-        let listener = TcpListener::bind(self.address()).await.context("cannot start a relay")?;
+    pub(crate) fn heal(&mut self) -> Result<()> {
+        let listener = listen::bind(&self.address().to_string(), Reach::ThisMachine)?.listener()?;
         self.task.spawn(forward_all(listener, self.target));
         Ok(())
     }
@@ -41,14 +42,11 @@ impl Relay {
     }
 }
 
-async fn forward_all(listener: TcpListener, target: SocketAddr) {
+async fn forward_all(mut listener: Listener, target: SocketAddr) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((client, _)) => drop(connections.spawn(forward(client, target))),
-                Err(error) => return cli_base::note!("the relay to {target} failed: {error}"),
-            },
+            client = listener.accept() => drop(connections.spawn(forward(client.stream, target))),
             // A failed connection is closed, which its client sees as on any network.
             Some(_ended) = connections.join_next() => {}
         }
@@ -57,7 +55,6 @@ async fn forward_all(listener: TcpListener, target: SocketAddr) {
 
 async fn forward(mut client: TcpStream, target: SocketAddr) -> std::io::Result<()> {
     let mut server = TcpStream::connect(target).await?;
-    client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     copy_bidirectional(&mut client, &mut server).await.map(drop)
 }

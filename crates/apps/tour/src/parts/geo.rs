@@ -60,8 +60,8 @@ pub(super) async fn run(Tour { shell, report, plants_fault }: Tour<'_>) -> Resul
     ensure!(compare(shell, &eu, &us).await?.0 > 0, "the partition had no effect");
     report.step("Each player took the world's only sextant, and mailed the other.");
 
-    eu.relay.heal().await?;
-    us.relay.heal().await?;
+    eu.relay.heal()?;
+    us.relay.heal()?;
     report.step("Healed the link.");
     check_players(report, &mut ann, &mut bob).await?;
 
@@ -125,7 +125,7 @@ struct Region {
 impl Region {
     async fn start(shell: &Shell<'_>, name: &str, other: Option<&Self>) -> Result<Self> {
         let ports = Port::reserve_pair()?;
-        let relay = Relay::start(ports[0].address()).await?;
+        let relay = Relay::start(ports[0].address())?;
         let join = other.map(|other| format!(" --geo {}", other.relay.address()));
         let mut server = shell.start(&format!(
             "mud serve --region {name} --data-dir {name} --world world.toml --telnet off \
