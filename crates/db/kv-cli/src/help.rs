@@ -6,7 +6,7 @@ use clap::Command;
 
 /// Headings, each with its commands. A binary shows those that it has.
 const COMMANDS: [(&str, &str); 7] = [
-    ("A tour of all systems", "demo"),
+    ("Commands for a first look", "demo"),
     ("Commands that run a database", "up serve config"),
     ("Commands for data", "get put append del list cas txn watch lock"),
     ("Commands for operators", "status top member shard cluster user cert verify wal"),
