@@ -64,6 +64,7 @@ pub(crate) enum Checkpoint {
 
 /// The records of one group.
 #[derive(Debug)]
+#[cfg_attr(feature = "planted", expect(clippy::struct_excessive_bools, reason = "one is a bug"))]
 pub(crate) struct Store {
     pub(crate) slots: Slots,
     pub(crate) disk: Arc<Disk>,

@@ -18,7 +18,7 @@ mod leased_reads;
 mod local_reads;
 pub mod locks;
 pub(crate) mod monitor;
-pub(crate) mod node_reports;
+mod node_reports;
 mod pinned_replies;
 mod pipeline;
 mod problems;
@@ -30,7 +30,7 @@ mod resources;
 mod rounds;
 mod slot_stats;
 mod staging;
-pub(crate) mod survey;
+mod survey;
 mod topology;
 mod verification;
 

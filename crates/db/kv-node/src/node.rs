@@ -6,7 +6,7 @@ mod heartbeats;
 mod links_thread;
 mod peer_endpoint;
 mod promotion;
-pub(crate) mod repair;
+mod repair;
 pub(crate) mod runner;
 mod start;
 mod states;

@@ -65,7 +65,7 @@ pub struct Entry {
     /// Unique within the node.
     pub id: u64,
     /// The frontend.
-    pub door: Frontend,
+    pub frontend: Frontend,
     /// The client's address.
     pub peer: Option<SocketAddr>,
     /// The address that it connected to.
@@ -107,28 +107,28 @@ impl Connections {
     #[must_use]
     pub fn enter(
         &self,
-        door: Frontend,
+        frontend: Frontend,
         peer: Option<SocketAddr>,
         local: Option<SocketAddr>,
     ) -> Registration {
         let mut book = self.0.lock();
         book.last_id += 1;
         let id = book.last_id;
-        book.by_frontend[door as usize].active += 1;
-        let entry = Entry { id, door, peer, local, since: Instant::now() };
+        book.by_frontend[frontend as usize].active += 1;
+        let entry = Entry { id, frontend, peer, local, since: Instant::now() };
         book.present.insert(id, entry);
         Registration { id, visitors: self.clone() }
     }
 
     /// Counts a connection while it is open.
-    pub fn receive(&self, door: Frontend, stream: Stream) -> CountedStream {
+    pub fn receive(&self, frontend: Frontend, stream: Stream) -> CountedStream {
         let (peer, local) = (stream.peer_addr().ok(), stream.socket().local_addr().ok());
-        CountedStream { stream, _visit: self.enter(door, peer, local) }
+        CountedStream { stream, _visit: self.enter(frontend, peer, local) }
     }
 
     /// The connection counts of each frontend.
     #[must_use]
-    pub fn doors(&self) -> CountsByFrontend {
+    pub fn counts(&self) -> CountsByFrontend {
         self.0.lock().by_frontend
     }
 
@@ -143,7 +143,7 @@ impl Drop for Registration {
     fn drop(&mut self) {
         let mut book = self.visitors.0.lock();
         if let Some(entry) = book.present.remove(&self.id) {
-            let counts = &mut book.by_frontend[entry.door as usize];
+            let counts = &mut book.by_frontend[entry.frontend as usize];
             counts.active -= 1;
             counts.dropped += 1;
         }
@@ -222,7 +222,7 @@ mod tests {
         let first = visitors.enter(Frontend::Grpc, None, None);
         let second = visitors.enter(Frontend::Line, None, None);
         drop(first);
-        let by_frontend = visitors.doors();
+        let by_frontend = visitors.counts();
         let [redis, grpc, _, line] = by_frontend;
         assert_eq!(redis, ConnectionCounts::default());
         assert_eq!((grpc.active, grpc.dropped), (0, 1));

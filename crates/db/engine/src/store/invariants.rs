@@ -4,6 +4,7 @@ use kv_core::SLOT_COUNT;
 
 use super::{Answers, Checkpoint, Store};
 use crate::FjallEngine;
+use crate::entry::Entry;
 use crate::slots::Slot;
 
 impl FjallEngine {
@@ -26,7 +27,7 @@ impl FjallEngine {
 impl Store {
     fn check_invariants(&self) {
         let entries = || self.slots.iter().flat_map(Slot::iter);
-        let resident = (entries().count() as u64, entries().map(|it| it.memory_bytes()).sum());
+        let resident = (entries().count() as u64, entries().map(Entry::memory_bytes).sum());
         assert_eq!((self.resident_keys, self.resident_bytes), resident, "memory is accounted");
         let keys: u64 = (0..SLOT_COUNT).map(|slot| self.counts.of_slot(slot)).sum();
         assert_eq!(

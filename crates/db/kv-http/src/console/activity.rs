@@ -12,7 +12,7 @@ const SLOW_COMMANDS_MAX: usize = 50;
 /// The newest connections, except those of this frontend.
 pub(super) fn clients(handle: &Handle) -> Value {
     let mut entries = handle.admission().connections().list();
-    entries.retain(|entry| entry.door != Frontend::Http);
+    entries.retain(|entry| entry.frontend != Frontend::Http);
     let newest = &entries[entries.len().saturating_sub(CLIENTS_MAX)..];
     let ids: Vec<_> = newest.iter().map(|entry| entry.id).collect();
     let details = handle.admission().activity().clients(&ids);
@@ -20,7 +20,7 @@ pub(super) fn clients(handle: &Handle) -> Value {
         let details = details.get(&entry.id);
         json!({
             "id": entry.id,
-            "protocol": entry.door.name(),
+            "protocol": entry.frontend.name(),
             "address": entry.peer.map(|it| it.to_string()),
             "age_seconds": entry.since.elapsed().as_secs(),
             "name": details.map(|it| shown(&it.name)),

@@ -159,7 +159,7 @@ fn describe_other(entry: &Entry) -> String {
         address(entry.peer),
         address(entry.local),
         entry.since.elapsed().as_secs(),
-        entry.door.name(),
+        entry.frontend.name(),
     )
 }
 
@@ -197,7 +197,7 @@ fn list_here(frontend: &Frontend, filter: &Filter<'_>) -> String {
     let clients = frontend.clients.list();
     let clients = clients.iter().filter(|client| filter.matches(client));
     let others = frontend.handle.admission().connections().list();
-    let others = others.iter().filter(|entry| entry.door != visitors::Frontend::Redis);
+    let others = others.iter().filter(|entry| entry.frontend != visitors::Frontend::Redis);
     let others = others.filter(|entry| filter.matches_other(entry)).map(describe_other);
     clients.map(|client| describe(frontend, client)).chain(others).collect()
 }
