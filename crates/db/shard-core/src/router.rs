@@ -30,7 +30,7 @@ pub use self::plan::safe_to_retry;
 use self::plan::{Joining, Route, Step, place, plan};
 use self::shared::{Nesting, flatten};
 pub use self::shared::{is_shareable, ordered_groups, route_shared, shareable_groups};
-use self::split::Split;
+use self::split::{Split, chain_again};
 use crate::cross_shard::{Coordinator, is_moving, run_across};
 use crate::join::join_all;
 use crate::staging::run_staged;
@@ -155,6 +155,7 @@ async fn route_in_steps<R: Router>(
         failed: BTreeSet::new(),
         unreached_steps: 0,
         is_degraded: false,
+        is_chain: order == Order::Strict && answers.is_some(),
     };
     routing.run(answers, backoff).await;
     let outcomes = routing.outcomes;
@@ -245,6 +246,8 @@ struct Routing<'r, 'a, R: Router> {
     unreached_steps: usize,
     /// A request has timed out, so the rest of the batch does not wait again.
     is_degraded: bool,
+    /// The batch was sent as a chain, so its rest is sent as one too.
+    is_chain: bool,
 }
 
 impl<'a, R: Router> Routing<'_, 'a, R> {
@@ -252,7 +255,11 @@ impl<'a, R: Router> Routing<'_, 'a, R> {
         let all: Vec<_> = (0..self.items.len()).collect();
         let mut next = 0;
         while next < all.len() && !(self.is_degraded && self.order == Order::Strict) {
+            if self.is_chain && answers.is_none() && self.failed.is_empty() {
+                answers = chain_again(self.router, self.items, next).await;
+            }
             let (count, mut pending) = match answers.take() {
+                Some(answers) if self.is_chain => self.settle_chain(next, answers),
                 Some(answers) => (all.len(), self.settle(answers)),
                 None => self.step(&all[next..], 0).await,
             };
@@ -469,6 +476,20 @@ impl<'a, R: Router> Routing<'_, 'a, R> {
         });
         let answers = join_all(asked.collect()).await;
         self.settle(answers)
+    }
+
+    /// A chain's step ends with its first refused command, which is retried with a patience of its
+    /// own. Returns the length of the step, and that command.
+    fn settle_chain(
+        &mut self,
+        first: usize,
+        answers: Vec<Answer<R::Error>>,
+    ) -> (usize, Vec<usize>) {
+        let Some(&refused) = self.settle(answers).first() else {
+            return (self.items.len() - first, Vec::new());
+        };
+        self.outcomes[refused + 1..].fill(None);
+        (refused + 1 - first, vec![refused])
     }
 
     /// Stores the outcomes of a round. Returns the commands to retry.

@@ -143,3 +143,24 @@ impl<'a> Split<'a> {
         answers
     }
 }
+
+/// Sends the rest of a broken chain as a new one. `None` if it needs a plan: it only reads, or its
+/// keys are no longer in one group.
+pub(super) async fn chain_again<R: Router>(
+    router: &R,
+    items: &[Item<'_>],
+    first: usize,
+) -> Option<Vec<Answer<R::Error>>> {
+    let (known, rest) = (router.known()?, &items[first..]);
+    let group_of = |it: &Item<'_>| group_in_chain(&it.command, known.at(0), router);
+    let group = group_of(rest.first()?)?;
+    let writes = rest.iter().any(|it| !it.command.is_read_only());
+    if !writes || rest.iter().any(|it| group_of(it) != Some(group)) {
+        return None;
+    }
+    let mut batch = Batch::new();
+    batch.push(&Command::Chain { count: rest.len() as u64 });
+    rest.iter().for_each(|it| batch.push(&it.command));
+    let outcome = router.ask(group, batch).await.map(|it| it.into_iter().skip(1).collect());
+    Some(vec![Answer { group, members: Vec::from_iter(first..items.len()), outcome }])
+}

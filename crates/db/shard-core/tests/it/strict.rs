@@ -23,6 +23,8 @@ enum Fault {
     Unknown,
     /// Group 2 has no leader.
     Unavailable,
+    /// Every chain breaks at its second command, and a step may be retried once.
+    Contended,
 }
 
 /// Answers each command with its key.
@@ -49,7 +51,7 @@ impl Cluster {
 
 impl Coordinator for Cluster {
     type Error = Failure;
-    type Patience = ();
+    type Patience = bool;
 
     const UNKNOWN: Failure = Failure::Unknown;
 
@@ -62,15 +64,21 @@ impl Coordinator for Cluster {
         if self.fault == Some(Fault::Unavailable) && [SHARED, 2].contains(&group.get()) {
             return Err(Failure::NoLeader);
         }
-        Ok(batch.each().map(|(command, _)| self.answer(&command)).collect())
+        let mut replies = Vec::from_iter(batch.each().map(|(command, _)| self.answer(&command)));
+        if self.fault == Some(Fault::Contended) {
+            replies.iter_mut().skip(2).for_each(|it| *it = HELD);
+        }
+        Ok(replies)
     }
 
     fn tell(&self, _: u16, _: Batch) {}
 
-    fn patience(&self) {}
+    fn patience(&self) -> bool {
+        self.fault == Some(Fault::Contended)
+    }
 
-    async fn wait(&self, (): &mut ()) -> bool {
-        false
+    async fn wait(&self, may_retry: &mut bool) -> bool {
+        core::mem::take(may_retry)
     }
 
     fn unique(&self) -> [u8; 16] {
@@ -138,6 +146,12 @@ fn a_pipeline_within_one_group_is_one_chain() {
     let keys = vec![KEYS[0], b"{b}other"];
     let commands = [read(0), write(0), Command::Delete { keys }, read(0)];
     assert_eq!(requests(&commands, None), [(1, 1 + commands.len())]);
+}
+
+#[test]
+fn each_break_of_a_chain_has_its_own_patience_and_the_rest_is_chained_again() {
+    let asked = requests(&[0; 5].map(write), Some(Fault::Contended));
+    assert_eq!(asked, [(1, 1 + 5), (1, 1), (1, 1 + 3), (1, 1), (1, 1 + 1)]);
 }
 
 #[test]
