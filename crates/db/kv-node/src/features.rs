@@ -1,6 +1,6 @@
 //! Feature levels: new log commands and formats are used only once every member supports them.
 //!
-//! [`negotiation`] has the rules. This file makes their outcome durable, publishes it, and drives
+//! [`crate::levels::negotiation`] has the rules. This file makes their outcome durable, publishes it, and drives
 //! them at the leader. `docs/operations/upgrades.md` describes a rolling upgrade.
 
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};

@@ -19,7 +19,7 @@ const UNMEASURED_MAX: usize = 8;
 
 impl Database {
     /// Runs the head's pop and those of its successors. The reply is as for
-    /// [`Invitation::accept`]. The others are served even if the caller stops waiting.
+    /// [`crate::push::Invitation::accept`]. The others are served even if the caller stops waiting.
     pub async fn lead_round(&self, round: Round, pop: Batch) -> Reply {
         let (reply, replied) = oneshot::channel();
         let (pops, own) = (Pops::from([(round.head, (pop, Some(reply)))]), self.clone());

@@ -17,7 +17,7 @@ impl Members {
         Some(zones.into_iter().collect())
     }
 
-    /// Reads the record, because [`Roster`] is updated only after its writer has the reply.
+    /// Reads the record, because the replicas' copy is updated only after its writer has the reply.
     fn applied_roster(&self) -> Option<BTreeSet<Zone>> {
         self.home.node().roster_in(&self.home.replica.system_records())
     }

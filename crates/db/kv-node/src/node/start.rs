@@ -414,7 +414,6 @@ impl Assembly {
         let transport = Transport::new(parts, runtime::Handle::current());
         let handle = states.handle(ReplicaHandle { replica, transport });
         endpoint.handle.get_or_init(|| handle.downgrade());
-        states.archive.set_log(&log.reader());
         let (peers, links) = mpsc::channel(1);
         let runner = start_threads(&handle, log, groups, data, links).map_err(no_threads)?;
         let (grpc_sender, grpc) = mpsc::channel(GRPC_BACKLOG);
@@ -450,6 +449,7 @@ fn start_threads(
         checkpointer: Arc::new(Checkpointer::new(step.max(1))),
     };
     let reader = log.reader();
+    handle.admin().archive.state.set_log(&reader);
     // From here on there are reference cycles, which the runner breaks at shutdown.
     for group in &groups {
         group.host.tell_system();

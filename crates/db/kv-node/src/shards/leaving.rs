@@ -4,7 +4,7 @@
 //!    retried elsewhere.
 //! 2. Only then is group 0 asked whether the group is still placed elsewhere. If it had been
 //!    reassigned to this node, what the replica acknowledged since would be lost.
-//! 3. The state that a future replica of the group must start from is persisted: see [`Memory`].
+//! 3. The state that a future replica of the group must start from is persisted: see `left.rs`.
 //! 4. Deleting the `GROUP` file commits the removal. Log, engine and snapshots follow; the next
 //!    start removes whatever a crash leaves of them.
 
