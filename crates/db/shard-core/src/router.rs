@@ -478,7 +478,7 @@ impl<'a, R: Router> Routing<'_, 'a, R> {
         self.settle(answers)
     }
 
-    /// A chain's step ends with its first refused command, which is retried with a patience of its
+    /// A chain's step ends with its first refused command, which is retried with a timeout of its
     /// own. Returns the length of the step, and that command.
     fn settle_chain(
         &mut self,

@@ -149,7 +149,7 @@ fn a_pipeline_within_one_group_is_one_chain() {
 }
 
 #[test]
-fn each_break_of_a_chain_has_its_own_patience_and_the_rest_is_chained_again() {
+fn each_break_of_a_chain_has_its_own_timeout_and_the_rest_is_chained_again() {
     let asked = requests(&[0; 5].map(write), Some(Fault::Contended));
     assert_eq!(asked, [(1, 1 + 5), (1, 1), (1, 1 + 3), (1, 1), (1, 1 + 1)]);
 }
