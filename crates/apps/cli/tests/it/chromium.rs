@@ -203,14 +203,19 @@ impl Chromium {
 
     /// Clicks a button `times` times in immediate succession.
     pub(crate) fn press(&mut self, tab: &Tab, label: &str, times: u32) {
+        let button = format!(
+            "[...document.querySelectorAll('main button, main a.button')]
+                .find((it) => it.textContent.includes({}))",
+            json!(label)
+        );
+        // The page may still be loading.
+        self.expect(tab, &format!("{button} !== undefined"));
         let press = format!(
             "(() => {{
-                const all = [...document.querySelectorAll('main button, main a.button')];
-                const button = all.find((it) => it.textContent.includes({}));
+                const button = {button};
                 for (let i = 0; i < {times}; i++) button.click();
                 return true;
-            }})()",
-            json!(label)
+            }})()"
         );
         assert_eq!(self.ask(tab, &press), true, "{label}");
     }

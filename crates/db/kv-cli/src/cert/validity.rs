@@ -71,7 +71,7 @@ mod tests {
         for text in ["", "d", "-1", "1.5", "1y"] {
             assert!(refusal(text).contains("number of days"), "{text}");
         }
-        for text in ["4000000", "18446744073709551615", "5e15h"] {
+        for text in ["4000000", "18446744073709551615", "90000000h"] {
             assert!(refusal(text).contains("9999"), "{text}");
         }
     }
