@@ -74,9 +74,8 @@ pub struct Group<H: Host> {
     saturation: Option<Saturation>,
     disk_watch: DiskWatch,
     zone_transfer: ZoneTransfer,
-    /// A planted bug: proposed submissions still count towards the queue's size.
-    #[cfg(feature = "planted")]
-    pub leaks_queue_bytes: bool,
+    /// The planted bug, if the simulator has set one.
+    pub planted: crate::Planted,
 }
 
 impl<H: Host> Group<H> {
@@ -110,8 +109,7 @@ impl<H: Host> Group<H> {
             saturation: None,
             disk_watch: DiskWatch::default(),
             zone_transfer: ZoneTransfer::default(),
-            #[cfg(feature = "planted")]
-            leaks_queue_bytes: false,
+            planted: crate::Planted::default(),
         }
     }
 

@@ -100,7 +100,7 @@ impl Cluster {
                 true_time: options.true_time,
                 watched_drift_ppm: options.drift_ppm_max,
                 planted: options.planted,
-                leaks_queue_bytes: options.leaks_queue_bytes,
+                planted_in_group: options.planted_in_group,
                 pulses_to: (0..options.voters + options.spares)
                     .filter(|other| options.dozes && *other != number)
                     .map(node_id)

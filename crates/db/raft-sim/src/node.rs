@@ -61,8 +61,8 @@ pub struct NodeConfig {
     pub watched_drift_ppm: u32,
     /// A planted bug in the database.
     pub planted: Planted,
-    /// The planted bug of [`group_core::Group`].
-    pub leaks_queue_bytes: bool,
+    /// A planted bug in the group.
+    pub planted_in_group: group_core::Planted,
     /// The recipients of this node's heartbeats. Without any, its group never quiesces.
     pub pulses_to: Vec<NodeId>,
     /// The rules of the entries that it proposes.
@@ -395,7 +395,7 @@ impl Process for RaftNode {
         let raft = Raft::new(valid, context.id, restored, context.now, seed);
         let host = SimHost::new(machine, config.rollout, context);
         let mut group = Group::new(GROUP, raft, config.group, host);
-        group.leaks_queue_bytes = config.leaks_queue_bytes;
+        group.planted = config.planted_in_group;
         let mut node = Self {
             group,
             config: config.clone(),

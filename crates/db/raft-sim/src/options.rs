@@ -75,8 +75,8 @@ pub struct Options {
     pub users: u64,
     /// A planted bug in the database.
     pub planted: Planted,
-    /// The planted bug of [`group_core::Group`].
-    pub leaks_queue_bytes: bool,
+    /// A planted bug in the group.
+    pub planted_in_group: group_core::Planted,
     /// A client's longest think time after an operation.
     pub think_max: Duration,
     /// A client's timeout.
@@ -153,7 +153,7 @@ impl Options {
             read_percent: prng.range(10..80),
             users: 0,
             planted: Planted::default(),
-            leaks_queue_bytes: false,
+            planted_in_group: group_core::Planted::default(),
             think_max: prng.duration(Duration::from_millis(5)..Duration::from_millis(300)),
             patience: prng.duration(timeout..timeout * 4),
             snapshot_every: prng.chance(2, 3).then(|| prng.range(3..120)),

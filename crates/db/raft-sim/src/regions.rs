@@ -149,7 +149,7 @@ impl Regions {
                 true_time: None,
                 watched_drift_ppm: 500,
                 planted: Planted::default(),
-                leaks_queue_bytes: false,
+                planted_in_group: group_core::Planted::default(),
                 pulses_to: Vec::new(),
                 rollout: kv_core::rollout::Rollout::NEWEST,
             };

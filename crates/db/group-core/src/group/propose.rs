@@ -159,7 +159,7 @@ impl<H: Host> Group<H> {
         self.window = None;
         let held = self.held.take();
         #[cfg(feature = "planted")]
-        if self.leaks_queue_bytes {
+        if self.planted.leaks_queue_bytes {
             self.held.bytes = held.bytes;
         }
         if refuse {

@@ -64,7 +64,8 @@ fn the_state_machine_notices_waiters_that_stay_charged() {
 #[test]
 #[should_panic(expected = "the queue knows its size")]
 fn the_group_notices_that_its_queue_leaks_bytes() {
-    run(0, &Options { leaks_queue_bytes: true, ..Options::draw_database(0) }).unwrap();
+    let planted_in_group = group_core::Planted { leaks_queue_bytes: true };
+    run(0, &Options { planted_in_group, ..Options::draw_database(0) }).unwrap();
 }
 
 #[test]
