@@ -9,6 +9,7 @@ use std::io::{self, Read};
 use bytes::Bytes;
 use engine::Excerpt;
 use kv::client::Backup;
+use kv::store::Names;
 use market_core::picture::{GALLERIES, Gallery, Picture};
 use market_core::settings::Restored;
 use market_core::{Entity as _, decode};
@@ -38,6 +39,7 @@ pub(crate) async fn begin(site: &Site) -> Result<mpsc::Receiver<Piece>, Status> 
     let permit = BACKUPS.try_acquire();
     let permit = permit.map_err(|_| Status::resource_exhausted("too many backups are running"))?;
     let records = &site.shop.records;
+    let names = records.store.names();
     let source = match &records.cluster {
         None => records.store.snapshot().await.map_err(failed)?,
         Some(cluster) => Box::new(ClusterSnapshot {
@@ -52,7 +54,7 @@ pub(crate) async fn begin(site: &Site) -> Result<mpsc::Receiver<Piece>, Status> 
         Client { sender, closing: site.shop.closing.clone(), runtime: Handle::current() };
     spawn_blocking(move || {
         let _permit = permit;
-        if let Err(status) = copy(source, pictures.as_deref(), &mut client) {
+        if let Err(status) = copy(source, names, pictures.as_deref(), &mut client) {
             // The client may be gone.
             drop(client.send(Err(status)));
         }
@@ -62,12 +64,17 @@ pub(crate) async fn begin(site: &Site) -> Result<mpsc::Receiver<Piece>, Status> 
 
 fn copy(
     source: Box<dyn Read + Send>,
+    names: Names,
     pictures: Option<&dyn PictureStore>,
     client: &mut Client,
 ) -> Result<(), Status> {
     let mut excerpt = Excerpt::open(source).map_err(failed)?;
     let mut files = Files::default();
-    let mut keep = |key: &[u8], value: &[u8]| files.visit(key, value);
+    let mut keep = |key: &[u8], value: &[u8]| {
+        // The records may have begun to move since `names` was read.
+        let name = Names::Services.name(key).or_else(|| names.name(key))?;
+        files.visit(name, value).then(|| name.to_vec())
+    };
     while let Some(bytes) = excerpt.copy(&mut keep).map_err(failed)? {
         client.send_data(&bytes)?;
     }
@@ -135,7 +142,7 @@ impl Files {
         if kind.starts_with(FILE_KIND) {
             self.stored.extend(key.rsplit('/').next().map(str::to_owned));
         }
-        PREFIXES.iter().any(|prefix| key.starts_with(prefix)) && key != Restored::key(&()).as_str()
+        PREFIXES.iter().any(|prefix| key.starts_with(prefix)) && key != Restored::key(&()).as_str() && key != crate::STATE.marker
     }
 }
 

@@ -78,14 +78,14 @@ pub(crate) async fn bind_cluster(store: &Store, cluster: &Client) -> Result<(), 
     loop {
         let stored = Stored::read(store).await?;
         let is_same = match &stored.identity {
-            Some(Identity::Cluster(earlier)) => match origin(cluster, earlier).await {
+            Some(Identity::Cluster(earlier)) => match origin(store, cluster, earlier).await {
                 Ok(_) => true,
                 Err(failed) if failed.code == Code::OutOfRange => false,
                 Err(failed) => return Err(unavailable(failed)),
             },
             Some(Identity::Directory(_)) | None => false,
         };
-        let current = origin(cluster, &[]).await.map_err(unavailable)?;
+        let current = origin(store, cluster, &[]).await.map_err(unavailable)?;
         if stored.replace(store, Identity::Cluster(current), is_same).await? {
             return Ok(());
         }
@@ -93,8 +93,9 @@ pub(crate) async fn bind_cluster(store: &Store, cluster: &Client) -> Result<(), 
 }
 
 /// Returns the cluster's origin. Fails with `OutOfRange` if `earlier` is that of another cluster.
-async fn origin(cluster: &Client, earlier: &[u8]) -> Result<Vec<u8>, Failed> {
-    let mut watch = cluster.watch(Inbox::PREFIX, None).with_origin(earlier.to_vec().into());
+async fn origin(store: &Store, cluster: &Client, earlier: &[u8]) -> Result<Vec<u8>, Failed> {
+    let prefix = store.names().stored(Inbox::PREFIX.as_bytes());
+    let mut watch = cluster.watch(prefix, None).with_origin(earlier.to_vec().into());
     watch.next().await?;
     Ok(watch.origin().to_vec())
 }

@@ -3,13 +3,44 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use kv::client::{Client, Operation, Options, Outcome, operation, operation_result};
-use kv::store::{Found, Location, Store, StoreError};
-use kv_proto::kv::v1::GetRequest;
+use kv::client::{Client, Options};
+use kv::store::{Found, Location, Service, Store, StoreError};
 use market_core::journal::{self, HOURS};
 use market_core::notice::{Inbox, Notice};
 use market_core::{Entity, Key, Loaded, Party, Refusal, decode};
 use tokio::task::JoinSet;
+
+/// The keys of a market: those of [`Key`], and its accounts.
+pub const STATE: Service = Service {
+    marker: "market/moved",
+    patterns: &[
+        "accounts/market/access/*",
+        "accounts/market/person/*",
+        "accounts/market/session/*",
+        "accounts/market/spent/*",
+        "market/catalogue",
+        "market/courier",
+        "market/currency",
+        "market/format",
+        "market/identity",
+        "market/restored",
+        "market/settings",
+        "market/snapshot",
+        "market/{[a-z]*.[0-6][0-9]}/*",
+        "market/{dispute}/*",
+        "market/{failed-refund}/*",
+        "market/{fan}/*",
+        "market/{hour}/*",
+        "market/{image.*}/*",
+        "market/{journal.*}/*",
+        "market/{legal}/*",
+        "market/{outbox}/*",
+        "market/{refund}/*",
+        "market/{reserved}/*",
+        "market/{session}/*",
+        "market/{unused-picture}/*",
+    ],
+};
 
 /// The limit on one caller's reads in flight.
 const READS: usize = 32;
@@ -21,7 +52,7 @@ const TOGETHER: usize = 128;
 #[derive(Clone, Debug)]
 pub(crate) struct Records {
     pub(crate) store: Store,
-    /// Reads many records in one call, if the store is a cluster.
+    /// The cluster that has the store, for watches and backups.
     pub(crate) cluster: Option<Client>,
 }
 
@@ -99,19 +130,9 @@ impl Records {
     }
 
     async fn load_part(&self, keys: Vec<Key>) -> Result<Vec<Loaded>, StoreError> {
-        if let Some(cluster) = &self.cluster
-            && keys.len() > 1
-            && let Some(found) = read_together(cluster, &keys).await
-        {
-            let loaded = keys.into_iter().zip(found);
-            return Ok(loaded.map(|(key, found)| as_loaded(key, found)).collect());
-        }
-        let mut loaded = Vec::with_capacity(keys.len());
-        for key in keys {
-            let found = self.store.get(key.as_str().as_bytes()).await?;
-            loaded.push(as_loaded(key, found));
-        }
-        Ok(loaded)
+        let names: Vec<_> = keys.iter().map(|key| key.as_str().as_bytes()).collect();
+        let found = self.store.get_all(&names).await?;
+        Ok(keys.into_iter().zip(found).map(|(key, found)| as_loaded(key, found)).collect())
     }
 
     /// Lists all records under these key prefixes.
@@ -224,27 +245,6 @@ impl Pages {
         }
         Ok(None)
     }
-}
-
-/// Reads the keys from a cluster in one batch. Returns `None` if the batch fails; the caller then
-/// falls back to single reads, which fail over to another node.
-async fn read_together(cluster: &Client, keys: &[Key]) -> Option<Vec<Option<Found>>> {
-    let reads = keys.iter().map(|key| {
-        let key = Bytes::copy_from_slice(key.as_str().as_bytes());
-        let get = operation::Operation::Get(GetRequest { key, ..GetRequest::default() });
-        Operation { operation: Some(get) }
-    });
-    let Outcome::Committed(results) = cluster.batch(reads.collect()).await else {
-        return None;
-    };
-    let found = results.into_iter().map(|result| match result.result {
-        Some(operation_result::Result::Get(get)) => {
-            Some(get.value.map(|value| Found { value: value.value, version: value.version }))
-        }
-        _ => None,
-    });
-    let found: Vec<_> = found.collect::<Option<_>>()?;
-    (found.len() == keys.len()).then_some(found)
 }
 
 pub(crate) fn as_loaded(key: Key, found: Option<Found>) -> Loaded {

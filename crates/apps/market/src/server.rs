@@ -213,7 +213,7 @@ impl Server {
                 None => None,
             };
             let (services, payments) = services(integrations, &mut config, web.as_ref())?;
-            let store = Store::open(&config.store).await?;
+            let store = Store::open_for(&crate::STATE, &config.store).await?;
 
             let name: Arc<str> = format!("{:012x}", config.seed & 0xffff_ffff_ffff).into();
             let (callback_queue, news) = mpsc::channel(NEWS_MAX);
@@ -483,18 +483,23 @@ async fn serve_grpc(
 async fn follow(store: Store, cluster: Client, notifier: Notifier) {
     let mut bound = Bytes::new();
     loop {
-        let mut watch = cluster.watch(Inbox::PREFIX, None);
+        let names = store.names();
+        let mut watch = cluster.watch(names.stored(Inbox::PREFIX.as_bytes()), None);
         // The watch misses earlier changes, so wake all subscribers once it has started.
         let mut has_begun = false;
         loop {
-            match watch.next().await {
+            let next = tokio::select! {
+                next = watch.next() => next,
+                () = store.until_moved_from(names) => break,
+            };
+            match next {
                 Ok(news) => {
                     if !has_begun {
                         notifier.wake_all();
                         has_begun = true;
                     }
                     for change in news.changes {
-                        if let Some((party, last)) = inbox(&change) {
+                        if let Some((party, last)) = inbox(names, &change) {
                             notifier.signal(&party, last);
                         }
                     }
@@ -515,8 +520,8 @@ async fn follow(store: Store, cluster: Client, notifier: Notifier) {
     }
 }
 
-fn inbox(change: &kv::client::Change) -> Option<(market_core::Party, u64)> {
-    let key = core::str::from_utf8(&change.key).ok()?;
+fn inbox(names: kv::store::Names, change: &kv::client::Change) -> Option<(market_core::Party, u64)> {
+    let key = core::str::from_utf8(names.name(&change.key)?).ok()?;
     let inbox: Result<Inbox, Refusal> = decode(key, &change.value);
     Some((whose(key)?, inbox.ok()?.last))
 }

@@ -11,7 +11,7 @@ use std::fs;
 use std::path::Path;
 
 use kv::accounts::{AccountStore, PeopleError};
-use kv::store::{Expected, Location, Store, StoreError};
+use kv::store::{Expected, Location, Service, Store, StoreError};
 use mud_core::{Account, Game, NotSigned, PasswordChange};
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
@@ -37,6 +37,16 @@ pub(crate) struct Accounts {
     cluster: Option<(Location, OnceCell<Backend>)>,
 }
 
+const STATE: Service = Service {
+    marker: "accounts/mud/moved",
+    patterns: &[
+        "accounts/mud/access/*",
+        "accounts/mud/person/*",
+        "accounts/mud/session/*",
+        "accounts/mud/spent/*",
+    ],
+};
+
 #[derive(Debug)]
 struct Backend {
     store: Store,
@@ -45,7 +55,7 @@ struct Backend {
 
 impl Backend {
     async fn open(location: &Location) -> Result<Self, StoreError> {
-        let store = Store::open(location).await?;
+        let store = Store::open_for(&STATE, location).await?;
         let people =
             AccountStore::open(&store, KIND).expect("the kind is three lower-case letters");
         Ok(Self { store, people })

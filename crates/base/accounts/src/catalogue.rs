@@ -1,6 +1,6 @@
 //! The server's commands, indexed by the names that ACL rules use.
 
-use crate::commands::{Access, Categories};
+use crate::commands::{Access, Categories, ON_ALL_DATABASES};
 
 /// A table of commands, each identified by its index.
 #[derive(Debug, Default)]
@@ -98,6 +98,12 @@ impl Catalogue {
     pub(crate) fn of_category(&self, categories: Categories) -> impl Iterator<Item = usize> {
         let commands = self.commands.iter().enumerate();
         commands.filter(move |(_, it)| it.categories.meet(categories)).map(|(at, _)| at)
+    }
+
+    /// The indexes of the commands that need all databases.
+    pub(crate) fn on_all_databases(&self) -> impl Iterator<Item = usize> {
+        let commands = self.commands.iter().enumerate();
+        commands.filter(|(_, it)| ON_ALL_DATABASES.contains(&it.name)).map(|(at, _)| at)
     }
 
     /// A command and its subcommands.

@@ -14,6 +14,24 @@ pub const ADMINISTRATION: &str = "kontiki.admin";
 /// The permission to submit `MapReduce` and k-means jobs, which run programs on the workers.
 pub const JOBS: &str = "kontiki.jobs";
 
+/// The permission to use the keys in which Kontiki's own services keep their state.
+pub const SERVICES: &str = "kontiki.services";
+
+/// The commands that read or change the data of every database, or could lift a user's confinement.
+pub(crate) const ON_ALL_DATABASES: [&str; 11] = [
+    "acl|deluser",
+    "acl|setuser",
+    "commandlog|get",
+    "config|set",
+    "flushall",
+    "monitor",
+    "psync",
+    "slowlog|get",
+    "sync",
+    ADMINISTRATION,
+    SERVICES,
+];
+
 /// Categories of commands.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Categories(u32);

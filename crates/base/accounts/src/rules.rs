@@ -4,13 +4,16 @@
 //! [`User::describe`], from which [`User::parse`] restores exactly the same user.
 
 mod channels;
+mod databases;
 
 use core::fmt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use stdx::glob::glob_match;
 use thiserror::Error;
 
+use self::databases::Allowed;
+pub use self::databases::Databases;
 use crate::catalogue::Catalogue;
 use crate::commands::{Access, Categories};
 use crate::password;
@@ -56,6 +59,9 @@ pub enum RuleError {
     /// A first-argument rule on a subcommand, such as `+client|id|x`.
     #[error("Allowing first-arg of a subcommand is not supported")]
     FirstArgument,
+    /// A number after `db=` is negative or too large.
+    #[error("The provided database ID is out of range")]
+    Database,
     /// The password is too long.
     #[error("a password has at most {PASSWORD_BYTES_MAX} bytes")]
     Password,
@@ -67,6 +73,8 @@ pub enum RuleError {
 /// Why a command was denied.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Denied {
+    /// The command uses a database that is not allowed.
+    Database,
     /// The command itself is not allowed.
     Command,
     /// The key at this argument position is not allowed.
@@ -82,6 +90,37 @@ pub struct Asked<'a> {
     pub first_argument: Option<&'a [u8]>,
     /// Each key's argument position, name and required access.
     pub keys: &'a [(usize, &'a [u8], Access)],
+    /// The databases that it uses.
+    pub databases: Databases,
+}
+
+impl Asked<'_> {
+    /// A command without arguments, which uses no database.
+    #[must_use]
+    pub const fn command(command: usize) -> Self {
+        Self { command, first_argument: None, keys: &[], databases: Databases::NONE }
+    }
+}
+
+/// What a selector allows, as rules.
+#[derive(Debug)]
+pub struct SelectorRules {
+    /// Such as `-@all +get`.
+    pub commands: Vec<u8>,
+    /// Such as `~cache:*`.
+    pub keys: Vec<u8>,
+    /// Such as `&news`.
+    pub channels: Vec<u8>,
+    /// Such as `db=1,2`; empty if all databases are allowed.
+    pub databases: Vec<u8>,
+}
+
+impl fmt::Display for SelectorRules {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let parts = [&self.keys, &self.channels, &self.databases, &self.commands].into_iter();
+        let parts: Vec<&[u8]> = parts.filter(|it| !it.is_empty()).map(Vec::as_slice).collect();
+        f.write_str(&String::from_utf8_lossy(&parts.join(&b' ')))
+    }
 }
 
 /// A database user.
@@ -105,12 +144,15 @@ struct Selector {
     keys: Vec<KeyPattern>,
     all_channels: bool,
     channels: Vec<Vec<u8>>,
+    databases: Allowed,
     /// Whether the rules start from all commands, including those of later versions.
     from_all: bool,
     /// The subsequent grants and revocations, in order: `+get`, `-@slow`.
     rules: Vec<Vec<u8>>,
     /// Indexed like the catalogue.
     allowed: Vec<bool>,
+    /// The commands that need all databases, if only some are allowed.
+    beyond_databases: Vec<usize>,
     /// Exceptions to `allowed` by command and first argument (in lower case): `+select|0`.
     first_arguments: BTreeMap<usize, BTreeMap<Vec<u8>, bool>>,
 }
@@ -254,10 +296,21 @@ impl User {
         flags
     }
 
-    /// Commands, keys and channels that each selector allows, as rules.
+    /// What each selector allows.
     #[must_use]
-    pub fn selectors(&self) -> impl ExactSizeIterator<Item = [Vec<u8>; 3]> {
-        self.selectors.iter().map(|it| [it.command_rules(), it.key_rules(), it.channel_rules()])
+    pub fn selectors(&self) -> impl ExactSizeIterator<Item = SelectorRules> {
+        self.selectors.iter().map(|it| SelectorRules {
+            commands: it.command_rules(),
+            keys: it.key_rules(),
+            channels: it.channel_rules(),
+            databases: it.databases.rule(),
+        })
+    }
+
+    /// Whether any of its selectors lacks a database.
+    #[must_use]
+    pub fn is_confined(&self) -> bool {
+        self.selectors.iter().any(|it| it.databases != Allowed::All)
     }
 
     /// Whether the user has all permissions.
@@ -266,6 +319,7 @@ impl User {
         self.selectors.iter().any(|it| {
             it.all_keys
                 && it.all_channels
+                && it.databases == Allowed::All
                 && it.from_all
                 && it.allowed.iter().all(|&allowed| allowed)
                 && it.first_arguments.values().flatten().all(|(_, &allowed)| allowed)
@@ -276,9 +330,9 @@ impl User {
     ///
     /// # Errors
     ///
-    /// If it is denied. The error names the command, or else the last key that no selector allows.
+    /// If it is denied. The error is that of the selector that allows the most of it.
     pub fn check(&self, asked: &Asked<'_>) -> Result<(), Denied> {
-        let mut denied = Denied::Command;
+        let mut denied = Denied::Database;
         for selector in &self.selectors {
             match selector.check(asked) {
                 Ok(()) => return Ok(()),
@@ -292,28 +346,30 @@ impl User {
     /// read keys not named in their arguments.
     #[must_use]
     pub fn may_read_any_key(&self, asked: &Asked<'_>) -> bool {
-        self.selectors.iter().any(|it| it.check(asked).is_ok() && it.covers(b"", Access::READ))
+        self.covers(asked, b"", Access::READ)
     }
 
     /// Whether a command that lists keys (`SCAN`, `KEYS`) may reveal this name: one selector must
     /// allow the command and have a pattern that matches the key.
     #[must_use]
-    pub fn may_list(&self, command: usize, key: &[u8]) -> bool {
-        let asked = Asked { command, first_argument: None, keys: &[(0, key, Access::NONE)] };
-        self.check(&asked).is_ok()
+    pub fn may_list(&self, command: usize, databases: Databases, key: &[u8]) -> bool {
+        let keys = &[(0, key, Access::NONE)];
+        self.check(&Asked { keys, databases, ..Asked::command(command) }).is_ok()
     }
 
-    /// Whether a notification may reveal this key's name: any selector has a matching pattern.
+    /// Whether a notification may reveal this key's name: any selector has its database and a
+    /// matching pattern.
     #[must_use]
-    pub fn may_see(&self, key: &[u8]) -> bool {
+    pub fn may_see(&self, databases: Databases, key: &[u8]) -> bool {
         let matches = |it: &KeyPattern| it.allows(key, Access::NONE);
-        self.selectors.iter().any(|it| it.all_keys || it.keys.iter().any(matches))
+        let mut selectors = self.selectors.iter().filter(|it| it.databases.includes(databases));
+        selectors.any(|it| it.all_keys || it.keys.iter().any(matches))
     }
 
     /// Whether it may run a command on all keys that begin with a prefix.
     #[must_use]
-    pub fn covers(&self, command: usize, prefix: &[u8], access: Access) -> bool {
-        self.selectors.iter().any(|it| it.allows(command, None) && it.covers(prefix, access))
+    pub fn covers(&self, asked: &Asked<'_>, prefix: &[u8], access: Access) -> bool {
+        self.selectors.iter().any(|it| it.check(asked).is_ok() && it.covers(prefix, access))
     }
 }
 
@@ -340,6 +396,9 @@ impl Selector {
                 self.all_channels = false;
                 self.channels.clear();
             }
+            b"alldbs" => self.confine(catalogue, Allowed::All),
+            b"resetdbs" => self.confine(catalogue, Allowed::Only(BTreeSet::new())),
+            [b'd', b'b', b'=', list @ ..] => self.confine(catalogue, Allowed::parse(list)?),
             b"allcommands" | b"+@all" => self.all_commands(true),
             b"nocommands" | b"-@all" => self.all_commands(false),
             _ => match rule {
@@ -368,6 +427,14 @@ impl Selector {
             },
         }
         Ok(())
+    }
+
+    fn confine(&mut self, catalogue: &Catalogue, databases: Allowed) {
+        self.beyond_databases = match databases {
+            Allowed::All => Vec::new(),
+            Allowed::Only(_) => catalogue.on_all_databases().collect(),
+        };
+        self.databases = databases;
     }
 
     fn all_commands(&mut self, allow: bool) {
@@ -478,10 +545,11 @@ impl Selector {
         if !self.all_channels {
             text.extend_from_slice(b"resetchannels ");
         }
-        let channels = self.channel_rules();
-        text.extend_from_slice(&channels);
-        if !channels.is_empty() {
-            text.push(b' ');
+        for rules in [self.channel_rules(), self.databases.rule()] {
+            if !rules.is_empty() {
+                text.extend_from_slice(&rules);
+                text.push(b' ');
+            }
         }
         text.extend_from_slice(&self.command_rules());
         text
@@ -517,6 +585,11 @@ impl Selector {
     }
 
     fn check(&self, asked: &Asked<'_>) -> Result<(), Denied> {
+        if !self.databases.includes(asked.databases)
+            || self.beyond_databases.contains(&asked.command)
+        {
+            return Err(Denied::Database);
+        }
         if !self.allows(asked.command, asked.first_argument) {
             return Err(Denied::Command);
         }

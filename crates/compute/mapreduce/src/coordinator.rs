@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kv::service::ServiceListener;
-use kv::store::{Location, Store, StoreError};
+use kv::store::{Location, Service, Store, StoreError};
 use launch::RequireCertificate;
 use mapreduce_data::Registry;
 use monitor::Port;
@@ -39,6 +39,12 @@ use crate::limits;
 use crate::wire::v1::coordinator_server::CoordinatorServer;
 use driver::{Driver, End, Input};
 use leader::Leader;
+
+/// The coordinator's keys.
+const STATE: Service = Service {
+    marker: "mr/moved",
+    patterns: &["mr/job/*", "mr/leader", "mr/log/*", "mr/probe", "mr/spec/*"],
+};
 
 /// Coordinator configuration.
 #[derive(Clone, Debug)]
@@ -131,7 +137,7 @@ async fn serve(
     scratch: &Path,
     leading: &Leading,
 ) -> Result<(), Error> {
-    let store = Store::open(&config.store).await.context("cannot open the coordinator's store")?;
+    let store = Store::open_for(&STATE, &config.store).await.context("cannot open the coordinator's store")?;
     let result = match config.store {
         // A directory is exclusive to one process, so no leader election is needed.
         Location::Directory(_) => {

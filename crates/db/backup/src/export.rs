@@ -9,7 +9,7 @@ use std::path::Path;
 
 use engine::SnapshotReader;
 use kv_core::collections::{Failure, for_each_element, is_whole};
-use kv_core::database::split;
+use kv_core::database::{SERVICES, split};
 use kv_core::layout::{split_value, take_record};
 use kv_core::opcode::{Found, Records};
 use kv_core::system::LIBRARY;
@@ -28,6 +28,8 @@ pub struct Destination {
     pub is_valkey: bool,
     /// Its layout of listpacks. If that is unknown, a stream that depends on it fails the export.
     pub layout: Option<ListpackLayout>,
+    /// It gets only the keys of this database, and no libraries.
+    pub database: Option<u8>,
 }
 
 /// What a dump has.
@@ -56,10 +58,12 @@ pub fn export(
         return Err(io::Error::other("a backup is being restored"));
     }
     let time = snapshot.machine().time();
-    let Destination { is_valkey, layout } = destination;
+    let Destination { is_valkey, layout, database } = destination;
     let writer = FileWriter::new(target, is_valkey, layout.unwrap_or_default());
     let mut dump = Dump { writer, knows_layout: layout.is_some(), exported: Exported::default() };
-    snapshot.machine().system().list(LIBRARY).for_each(|(_, it)| dump.writer.library(&it.value));
+    if database.is_none() {
+        snapshot.machine().system().list(LIBRARY).for_each(|(_, it)| dump.writer.library(&it.value));
+    }
     let (mut spool, mut slot) = (Spool::new(time, scratch), 0);
     while snapshot.advance().map_err(io::Error::other)? {
         let mut records = snapshot.records();
@@ -72,6 +76,7 @@ pub fn export(
             match meta.kind {
                 Kind::Page => spool.add(key, meta, value)?,
                 kind if kind.is_hidden() || snapshot.machine().hides(key, meta) => {}
+                _ if split(key).0 == SERVICES || database.is_some_and(|it| it != split(key).0) => {}
                 kind if is_whole(kind, value) => {
                     dump.write(&mut Single(time, meta, value), key, meta)?;
                 }

@@ -12,7 +12,7 @@ use crate::snapshot::{Header, SnapshotReader, Writer, damaged};
 /// Writes a snapshot stream with some of another one's keys, and further keys after them.
 ///
 /// The source's users, locks and saved replies are left out. Records keep their versions and TTLs.
-/// Added records are not in slot order, which a restore accepts but a replica does not.
+/// Added and renamed records are not in slot order, which a restore accepts but a replica does not.
 pub struct Excerpt {
     source: SnapshotReader<Box<dyn Read + Send>>,
     writer: Writer,
@@ -34,15 +34,15 @@ impl Excerpt {
         Ok(Self { source, writer })
     }
 
-    /// Copies those of the next records whose key and value `keep` accepts. Returns the bytes of
-    /// the new stream that are ready, possibly none, or `None` at the end of the source.
+    /// Copies those of the next records for whose key and value `keep` returns a new key. Returns
+    /// the bytes of the new stream that are ready, possibly none, or `None` at the end of the source.
     ///
     /// # Errors
     ///
     /// As [`Self::open`].
     pub fn copy(
         &mut self,
-        keep: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+        keep: &mut impl FnMut(&[u8], &[u8]) -> Option<Vec<u8>>,
     ) -> Result<Option<Vec<u8>>, EngineError> {
         if !self.source.advance()? {
             return Ok(None);
@@ -50,8 +50,8 @@ impl Excerpt {
         let mut records = self.source.records();
         while let Some((key, stored)) = take_record(&mut records) {
             let (meta, value) = split_value(stored).ok_or_else(|| damaged("a value's header"))?;
-            if meta.kind == Kind::String && keep(key, value) {
-                self.writer.stored(key, &[stored]);
+            if meta.kind == Kind::String && let Some(key) = keep(key, value) {
+                self.writer.stored(&key, &[stored]);
             }
         }
         Ok(Some(self.ready()))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kv_core::database::{Counts, split};
+use kv_core::database::{Counts, SERVICES, split};
 use kv_core::layout::put_varint;
 use kv_core::{Meta, SLOT_COUNT, SlotSet};
 
@@ -90,10 +90,15 @@ impl KeyCounts {
         [self.instance, self.changes]
     }
 
-    /// For each database, its expiring keys and its counts by slot. Those of database 0 include the
-    /// keys of all others.
-    pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
-        for (database, expiring) in (0..).zip(self.expiring.0) {
+    /// Whether the services have keys here.
+    pub(crate) fn has_services(&self) -> bool {
+        self.qualified.get(&SERVICES).is_some_and(|it| it.iter().next().is_some())
+    }
+
+    /// For each of the first `databases`, its expiring keys and its counts by slot. Those of
+    /// database 0 include the keys of all others.
+    pub(crate) fn encode(&self, databases: u8, bytes: &mut Vec<u8>) {
+        for (database, expiring) in (0..databases).zip(self.expiring.0) {
             put_varint(bytes, expiring);
             let counts = match database {
                 0 => Some(&self.all),
@@ -109,9 +114,9 @@ impl KeyCounts {
         }
     }
 
-    pub(crate) fn decode(number: &mut impl FnMut() -> Option<u64>) -> Option<Self> {
+    pub(crate) fn decode(databases: u8, number: &mut impl FnMut() -> Option<u64>) -> Option<Self> {
         let mut counts = Self::default();
-        for (database, expiring) in (0..).zip(&mut counts.expiring.0) {
+        for (database, expiring) in (0..databases).zip(&mut counts.expiring.0) {
             *expiring = number()?;
             let mut slot = 0_u16;
             while let count @ 1.. = number()? {

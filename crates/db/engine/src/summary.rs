@@ -4,9 +4,11 @@
 //! version u8 | applied index | saved replies | their bytes | pages | deadlines | the earliest | key counts
 //! ```
 //!
-//! Version 2 adds the bytes of each slot. Numbers are LEB128. Releases without summaries leave the last one behind when they write a
-//! checkpoint, so it counts only if its applied index is that of the group's state.
+//! Version 2 adds the bytes of each slot, and version 3 the counts of the services' database. Numbers
+//! are LEB128. Releases without summaries leave the last one behind when they write a checkpoint, so
+//! it counts only if its applied index is that of the group's state.
 
+use kv_core::database::DATABASES;
 use kv_core::layout::{put_varint, split_varint};
 use stdx::LogIndex;
 
@@ -17,7 +19,9 @@ use crate::key_counts::KeyCounts;
 use crate::slot_bytes::SlotBytes;
 use crate::store::{Answers, Store};
 
-const VERSION: u8 = 2;
+/// Stored once the services have keys, which they have from feature level 13.
+const WITH_SERVICES: u8 = 3;
+const WITHOUT_SERVICES: u8 = 2;
 /// Stored below feature level 12.
 const WITHOUT_SLOT_BYTES: u8 = 1;
 
@@ -30,9 +34,15 @@ pub(crate) struct Summary {
     pub(crate) slot_bytes: SlotBytes,
 }
 
+/// The databases whose counts a version has.
+fn databases(version: u8) -> u8 {
+    DATABASES + u8::from(version == WITH_SERVICES)
+}
+
 impl Summary {
     pub(crate) fn encode(store: &Store, applied: LogIndex) -> Vec<u8> {
-        let mut bytes = vec![VERSION];
+        let version = if store.counts.has_services() { WITH_SERVICES } else { WITHOUT_SERVICES };
+        let mut bytes = vec![version];
         for number in [
             applied.get(),
             store.answers.count,
@@ -43,7 +53,7 @@ impl Summary {
         ] {
             put_varint(&mut bytes, number);
         }
-        store.counts.encode(&mut bytes);
+        store.counts.encode(databases(version), &mut bytes);
         store.slot_bytes.encode(&mut bytes);
         bytes
     }
@@ -51,7 +61,7 @@ impl Summary {
     /// The summary of the last checkpoint, if it has one of a known version.
     pub(crate) fn read(disk: &Disk, saved: &Saved) -> Result<Option<Self>, EngineError> {
         let stored = disk.summary()?;
-        let Some([version @ (VERSION | WITHOUT_SLOT_BYTES), bytes @ ..]) = stored.as_deref() else {
+        let Some([version @ WITHOUT_SLOT_BYTES..=WITH_SERVICES, bytes @ ..]) = stored.as_deref() else {
             return Ok(None);
         };
         let decoded = Self::decode(*version, bytes, saved.data_bytes);
@@ -68,10 +78,10 @@ impl Summary {
         let applied = LogIndex::new(number()?);
         let answers = Answers { count: number()?, bytes: number()?, pages: number()? };
         let deadlines = Deadlines::unread(number()?, number()?);
-        let counts = KeyCounts::decode(&mut number)?;
+        let counts = KeyCounts::decode(databases(version), &mut number)?;
         let slot_bytes = match version {
-            VERSION => SlotBytes::decode(&mut number)?,
-            _ => SlotBytes::estimate(data_bytes, &counts),
+            WITHOUT_SLOT_BYTES => SlotBytes::estimate(data_bytes, &counts),
+            _ => SlotBytes::decode(&mut number)?,
         };
         let summary = Self { answers, deadlines, counts, slot_bytes };
         bytes.is_empty().then_some((applied, summary))

@@ -4,6 +4,7 @@
 //! name only once it is complete and synced.
 
 pub(crate) mod archiver;
+mod database;
 pub(crate) mod export;
 mod flushes;
 mod folder;

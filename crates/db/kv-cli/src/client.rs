@@ -92,7 +92,7 @@ impl ClientArgs {
         Ok(tls.transpose()?)
     }
 
-    fn credentials(&self) -> Result<Option<Credentials>> {
+    pub(crate) fn credentials(&self) -> Result<Option<Credentials>> {
         // Cached, because `kontiki status` connects to each node and must prompt only once.
         static KNOWN: Mutex<Option<Credentials>> = Mutex::new(None);
         let Some(user) = &self.user else {

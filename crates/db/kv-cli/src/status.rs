@@ -229,8 +229,14 @@ async fn collect(args: &ClientArgs, is_full: bool) -> Result<Cluster> {
         }
         if cluster.is_healthy() {
             // The user may not be allowed to read the key.
-            let note = client.get(kv_import::HOLD_KEY, Consistency::Stale).await;
-            cluster.is_expiry_held = note.is_ok_and(|it| it.is_some());
+            for database in 0..kv_core::database::DATABASES {
+                let key = kv_core::database::qualify(database, kv_import::HOLD_KEY.as_bytes());
+                let note = client.get(key.to_vec(), Consistency::Stale).await;
+                cluster.is_expiry_held |= note.as_ref().is_ok_and(Option::is_some);
+                if note.is_err() {
+                    break;
+                }
+            }
         }
     }
     Ok(cluster)

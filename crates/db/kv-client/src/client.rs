@@ -165,6 +165,7 @@ struct Rpc {
     attempt_timeout: Duration,
     /// The authorization header.
     authorization: Option<AsciiMetadataValue>,
+    has_old_names: bool,
 }
 
 impl Client {
@@ -179,6 +180,7 @@ impl Client {
             timeout: options.timeout.min(TIMEOUT_MAX),
             attempt_timeout: options.attempt_timeout.min(TIMEOUT_MAX),
             authorization: options.credentials.as_ref().map(Credentials::header),
+            has_old_names: false,
         };
         Ok(Self { rpc, sessions: Sessions::new(), fence: None })
     }
@@ -188,6 +190,16 @@ impl Client {
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         let mut client = self.clone();
         client.rpc.timeout = timeout.min(TIMEOUT_MAX);
+        client
+    }
+
+    /// A clone for a service's state in database 0, whose calls fail from feature level 13 with
+    /// the reason [`kv_proto::reason::OLD_NAMES`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_old_names(&self) -> Self {
+        let mut client = self.clone();
+        client.rpc.has_old_names = true;
         client
     }
 

@@ -1,7 +1,7 @@
 //! The replies of `ACL` that do not depend on where users are stored.
 
 use accounts::commands::Categories;
-use accounts::rules::User;
+use accounts::rules::{SelectorRules, User};
 use resp::{Encoder, Request};
 
 use crate::arguments::{integer, quoted};
@@ -58,27 +58,38 @@ pub fn write_user(user: Option<&User>, out: &mut Encoder<'_>) {
     let Some(user) = user else {
         return out.null();
     };
-    out.map(6);
+    let mut selectors = user.selectors().map(selector_fields);
+    let root = selectors.next().unwrap_or_default();
+    out.map(3 + root.len());
     out.bulk(b"flags");
     let flags = user.flags();
     out.set(flags.len());
     flags.iter().for_each(|flag| out.bulk(flag.as_bytes()));
     out.bulk(b"passwords");
     write_list(user.passwords.iter().map(|hash| hash.as_bytes()), out);
-    let mut selectors = user.selectors();
-    if let Some(root) = selectors.next() {
-        write_selector(&root, out);
-    }
+    write_fields(&root, out);
     out.bulk(b"selectors");
     out.array(selectors.len());
     for selector in selectors {
-        out.map(3);
-        write_selector(&selector, out);
+        out.map(selector.len());
+        write_fields(&selector, out);
     }
 }
 
-fn write_selector(rules: &[Vec<u8>; 3], out: &mut Encoder<'_>) {
-    for (name, rules) in ["commands", "keys", "channels"].iter().zip(rules) {
+/// Only a confined selector has the field `databases`: clients of Redis read the others by position.
+fn selector_fields(rules: SelectorRules) -> Vec<(&'static str, Vec<u8>)> {
+    let SelectorRules { commands, keys, channels, databases } = rules;
+    let mut fields = vec![("commands", commands), ("keys", keys), ("channels", channels)];
+    match &databases[..] {
+        b"" => {}
+        b"resetdbs" => fields.push(("databases", Vec::new())),
+        _ => fields.push(("databases", databases)),
+    }
+    fields
+}
+
+fn write_fields(fields: &[(&str, Vec<u8>)], out: &mut Encoder<'_>) {
+    for (name, rules) in fields {
         out.bulk(name.as_bytes());
         out.bulk(rules);
     }

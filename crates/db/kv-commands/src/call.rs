@@ -3,7 +3,7 @@
 use core::sync::atomic::{AtomicU64, Ordering};
 
 use kv_core::collections::{Call, Group, Op, Token, take_short_bulk, take_token, tokens};
-use kv_core::database::{qualify, split};
+use kv_core::database::{SERVICES, qualify, split};
 use kv_core::limits::COMMAND_KEYS_MAX;
 use kv_core::{Batch, ClusterTime, Command, Reply, Seen};
 use resp::{Encoder, Protocol, Request};
@@ -35,12 +35,13 @@ pub(crate) fn command<'a>(
 }
 
 /// Returns true if a key has a database's prefix twice, or with the wrong hash tag. A call strips
-/// the prefix and adds it again, so it would be routed by one key and write another.
+/// the prefix and adds it again, so it would be routed by one key and write another. That is
+/// also so for a key of the services, which has no tag.
 #[must_use]
 pub fn has_malformed_key(op: &'static Op, request: &Request<'_>) -> bool {
     let is_malformed = |key: &[u8]| {
         let (database, bare) = split(key);
-        database != 0 && *qualify(database, bare) != *key
+        database == SERVICES || database != 0 && *qualify(database, bare) != *key
     };
     // The keys are located only if some argument is suspect.
     request.iter().any(is_malformed) && {

@@ -5,17 +5,20 @@
 
 use std::borrow::Cow;
 
+use accounts::commands::Categories;
+use accounts::rules::Databases;
+use bytes::BytesMut;
 use kv_core::collections::{Call, Op};
-use kv_core::database::{self, DATABASES, split};
+use kv_core::database::{self, DATABASES, SERVICES, split};
 use kv_core::{Batch, Command, DatabaseCommand};
-use resp::{Request, parse_i64};
+use resp::{Request, encode_request, parse_i64};
 
 use crate::arguments::{from, integer, is, is_key, key};
 use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::reply::Shape;
 use crate::role::Role;
-use crate::spec::Spec;
+use crate::spec::{Handler, Spec};
 use crate::table::{CommandTable, Lookup};
 
 const OUT_OF_RANGE: CommandError = CommandError::fixed("ERR DB index is out of range");
@@ -35,6 +38,14 @@ pub fn number(text: &[u8]) -> Result<u8, CommandError> {
 fn in_range(number: i64) -> Result<u8, CommandError> {
     let number = u8::try_from(number).ok();
     number.filter(|it| *it < DATABASES).ok_or(OUT_OF_RANGE)
+}
+
+/// A request as it runs in a database, encoded; `None` if it stays as it is.
+#[must_use]
+pub fn qualified(database: u8, table: &CommandTable, request: &Request<'_>) -> Option<BytesMut> {
+    let (arguments, mut encoded) = (qualify(database, table, request)?, BytesMut::new());
+    encode_request(&mut encoded, &arguments);
+    Some(encoded)
 }
 
 /// The arguments of a request in a database; `None` if they stay as they are. Qualifying them again
@@ -72,6 +83,35 @@ pub fn qualify<'a>(
     Some(arguments)
 }
 
+/// Whether a command's keys belong to databases, unlike the names of locks and channels.
+#[must_use]
+pub const fn has_qualified_keys(spec: &Spec) -> bool {
+    !spec.flags.has(Flags::UNQUALIFIED) && spec.prefix_len().is_none()
+}
+
+/// The databases that a qualified request uses besides those of its keys. `selected` is the
+/// client's, if it is known.
+#[must_use]
+pub fn used_without_keys(spec: &Spec, request: &Request<'_>, selected: Option<u8>) -> Databases {
+    let named = |at: usize| request.get(at).and_then(|it| number(it).ok());
+    let works_on_selected = spec.runs_script()
+        || matches!(spec.handler, Handler::Listing(_))
+        || has_qualified_keys(spec)
+            && spec.categories().meet(Categories::of_names(["keyspace", "read"]))
+            && spec.key_positions(request).next().is_none();
+    let used = match spec.role {
+        Role::Select => [named(1), None],
+        Role::SwapDatabases => [named(1), named(2)],
+        Role::FlushDatabase => [Some(split(&request[request.len() - 1]).0), None],
+        _ if spec.op.is_some_and(|op| op.name == MOVE.name) => [named(2), None],
+        _ if spec.op.is_some_and(|op| op.name == COPY.name) => {
+            [copy_options(request).ok().map(|(database, _)| database), None]
+        }
+        _ => [selected.filter(|_| works_on_selected), None],
+    };
+    used.into_iter().flatten().fold(Databases::NONE, Databases::with)
+}
+
 fn check_flush_options(request: &Request<'_>, count: usize) -> Result<(), CommandError> {
     let is_valid =
         count == 1 || count == 2 && (is(&request[1], "ASYNC") || is(&request[1], "SYNC"));
@@ -87,7 +127,7 @@ fn flushall(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandEr
 fn flushdb(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
     let (database, _) = split(&request[request.len() - 1]);
     check_flush_options(request, request.len() - usize::from(database != 0))?;
-    batch.push(&Command::Database(DatabaseCommand::Flush(database)));
+    batch.push(&Command::Database(DatabaseCommand::Flush(in_range(database.into())?)));
     Ok(Shape::Plain)
 }
 
@@ -110,6 +150,9 @@ fn push_transfer(
     batch: &mut Batch,
 ) -> Result<Shape, CommandError> {
     let target = database::qualify(database, name);
+    if [source, &target].iter().any(|key| split(key).0 == SERVICES) {
+        return Err(OUT_OF_RANGE);
+    }
     if !is_key(&target) {
         return Err(CommandError::KEY_TOO_LONG);
     }
@@ -123,18 +166,24 @@ fn move_key(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandEr
     push_transfer((MOVE, source), (database, split(source).1), None, batch)
 }
 
-fn copy(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
-    let (mut target, mut replace) = (split(&request[2]), None);
+/// The database of the target of `COPY`, and the option `REPLACE`.
+fn copy_options<'a>(request: &Request<'a>) -> Result<(u8, Option<&'a [u8]>), CommandError> {
+    let (mut database, mut replace) = (split(&request[2]).0, None);
     let mut options = from(request, 3);
     while let Some(option) = options.next() {
         if is(option, "REPLACE") {
             replace = Some(option);
         } else {
-            let database = options.next().filter(|_| is(option, "DB"));
-            target.0 = number(database.ok_or(CommandError::SYNTAX)?)?;
+            let named = options.next().filter(|_| is(option, "DB"));
+            database = number(named.ok_or(CommandError::SYNTAX)?)?;
         }
     }
-    push_transfer((COPY, key(request, 1)?), target, replace, batch)
+    Ok((database, replace))
+}
+
+fn copy(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
+    let (database, replace) = copy_options(request)?;
+    push_transfer((COPY, key(request, 1)?), (database, split(&request[2]).1), replace, batch)
 }
 
 pub(crate) const SPECS: &[Spec] = &[

@@ -219,7 +219,7 @@ impl Walk {
         })))
     }
 
-    /// Takes the reply to [`Self::next_read`]. Only the names that pass `is_visible` are listed;
+    /// Takes the reply to [`Self::next_read`]. Only the stored keys that pass `is_visible` are listed;
     /// counts include all keys.
     ///
     /// # Errors
@@ -346,8 +346,7 @@ impl Walk {
         let slot = hash_slot(key);
         let is_matched = !self.is_scanning && self.kind().is_none();
         let is_match = is_matched || self.glob.matches(key);
-        let (database, bare) = split(key);
-        let is_selected = database == self.listing.database.unwrap_or(0);
+        let is_selected = split(key).0 == self.listing.database.unwrap_or(0);
         if !is_match || !is_selected || !self.slots.contains(slot) {
             return Ok(());
         }
@@ -361,7 +360,7 @@ impl Walk {
             }
             Goal::KeysInSlot { count_max, .. } => self.keys.len() < count_max,
         };
-        if is_wanted && is_visible(bare) {
+        if is_wanted && is_visible(key) {
             self.key_bytes += key.len() + FRAMING_BYTES;
             if self.key_bytes > REPLY_BYTES_MAX {
                 return Err(CommandError::REPLY_TOO_LARGE);

@@ -4,7 +4,7 @@
 //! it.
 
 use accounts::catalogue::Catalogue;
-use accounts::commands::{ADMINISTRATION, Categories, JOBS};
+use accounts::commands::{ADMINISTRATION, Categories, JOBS, SERVICES};
 use resp::Request;
 
 use crate::commands;
@@ -15,7 +15,7 @@ use crate::spec::{Handler, Spec};
 pub fn catalogue() -> Catalogue {
     let table = CommandTable::new();
     let commands = table.all().iter().map(|spec| (spec.name, spec.categories()));
-    let others = [ADMINISTRATION, JOBS];
+    let others = [ADMINISTRATION, JOBS, SERVICES];
     let others = others.map(|name| (name, Categories::of_names(["admin", "dangerous", "slow"])));
     Catalogue::new(commands.chain(others))
 }

@@ -7,7 +7,7 @@ use core::fmt::{self, Write as _};
 
 use bytes::Bytes;
 
-use crate::database::split;
+use crate::database::{SERVICES, split};
 
 /// The letter of each bit, in the order in which Redis prints them. `A` stands for the first ten.
 const LETTERS: &[u8] = b"g$lshzxetdnKEm";
@@ -87,7 +87,7 @@ impl Event<'_> {
         let (database, key) = split(self.key);
         let forms =
             [(KEYSPACE, "keyspace", key, self.name), (KEYEVENT, "keyevent", self.name, key)];
-        let selected = forms.into_iter().filter(move |it| self.filter.0 & it.0 != 0);
+        let selected = forms.into_iter().filter(move |it| self.filter.0 & it.0 != 0 && database != SERVICES);
         selected.map(move |(_, prefix, suffix, payload)| {
             let channel = [format!("__{prefix}@{database}__:").as_bytes(), suffix].concat();
             (channel.into(), Bytes::copy_from_slice(payload))

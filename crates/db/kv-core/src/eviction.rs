@@ -13,6 +13,7 @@ use bytes::Bytes;
 pub use self::access::{AccessTable, Usage, hash_key};
 pub use self::size::{DataSize, FlushGuard};
 use crate::command::Command;
+use crate::database::{DatabaseSet, SERVICES, split};
 use crate::system::{MAXMEMORY, SystemRecords};
 
 /// The bytes that a key counts for besides its name and value.
@@ -27,7 +28,7 @@ const SLACK_PART: u64 = 10;
 /// Waiting writes are refused once no key could be evicted for this long.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
-/// The prefixes of the keys in which Kontiki's own services keep their state: the shop, the
+/// Where Kontiki's own services have their state until they move it to [`SERVICES`]: the shop, the
 /// coordinator of `kontiki mr`, the mining pool, and the accounts of the shop and the game.
 const SERVICE_PREFIXES: [&[u8]; 5] =
     [b"market/", b"mr/", b"miner/", b"accounts/market/", b"accounts/mud/"];
@@ -47,12 +48,14 @@ enum Order {
 pub struct Policy(&'static str, Order);
 
 /// The cluster's settings.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Limit {
     /// The size of the data of all groups; 0 for no limit.
     pub bytes: u64,
     /// What happens beyond it.
     pub policy: Policy,
+    /// The databases that the policy evicts from.
+    pub databases: DatabaseSet,
     /// Rises with every change.
     pub version: u64,
 }
@@ -142,15 +145,28 @@ impl Default for Policy {
     }
 }
 
+impl Default for Limit {
+    fn default() -> Self {
+        Self { bytes: 0, policy: Policy::default(), databases: DatabaseSet::ALL, version: 0 }
+    }
+}
+
 impl Limit {
+    /// Whether a stored key may be evicted.
+    #[must_use]
+    pub fn may_evict(&self, key: &[u8]) -> bool {
+        !is_service_key(key) && self.databases.has(split(key).0)
+    }
+
     /// Reads the settings from the home group's records.
     #[must_use]
     pub fn of(records: &SystemRecords) -> Self {
-        let [bytes, policy] = MAXMEMORY.map(|name| records.get(name));
+        let all @ [bytes, policy, databases] = MAXMEMORY.map(|name| records.get(name));
         Self {
             bytes: bytes.and_then(|it| str::from_utf8(&it.value).ok()?.parse().ok()).unwrap_or(0),
             policy: policy.and_then(|it| Policy::parse(&it.value)).unwrap_or_default(),
-            version: bytes.into_iter().chain(policy).map(|it| it.version).max().unwrap_or(0),
+            databases: databases.and_then(|it| DatabaseSet::parse(&it.value)).unwrap_or(DatabaseSet::ALL),
+            version: all.into_iter().flatten().map(|it| it.version).max().unwrap_or(0),
         }
     }
 
@@ -235,7 +251,7 @@ impl Pressure {
 /// Whether a key is the state of one of Kontiki's own services, which no policy evicts.
 #[must_use]
 pub fn is_service_key(key: &[u8]) -> bool {
-    SERVICE_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+    split(key).0 == SERVICES || SERVICE_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
 }
 
 /// Whether [`Pressure`] applies to a command. A service must keep working beside a full cache.

@@ -10,7 +10,7 @@
 
 use bytes::{BufMut as _, BytesMut};
 
-use crate::database::{Counts, DATABASES, MAGIC, Qualified, qualify, split};
+use crate::database::{Counts, DATABASES, MAGIC, Qualified, SERVICES, qualify, split};
 use crate::limits::KEY_BYTES_MAX;
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
@@ -159,7 +159,8 @@ impl Remap {
     /// Returns true if a key with this prefix may be affected.
     #[must_use]
     pub fn overlaps(&self, prefix: &[u8]) -> bool {
-        self.affects(0) || prefix.iter().zip(MAGIC).all(|(a, b)| a == b)
+        split(prefix).0 != SERVICES
+            && (self.affects(0) || prefix.iter().zip(MAGIC).all(|(a, b)| a == b))
     }
 
     /// Returns true if a key of these slots may be affected.

@@ -23,8 +23,11 @@ pub const SHARDS: &[u8] = b"shards";
 pub const DOORS: &[u8] = b"doors/";
 /// The record with the value of `notify-keyspace-events`.
 pub const KEYSPACE_EVENTS: &[u8] = b"doors/notify-keyspace-events";
-/// The records with the values of `maxmemory` and `maxmemory-policy`.
-pub const MAXMEMORY: [&[u8]; 2] = [b"doors/maxmemory", b"doors/maxmemory-policy"];
+/// The record with the value of `standalone-databases`.
+pub const STANDALONE: &[u8] = b"doors/standalone-databases";
+/// The records with the values of `maxmemory`, `maxmemory-policy` and `maxmemory-databases`.
+pub const MAXMEMORY: [&[u8]; 3] =
+    [b"doors/maxmemory", b"doors/maxmemory-policy", b"doors/maxmemory-databases"];
 /// The cluster-specific prefix of the roster of nodes that hold read leases.
 pub const LEASES: &[u8] = b"leases/";
 /// The cluster-specific prefix of the marks of the learners that may become voters.
@@ -222,7 +225,7 @@ impl SystemRecords {
 
 /// Whether a record is a setting of `CONFIG SET`. Their names are among the cluster-specific ones.
 fn is_setting(name: &[u8]) -> bool {
-    name == KEYSPACE_EVENTS || MAXMEMORY.contains(&name)
+    name == KEYSPACE_EVENTS || name == STANDALONE || MAXMEMORY.contains(&name)
 }
 
 fn is_cluster_specific(name: &[u8]) -> bool {
@@ -371,7 +374,7 @@ mod tests {
 
     #[test]
     fn from_level_12_on_a_restore_takes_the_settings_that_the_cluster_lacks() {
-        let [bytes, policy] = MAXMEMORY.map(|it| str::from_utf8(it).unwrap());
+        let [bytes, policy, _] = MAXMEMORY.map(|it| str::from_utf8(it).unwrap());
         let mut backup = SystemRecords::default();
         backup.change(&change(&[], &[(bytes, Some("9")), (policy, Some("allkeys-lru"))]));
         for (rules, count) in [(Rules::RecentRemovals, 1), (Rules::Level12, 2)] {

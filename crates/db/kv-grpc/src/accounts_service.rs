@@ -125,7 +125,7 @@ impl AccountsService {
             UserError::Invalid(_) => Code::InvalidArgument,
             UserError::Exists => Code::AlreadyExists,
             UserError::Missing => Code::NotFound,
-            UserError::DefaultUser | UserError::NoAdministrator => Code::FailedPrecondition,
+            UserError::DefaultUser | UserError::NoAdministrator | UserError::TooEarly => Code::FailedPrecondition,
             UserError::Full => Code::ResourceExhausted,
             UserError::Busy(_) | UserError::Contended => Code::Unavailable,
         };
@@ -143,14 +143,9 @@ const fn is_about_caller(code: Code) -> bool {
 }
 
 fn describe(known: &Known) -> pb::User {
-    let text = |rules: Vec<u8>| String::from_utf8_lossy(&rules).into_owned();
-    let selectors = known.user.selectors().map(|[commands, keys, channels]| {
-        let parts = [keys, channels, commands].map(text);
-        let parts: Vec<_> = parts.into_iter().filter(|it| !it.is_empty()).collect();
-        parts.join(" ")
-    });
+    let selectors = known.user.selectors().map(|it| it.to_string());
     pb::User {
-        name: text(known.name.to_vec()),
+        name: String::from_utf8_lossy(&known.name).into_owned(),
         on: known.user.is_on,
         needs_no_password: known.user.needs_no_password,
         passwords: u32::try_from(known.user.passwords.len()).unwrap_or(u32::MAX),

@@ -206,7 +206,13 @@ fn describe(handle: &Handle, catching_up: Option<Condition>) -> pb::StatusRespon
     status.conditions.extend(catching_up);
     let trouble = status.trouble().unwrap_or_default().to_owned();
     let lease_zones = handle.monitor().read_lease_zones();
+    let resp = handle.monitor().resp_place(status.node_id);
+    let resp_address = resp.map(|it| match it.host.contains(':') {
+        true => format!("[{}]:{}", it.host, it.port),
+        false => format!("{}:{}", it.host, it.port),
+    });
     pb::StatusResponse {
+        resp_address: resp_address.unwrap_or_default(),
         node_id: status.node_id.get(),
         cluster_id: status.cluster_id.into(),
         version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -10,9 +10,9 @@ use core::task::{Context, Poll};
 use std::sync::Arc;
 
 use kv_core::Batch;
-use kv_node::api::accounts::{AGE_MAX, Applicant, Bounds, Caller, Denied, Forbidden, Known, Place};
-use kv_node::api::{Handle, Scope};
-use kv_proto::reason::failed;
+use kv_node::api::accounts::{AGE_MAX, Applicant, Bounds, Caller, Denied, Forbidden, Known, Place, Shown};
+use kv_node::api::{Feature, Handle, Scope};
+use kv_proto::reason::{OLD_NAMES, OLD_NAMES_KEY, failed};
 use listen::grpc::Peer;
 use listen::{Boxed, Identity, is_here};
 use tokio_stream::Stream;
@@ -22,7 +22,7 @@ use tonic::{Code, Status};
 use tower_layer::Layer;
 
 use super::message_quota::Counted;
-use super::status::rejected;
+use super::status::{of_read, rejected};
 
 /// The call by which a service checks its callers. A node certificate needs no further
 /// authentication.
@@ -88,7 +88,9 @@ where
         // Health checks and reflection need no authentication.
         let path = request.uri().path();
         let is_open = path.starts_with("/grpc.") || path == ADMIT && is_node(&peer);
-        if is_open || !permissions.are_in_use() && place == Place::Near {
+        let is_open = is_open || !permissions.are_in_use() && place == Place::Near;
+        let has_old_names = request.headers().contains_key(OLD_NAMES_KEY);
+        if is_open && !has_old_names {
             return Box::pin(self.inner.call(request));
         }
         let may_be_unconfirmed = IN_AN_OUTAGE.contains(&path)
@@ -100,6 +102,12 @@ where
         let credentials = request.headers().get(http::header::AUTHORIZATION);
         let credentials = credentials.map(|it| it.as_bytes().to_vec());
         Box::pin(async move {
+            if has_old_names && let Err(status) = allow_old_names(&handle).await {
+                return Ok(rejected(status).into_http());
+            }
+            if is_open {
+                return inner.call(request).await;
+            }
             let applicant =
                 Applicant { place, address: peer.address, identity: peer.identity.as_deref() };
             let (admission, credentials) = (handle.admission(), credentials.as_deref());
@@ -113,6 +121,17 @@ where
             }
         })
     }
+}
+
+/// Checks that the services still keep their state in database 0.
+async fn allow_old_names(handle: &Handle) -> Result<(), Status> {
+    let database = handle.database();
+    database.read_barrier().await.map_err(|error| of_read(error, handle))?;
+    if database.supports(Feature::Level13) {
+        let text = "the services keep their state outside database 0";
+        return Err(failed(Code::FailedPrecondition, text, OLD_NAMES));
+    }
+    Ok(())
 }
 
 /// Checks that the caller's permissions cannot have been revoked unnoticed.
@@ -219,13 +238,22 @@ pub(super) fn allow_list(handle: &Handle, prefix: &[u8], keys_only: bool) -> Res
     check(handle, |bounds| bounds.allow_prefix(prefix, keys_only))
 }
 
+/// The databases that a listing or a watch of a prefix shows to the caller.
+pub(super) fn shown(handle: &Handle, prefix: &[u8], keys_only: bool) -> Result<Shown, Status> {
+    let catalogue = &handle.admission().permissions().catalogue;
+    Ok(match caller(handle)? {
+        Some(known) => Bounds { catalogue, known: &known }.shown(prefix, keys_only),
+        None => Shown::to_anyone(prefix),
+    })
+}
+
 /// Checks that the caller may run a command on a lock. The lock's name counts as a key.
 pub(super) fn allow_lock(
     handle: &Handle,
     command: &'static str,
     name: &[u8],
 ) -> Result<(), Status> {
-    check(handle, |bounds| bounds.allow(command, &[name], accounts::commands::Access::BOTH))
+    check(handle, |bounds| bounds.allow_lock(command, name, accounts::commands::Access::BOTH))
 }
 
 /// Checks that the caller may run a command that has no keys.

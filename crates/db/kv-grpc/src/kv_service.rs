@@ -26,7 +26,7 @@ use super::operations::{
     check_key, check_range, decode, encode, failure, listing, query, value, weight,
 };
 use super::stats::{GrpcStats, Method};
-use super::{guard, pipeline, status, txn, watch};
+use super::{guard, hidden, pipeline, status, txn, watch};
 
 /// The most operations of one batch or transaction.
 pub(super) const OPERATIONS_MAX: usize = 10_000;
@@ -119,20 +119,17 @@ impl pb::kv_server::Kv for KvService {
     }
 
     async fn list(&self, request: Request<pb::ListRequest>) -> Answer<pb::ListResponse> {
-        let (metadata, _, body) = request.into_parts();
+        let (metadata, _, mut body) = request.into_parts();
         let answer = read_within(&metadata, async {
             check_list(&body)?;
-            let scope = Scope::Prefix(&body.prefix);
-            let freshness = freshness(body.consistency, body.max_staleness_ms)?;
             guard::allow_list(&self.handle, &body.prefix, body.keys_only)?;
-            let prepared = self.handle.database().prepare_listing(&query(&body)).await;
-            let _prepared = prepared.map_err(|error| status::of_engine(&error))?;
-            if let Some(found) = self.read(freshness, scope, |view| list(view, &body)).await? {
-                return Ok(found);
-            }
-            match self.one(Operation::List(body)).await? {
-                OperationResult::List(done) => Ok(done),
-                other => Err(unexpected(&other)),
+            loop {
+                let mut page = self.page(&body).await?;
+                hidden::in_listing(&self.handle, &body, &mut page)?;
+                if !page.entries.is_empty() || page.next.is_empty() {
+                    return Ok(page);
+                }
+                body.after = page.next;
             }
         });
         self.counted(Method::List, 1, answer.await)
@@ -150,7 +147,8 @@ impl pb::kv_server::Kv for KvService {
                 slots = self.session_slots(body.once.as_ref(), key.unwrap_or_default());
             }
             let replies = self.execute(batch).await?;
-            txn::decode(&body, replies)
+            let mut response = txn::decode(&body, replies)?;
+            hidden::in_transaction(&self.handle, &body, &mut response).map(|()| response)
         });
         let answer = answer.await;
         with_slots(self.counted(Method::Txn, count, answer), slots)
@@ -224,6 +222,21 @@ impl KvService {
     /// Counts operations of a pipeline, which is one call however long it lasts.
     pub(super) fn count_pipelined(&self, operations: usize) {
         self.stats.add_operations(operations as u64);
+    }
+
+    /// One page of a listing, with the keys of all databases.
+    async fn page(&self, request: &pb::ListRequest) -> Result<pb::ListResponse, Status> {
+        let freshness = freshness(request.consistency, request.max_staleness_ms)?;
+        let prepared = self.handle.database().prepare_listing(&query(request)).await;
+        let _prepared = prepared.map_err(|error| status::of_engine(&error))?;
+        let scope = Scope::Prefix(&request.prefix);
+        if let Some(found) = self.read(freshness, scope, |view| list(view, request)).await? {
+            return Ok(found);
+        }
+        match self.one(Operation::List(request.clone())).await? {
+            OperationResult::List(done) => Ok(done),
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// Runs one write.
@@ -392,7 +405,9 @@ impl KvService {
                 (Err(refused), _, _) => Err(refused),
                 (Ok(()), Err(status), _) => Err(Status::clone(status)),
                 (Ok(()), Ok(replies), Some(operation)) => match replies.next() {
-                    Some(reply) => decode(operation, reply),
+                    Some(reply) => decode(operation, reply).and_then(|mut result| {
+                        hidden::in_result(&self.handle, operation, &mut result).map(|()| result)
+                    }),
                     None => Err(Status::internal("a reply is missing")),
                 },
                 (Ok(()), Ok(_), None) => Err(Status::internal("an operation is missing")),

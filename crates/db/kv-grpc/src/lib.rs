@@ -15,6 +15,7 @@ mod diagnostics;
 mod fuzz;
 mod guard;
 mod health;
+mod hidden;
 mod incoming;
 mod kv_service;
 mod leaderless;

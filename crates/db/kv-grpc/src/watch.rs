@@ -222,11 +222,15 @@ impl AcceptedWatch {
                 Ok(received) => received,
                 Err(error) => return Some(refused(&error, handle)),
             };
+            let shown = match guard::shown(handle, &self.prefix, false) {
+                Ok(shown) => shown,
+                Err(status) => return Some(status),
+            };
             let mut answer = Answer::new(group);
             for revision in &piece.revisions {
                 let before = revision.index.get().saturating_sub(1);
                 for change in Change::all(&revision.changes) {
-                    if !is_watched(&change, &self.prefix) {
+                    if !is_watched(&change, &self.prefix) || change.key().is_some_and(|key| !shown.has(key)) {
                         continue;
                     }
                     if let Some(end) = self.changes.end_at(&change) {

@@ -48,7 +48,7 @@ pub(crate) async fn query(
         return Ok(causes::get(handle, access.viewer(backend.is_insecure).await).await);
     }
     let access = match name {
-        "state" | "charts" | "log" | "clients" => Access::for_status(handle, request).await?,
+        "state" | "charts" | "log" | "clients" | "databases" => Access::for_status(handle, request).await?,
         _ => Access::confirmed(handle, request).await?,
     };
     if !matches!(name, "state" | "charts") {
@@ -59,6 +59,7 @@ pub(crate) async fn query(
         "charts" => access.allow("info").and_then(|()| backend.charts.get(request)),
         "log" => access.allow(ADMINISTRATION).map(|()| monitor::log::recent()),
         "clients" => access.allow("client|list").map(|()| activity::clients(handle)),
+        "databases" => access.allow("info").map(|()| activity::databases(handle)),
         "slow" => access.allow("slowlog|get").map(|()| activity::slow_commands(handle)),
         "keys" => keys::list(handle, &access, request).await,
         "key" => values::show(handle, &access, request).await,

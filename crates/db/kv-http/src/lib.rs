@@ -2,6 +2,7 @@
 
 mod access;
 mod console;
+mod databases;
 mod help;
 mod metrics;
 mod page;

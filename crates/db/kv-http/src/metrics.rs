@@ -7,9 +7,10 @@ use kv_node::api::exposition::Exposition;
 use kv_node::api::health::Problem;
 use kv_node::api::shards::Health;
 use kv_node::api::visitors::{ConnectionCounts, CountsByFrontend, Frontend};
-use kv_node::api::{GroupStatus, LineStatus, NodeStatus, Role};
+use kv_node::api::{GroupStatus, Handle, LineStatus, NodeStatus, Role};
 use listen::Tls;
 
+use crate::databases::Load;
 use crate::page::Sources;
 
 /// Renders the metrics that are not in the recorder.
@@ -26,6 +27,7 @@ pub(super) fn render(sources: &Sources) -> Exposition {
     let policy = sources.handle.monitor().lease_policy_name();
     node(&status, policy, &mut text);
     groups(&sources.handle.monitor().groups(), &mut text);
+    databases(&sources.handle, &mut text);
     sources.handle.monitor().collect_resources(&mut text);
     sources.handle.monitor().collect_verdicts(&mut text);
     sources.handle.monitor().collect_archive(&mut text);
@@ -66,6 +68,20 @@ fn groups(groups: &[GroupStatus], text: &mut Exposition) {
             text.sample(name, &format!("{},peer=\"{}\"", label(group), peer.get()), lag);
         }
     }
+}
+
+fn databases(handle: &Handle, text: &mut Exposition) {
+    let loads = crate::databases::loads(handle);
+    let label = |load: &Load| format!("db=\"{}\"", load.database);
+    let name = "kontiki_db_keys";
+    text.head(name, "gauge", "Keys of a database in this node's replicas.");
+    loads.iter().for_each(|load| text.sample(name, &label(load), load.keys));
+    let name = "kontiki_db_commands_total";
+    text.head(name, "counter", "Commands of the Redis clients that have selected a database.");
+    loads.iter().for_each(|load| text.sample(name, &label(load), load.commands));
+    let name = "kontiki_db_errors_total";
+    text.head(name, "counter", "Those of these commands that were answered with an error.");
+    loads.iter().for_each(|load| text.sample(name, &label(load), load.errors));
 }
 
 fn problems(problems: &[Problem], text: &mut Exposition) {

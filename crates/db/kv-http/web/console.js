@@ -200,6 +200,11 @@ const clients = (found) => [
   found.count > found.clients.length ? `${count(found.count - found.clients.length)} older clients are not shown.` : "",
 ];
 
+const databases = (loads) => table(
+  ["Database", "Keys", "Commands", "Errors"],
+  loads.map((it) => [`db ${it.database}`, count(it.keys), count(it.commands), count(it.errors)]),
+  "No database is in use.");
+
 const log = (events) => table(
   ["Time", "Level", "Message"],
   events.map((it) => [moment(it.at), styled(it.level == "ERROR" ? "bad" : "", it.level), styled("text", it.text)]),
@@ -377,7 +382,7 @@ let refused = new Set();
 addEventListener("hashchange", () => (refused = new Set()));
 
 async function showActivity() {
-  const wanted = Object.entries({ slow: slowCommands, clients, log }).filter(([name]) => !refused.has(name));
+  const wanted = Object.entries({ slow: slowCommands, databases, clients, log }).filter(([name]) => !refused.has(name));
   await Promise.all(wanted.map(async ([name, render]) => {
     if ((await showQuery(name, name, render))?.status == 401) refused.add(name);
   }));

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use cli_base::process::{self, DUPLICATE_WINDOW};
+use kv_core::database::DatabaseSet;
 use percent_encoding::percent_decode_str;
 use url::Url;
 
@@ -20,6 +21,8 @@ use crate::endpoint::{Endpoint, Security, Side};
 use crate::error::{Error, Result};
 use crate::release::release;
 use crate::report::{Report, counted};
+use crate::selection::Selection;
+use crate::settings::keep_standalone;
 use crate::target::Target;
 use crate::watchdog::{self, Watchdog};
 
@@ -55,7 +58,16 @@ pub struct ImportArgs {
         value_name = "ADDR,.."
     )]
     target: Vec<String>,
-    /// Delete all keys and functions of the cluster first, once the dump is verified
+    /// Copy only one database, such as 0:3, into an empty one. The cluster's other databases serve
+    /// meanwhile
+    #[arg(long, value_name = "SOURCE:TARGET")]
+    database: Option<Selection>,
+    /// Add the server's users too, except `default`. With --database, add those that may use it,
+    /// confined to its new number
+    #[arg(long, conflicts_with = "enable_expiry")]
+    users: bool,
+    /// Delete all keys and functions of the cluster first, once the dump is verified. With
+    /// --database, delete only the keys of that database
     #[arg(long, conflicts_with_all = ["merge", "dry_run"])]
     flush: bool,
     /// Add a file to existing data, replacing keys and libraries of the same name
@@ -142,6 +154,7 @@ pub async fn run(
             user: args.user.clone().map(Into::into),
             password: password.clone().map(Into::into),
             timeout: args.timeout,
+            selection: args.database.unwrap_or_default(),
             shared: Arc::default(),
         },
         spool_dir: args.spool_dir.clone().unwrap_or_else(env::temp_dir),
@@ -218,6 +231,9 @@ impl Import {
         command.args(["import", "--enable-expiry", "--watchdog", &self.marker]);
         command.args(["--target", &args.target.join(",")]);
         command.args(["--timeout", &format!("{}ms", args.timeout.as_millis().max(1))]);
+        if let Some(Selection::One { target, .. }) = args.database {
+            command.args(["--database", &target.to_string()]);
+        }
         command.envs(args.user.iter().map(|it| ("KONTIKI_USER", it)));
         command.envs(args.tls_dir.iter().map(|it| ("KONTIKI_TLS_DIR", it)));
         command.envs(self.password.iter().map(|it| ("KONTIKI_PASSWORD", it)));
@@ -226,6 +242,9 @@ impl Import {
     }
 
     async fn file(&self, path: &Path, signals: &mut Signals) -> Result {
+        if self.args.users {
+            return Err(Error::new("--users needs a running server, because a dump has no users"));
+        }
         let prepare = async {
             let mut dump = Dump::open(path, &self.spool_dir, &self.report).await?;
             dump.verify().await?;
@@ -236,14 +255,20 @@ impl Import {
             if let Some(target) = &mut target {
                 self.prepare(target).await?;
             }
-            dump.load(Expiry::At(now_ms()), target.as_mut()).await?;
+            dump.load((Expiry::At(now_ms()), self.target.selection), target.as_mut()).await?;
             self.say_loaded();
             match &mut target {
                 Some(target) => target.finish().await,
                 None => Ok(()),
             }
         };
-        signals.interrupt(load).await.map_err(|it| self.partial(it))
+        signals.interrupt(load).await.map_err(|it| self.partial(it))?;
+        let Some(DatabaseSet(written)) = target.as_ref().map(Target::written) else {
+            return Ok(());
+        };
+        // A dump does not tell its origin. Those of a Redis Cluster are merged, into database 0.
+        let standalone = DatabaseSet(written & !u16::from(self.args.merge));
+        signals.interrupt(keep_standalone(&self.target, standalone, &self.report)).await
     }
 
     /// Connects to a target that may be written; `None` in a dry run.

@@ -15,7 +15,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct Client {
     pub(crate) endpoint: Endpoint,
     /// The connection and its selected database.
-    open: Option<(Connection, u8)>,
+    open: Option<(Connection, u64)>,
     /// The number of connections that were attempted, and the position of the first address.
     attempts: usize,
     first: usize,
@@ -98,6 +98,7 @@ impl Client {
         let open = self.open.take().filter(|it| self.endpoint.require_primary(&it.0).is_ok());
         let (mut connection, selected) =
             if let Some(open) = open { open } else { (self.open_next().await?, 0) };
+        let database = self.endpoint.number_of(database);
         if selected != database {
             connection.call(Request::of("SELECT").number(database)).await?;
         }

@@ -42,6 +42,11 @@ impl Shard {
     }
 }
 
+/// Whether the source's clients see a Redis Cluster, even one of a single shard.
+pub(crate) async fn is_cluster(seed: &Endpoint) -> Result<bool> {
+    Ok(cluster_size(&mut Client::new(seed)).await?.is_some())
+}
+
 /// The shards of the source that `seed` belongs to.
 pub(crate) async fn discover(seed: &Endpoint) -> Result<Vec<Shard>> {
     let mut client = Client::connect(seed).await?;

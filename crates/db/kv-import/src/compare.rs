@@ -26,6 +26,7 @@ use crate::error::Result;
 use crate::keys::{Keys, SCAN_COUNT, Search, used, visit_each};
 use crate::report::{Report, Stage};
 use crate::request::{Request, info, quoted, string, unsigned};
+use crate::selection::Selection;
 
 /// The page lengths that are tried for a collection, until its pages are small enough.
 const PAGE_ELEMENTS: [usize; 3] = [256, 16, 1];
@@ -40,6 +41,7 @@ const REPAIR_MARGIN_MS: u64 = 1_000;
 pub(crate) struct Sides {
     shards: Vec<(Shard, Vec<Keys>)>,
     target: Vec<Keys>,
+    selection: Selection,
     /// The target's marker, which is not a difference.
     marker: Bytes,
     /// The source has `PEXPIRETIME`, and replicates deadlines as dates.
@@ -113,6 +115,7 @@ impl Sides {
         Self {
             shards: shards.iter().map(|it| (it.clone(), open(&it.endpoint))).collect(),
             target: open(target),
+            selection: target.selection,
             marker: marker.clone(),
             has_dates: OnceLock::new(),
             report: report.clone(),
@@ -147,7 +150,8 @@ impl Sides {
         let mut sum = 0;
         for (_, keys) in &self.shards {
             let keyspace = keys[0].call(Request::of("INFO keyspace")).await?;
-            for line in (0..DATABASES).filter_map(|it| info(&keyspace, &format!("db{it}"))) {
+            let numbers = self.selection.targets().map(|it| self.selection.source_of(it));
+            for line in numbers.filter_map(|it| info(&keyspace, &format!("db{it}"))) {
                 sum += line.split(['=', ',']).nth(1).and_then(|it| it.parse().ok()).unwrap_or(0);
             }
         }
@@ -225,6 +229,7 @@ impl<'a> Pass<'a> {
                 });
             }
         }
+        all.retain(|shards: &Vec<Database<'_>>| self.sides.selection.targets().contains(&shards[0].number));
         Ok(all)
     }
 }

@@ -79,7 +79,8 @@ impl Connection {
             (Side::Source, Some(_)) => Err(self.peer.error("it is a Kontiki node, not Redis")),
             (Side::Target, None) => Err(self.peer.error("it is not a Kontiki node")),
             (Side::Target, Some(_)) => {
-                let view = self.call(Request::of("CLUSTER INFO")).await?;
+                // A standalone database answers with an error, and shows all keys.
+                let view = self.pipeline(&[&Request::of("CLUSTER INFO")]).await?.swap_remove(0);
                 if info(&view, "cluster_known_nodes").is_some_and(|it| it != "1") {
                     let cause =
                         "it shows only a part of the keys; use a node with --cluster-view one";

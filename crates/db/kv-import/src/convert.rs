@@ -14,6 +14,7 @@ use rdb::{Element, Event, Writer};
 use crate::deadlines::Holds;
 use crate::plan::Plan;
 use crate::request::{Request, quoted};
+use crate::selection::Selection;
 
 /// The longest string or packed node that is read. No longer one has elements that fit the target.
 pub(crate) const NODE_BYTES_MAX: usize = STRING_BYTES_MAX;
@@ -23,6 +24,9 @@ const CHUNK_BYTES_AIM: usize = 64 << 10;
 const ELEMENT_OVERHEAD_BYTES: usize = 16;
 
 pub(crate) const NO_SUCH_DATABASE: &str = "Kontiki has only the databases 0 to 15";
+
+pub(crate) const SHARED_LIBRARIES: &str =
+    "all databases share the libraries, so load it yourself if this database needs it";
 
 /// The treatment of deadlines.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +40,8 @@ pub(crate) enum Expiry {
 #[derive(Debug)]
 pub(crate) struct Converter {
     pub(crate) expiry: Expiry,
+    /// For a dump, which has the source's numbers.
+    pub(crate) selection: Selection,
     /// The database that is selected at the start of the replication stream after the dump.
     pub(crate) stream_database: u64,
     /// A hash field has had a deadline.
@@ -103,6 +109,7 @@ impl Converter {
     pub(crate) const fn new(expiry: Expiry) -> Self {
         Self {
             expiry,
+            selection: Selection::All,
             stream_database: 0,
             has_field_deadlines: false,
             state: State::Between,
@@ -118,13 +125,15 @@ impl Converter {
                 self.stream_database = number.unwrap_or(0);
             }
             // Before Redis 7, the dump for a replica has the scripts that `EVALSHA` knows.
-            Event::Auxiliary(b"lua", source) => {
+            Event::Auxiliary(b"lua", source) if self.selection == Selection::All => {
                 plan.write(0, Request::of("SCRIPT LOAD").arg(source.to_vec()));
             }
             Event::Auxiliary(..) => {}
             Event::Library(source) => {
                 let request = Request::of("FUNCTION LOAD REPLACE").arg(source.to_vec());
-                if source.len() > SYSTEM_VALUE_BYTES_MAX {
+                if self.selection != Selection::All {
+                    plan.losses.push(format!("{}: {SHARED_LIBRARIES}", request.summary()));
+                } else if source.len() > SYSTEM_VALUE_BYTES_MAX {
                     let name = request.summary();
                     plan.losses.push(format!("{name}: a library is limited to 256 KiB"));
                 } else {
@@ -133,7 +142,10 @@ impl Converter {
             }
             Event::Key { database, name, expires_ms } => {
                 self.keys += 1;
-                self.state = self.begin(database, name, expires_ms, plan);
+                self.state = match self.selection.target_of(database) {
+                    Some(database) => self.begin(database, name, expires_ms, plan),
+                    None => State::Skipping,
+                };
             }
             Event::Element(element) => self.add(element, plan),
             Event::Skipped(reason) => match &self.state {

@@ -14,6 +14,7 @@ use crate::convert::{Converter, Expiry, NODE_BYTES_MAX, Screen};
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::report::{Report, Stage};
+use crate::selection::Selection;
 use crate::spool::{disk_error, temporary_file};
 use crate::target::Target;
 
@@ -88,7 +89,7 @@ impl Dump {
     /// Converts the dump, and applies it to the target if there is one.
     pub(crate) async fn load(
         &self,
-        expiry: Expiry,
+        (expiry, selection): (Expiry, Selection),
         mut target: Option<&mut Target>,
     ) -> Result<Converter> {
         self.report.progress().dump_bytes = self.file.metadata().map_err(disk_error)?.len();
@@ -96,6 +97,7 @@ impl Dump {
         let (dump, (sender, mut plans)) = (self.clone(), mpsc::channel(PLANS_AHEAD_MAX));
         let converted = spawn_blocking(move || {
             let (mut converter, mut plan) = (Converter::new(expiry), Plan::default());
+            converter.selection = selection;
             converter.doomed.clone_from(&dump.doomed);
             dump.read(&mut |event| {
                 converter.convert(event, &mut plan);

@@ -12,6 +12,7 @@ use url::Url;
 
 use crate::connection::Connection;
 use crate::error::{Error, Result};
+use crate::selection::Selection;
 
 const DEFAULT_PORT: u16 = 6379;
 
@@ -34,6 +35,7 @@ pub(crate) struct Endpoint {
     pub(crate) password: Option<Vec<u8>>,
     /// The longest wait for the server, and the time for which failed attempts are repeated.
     pub(crate) timeout: Duration,
+    pub(crate) selection: Selection,
     pub(crate) shared: Arc<Mutex<Shared>>,
 }
 
@@ -93,6 +95,15 @@ impl Endpoint {
     pub(crate) fn address(&self, at: usize) -> String {
         let primary = self.shared.lock().primary.clone();
         primary.map_or_else(|| self.addresses[at].clone(), |it| it.0)
+    }
+
+    /// This side's number for a database. An import of one database never leaves it, so that is
+    /// also where its markers and other commands go.
+    pub(crate) fn number_of(&self, database: u8) -> u64 {
+        match (self.selection, self.side) {
+            (Selection::One { target, .. }, Side::Target) => target.into(),
+            (selection, _) => selection.source_of(database),
+        }
     }
 
     pub(crate) fn is_shard(&self) -> bool {
@@ -156,6 +167,7 @@ impl Endpoint {
             user: Some(decode(url.username())).filter(|it| !it.is_empty()),
             password: url.password().map(decode),
             timeout,
+            selection: Selection::All,
             shared: Arc::default(),
         })
     }

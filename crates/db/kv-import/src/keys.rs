@@ -13,6 +13,7 @@ use crate::client::Client;
 use crate::endpoint::{Endpoint, Side};
 use crate::error::{Error, Result};
 use crate::request::{Request, error_of, info, is_too_large, items, page, string};
+use crate::selection::Selection;
 
 /// The keys that are visited at once. Each may have a value or a page in memory.
 const VISITORS_MAX: usize = 128;
@@ -32,6 +33,7 @@ type Job = (Vec<Request>, oneshot::Sender<Result<Vec<Value>>>);
 pub(crate) struct Keys {
     jobs: mpsc::Sender<Job>,
     side: Side,
+    selection: Selection,
     /// Bytes of values in flight.
     budget: Semaphore,
     /// The server has denied `MEMORY USAGE`.
@@ -45,6 +47,7 @@ impl Keys {
         Self {
             jobs: sender,
             side: endpoint.side,
+            selection: endpoint.selection,
             budget: Semaphore::new(BYTES_IN_FLIGHT_MAX as usize),
             refuses_sizes: AtomicBool::new(false),
         }
@@ -147,7 +150,11 @@ pub(crate) enum Search {
 pub(crate) async fn used(databases: &[Keys], search: Search) -> Result<Vec<bool>> {
     let keyspace = databases[0].call(Request::of("INFO keyspace")).await?;
     let is_trusted = search == Search::Quick && string(&keyspace).starts_with(b"# Keyspace");
-    let is_used = async |(number, keys): (usize, &Keys)| {
+    let is_used = async |(database, keys): (u8, &Keys)| {
+        if !keys.selection.targets().contains(&database) {
+            return Ok(false);
+        }
+        let number = keys.selection.source_of(database);
         let is_listed = info(&keyspace, &format!("db{number}")).is_some();
         if is_listed || is_trusted {
             return Ok(is_listed);
@@ -159,7 +166,7 @@ pub(crate) async fn used(databases: &[Keys], search: Search) -> Result<Vec<bool>
             Err(error) => Err(error),
         }
     };
-    try_join_all(databases.iter().enumerate().map(is_used)).await
+    try_join_all((0..).zip(databases).map(is_used)).await
 }
 
 /// The approximate size of a reply on the wire.

@@ -15,6 +15,7 @@
 //! `docs/guide/migrating-from-redis.md` is the user's guide.
 
 pub mod cli;
+pub mod replace;
 
 mod changes;
 mod client;
@@ -36,11 +37,13 @@ mod replica;
 mod report;
 mod request;
 mod scan;
+mod selection;
 mod settings;
 mod spool;
 mod subscription;
 mod target;
 mod translate;
+mod users;
 mod verify;
 mod watchdog;
 

@@ -145,7 +145,7 @@ impl Stream {
             shard: shard.clone(),
             spool,
             report: report.clone(),
-            translator: Translator::new(Holds::default(), 0),
+            translator: Translator::new(Holds::default(), shard.endpoint.selection, 0),
             input: BytesMut::new(),
             decoder: ValueDecoder::new(),
             input_end: offset,
@@ -280,6 +280,7 @@ impl Stream {
                 if self.shard.slots.is_some() && is_migration(&request) {
                     return Err(resharded());
                 }
+                self.translator.check(&request)?;
                 self.is_asked = request.0[0].eq_ignore_ascii_case(b"REPLCONF");
                 return Ok(Some(request));
             }

@@ -3,15 +3,15 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use kv_core::database::DATABASES;
-
 use crate::changes::Changes;
 use crate::client::{Backoff, Client};
 use crate::connection::Connection;
+use crate::convert::database_of;
 use crate::endpoint::Endpoint;
 use crate::error::{Error, Result};
 use crate::report::Report;
 use crate::request::{Request, info, items, string};
+use crate::selection::Selection;
 use crate::subscription::Subscription;
 
 const KEYEVENT: &str = "__keyevent@*__:*";
@@ -66,7 +66,7 @@ impl Listener {
             let frame = self.subscription.next().await?;
             if let Some([_, _, channel, message]) = frame.as_ref().map(items) {
                 self.is_unproven = false;
-                if let Some(name) = changed_key(&string(channel), &string(message)) {
+                if let Some(name) = changed_key(self.endpoint.selection, &string(channel), &string(message)) {
                     self.changes.note(&name);
                 }
                 continue;
@@ -152,10 +152,10 @@ fn off(connection: &Connection, evidence: &str) -> Error {
 
 /// The database and the key of a notification, unless the target lacks that database. A miss is no
 /// change, and the import causes one with each read of a deleted key.
-fn changed_key(channel: &[u8], message: &[u8]) -> Option<Vec<u8>> {
+fn changed_key(selection: Selection, channel: &[u8], message: &[u8]) -> Option<Vec<u8>> {
     let (kind, rest) = channel.split_at_checked("__keyspace@".len())?;
     let end = memchr::memmem::find(rest, b"__:")?;
-    let database = str::from_utf8(&rest[..end]).ok()?.parse().ok().filter(|it| *it < DATABASES)?;
+    let database = database_of(selection.target_of(str::from_utf8(&rest[..end]).ok()?.parse().ok()?)?)?;
     let name = &rest[end + "__:".len()..];
     let (key, event) = if kind == b"__keyspace@" { (name, message) } else { (message, name) };
     (event != b"keymiss").then(|| [&[database], key].concat())
@@ -167,6 +167,10 @@ mod tests {
 
     #[test]
     fn both_kinds_of_notification_name_a_key() {
+        let one = Selection::One { source: 16, target: 1 };
+        assert_eq!(changed_key(one, b"__keyevent@16__:set", b"a").unwrap(), b"\x01a");
+        assert_eq!(changed_key(one, b"__keyevent@1__:set", b"a"), None);
+        let changed_key = |channel: &[u8], key: &[u8]| changed_key(Selection::All, channel, key);
         assert_eq!(changed_key(b"__keyspace@12__:a__:b", b"set").unwrap(), b"\x0ca__:b");
         assert_eq!(changed_key(b"__keyevent@0__:set", b"").unwrap(), b"\0");
         assert_eq!(changed_key(b"__keyevent@16__:set", b"a"), None);

@@ -1,7 +1,6 @@
 //! Gives the target's keys and fields their true deadlines.
 
 use bytes::Bytes;
-use kv_core::database::DATABASES;
 
 use crate::deadlines::{HOLD_KEY, Holds, released};
 use crate::endpoint::Endpoint;
@@ -25,7 +24,7 @@ pub(crate) async fn release(
         return Ok(());
     }
     report.begin(Stage::Releasing);
-    for database in 0..DATABASES {
+    for database in target.selection.targets() {
         let keys = Keys::open(target, database);
         let visit = async |page: Vec<Bytes>| {
             if let Some(owner) = owner

@@ -30,6 +30,7 @@ use crate::notifications::Listener;
 use crate::plan::Plan;
 use crate::report::Report;
 use crate::request::{Request, error_of, items, string, unsigned};
+use crate::selection::Selection;
 
 /// The pause between two batches of changed keys, in which repeated writes to one key merge.
 const ROUND_INTERVAL: Duration = Duration::from_millis(20);
@@ -229,7 +230,11 @@ impl<'a> Scanner<'a> {
     /// Copies the function libraries, and names the databases that cannot be imported.
     async fn copy_the_rest(&self) -> Result {
         let (mut converter, mut plan) = (Converter::new(Expiry::At(now_ms())), Plan::default());
-        plan.write(0, Request::of("FUNCTION FLUSH"));
+        converter.selection = self.shards[0].shard.endpoint.selection;
+        let has_all = converter.selection == Selection::All;
+        if has_all {
+            plan.write(0, Request::of("FUNCTION FLUSH"));
+        }
         for source in &self.shards {
             let keyspace = string(&source.databases[0].call(Request::of("INFO keyspace")).await?);
             for line in String::from_utf8_lossy(&keyspace).lines() {
@@ -239,7 +244,7 @@ impl<'a> Scanner<'a> {
                 self.has_field_deadlines.fetch_or(has_fields, Ordering::Relaxed);
                 let number = line.strip_prefix("db").and_then(|it| it.split(':').next());
                 let number = number.and_then(|it| it.parse::<u64>().ok());
-                if let Some(number) = number.filter(|it| *it >= u64::from(DATABASES)) {
+                if let Some(number) = number.filter(|it| has_all && *it >= u64::from(DATABASES)) {
                     plan.losses.push(format!("database {number}: {NO_SUCH_DATABASE}"));
                 }
             }

@@ -1,11 +1,14 @@
 //! Carries over the source's settings that applications depend on. No dump has them.
 
+use kv_core::database::DatabaseSet;
+
 use crate::client::Client;
 use crate::cluster::Shard;
 use crate::endpoint::Endpoint;
 use crate::error::Result;
 use crate::report::Report;
 use crate::request::{Request, info, items, string};
+use crate::selection::Selection;
 
 const EVENTS: &str = "notify-keyspace-events";
 
@@ -17,12 +20,36 @@ const DEFAULTS: [(&str, &str); 3] =
 pub(crate) struct Settings([Option<String>; 3]);
 
 /// `None` if the server or its user's permissions forbid `CONFIG GET`.
-async fn get(client: &mut Client, name: &'static str) -> Result<Option<String>> {
+pub(crate) async fn get(client: &mut Client, name: &'static str) -> Result<Option<String>> {
     match client.call(0, Request::of("CONFIG GET").arg(name)).await {
         Ok(reply) => Ok(items(&reply).get(1).map(|it| String::from_utf8_lossy(&string(it)).into())),
         Err(error) if error.is_transient() => Err(error),
         Err(_) => Ok(None),
     }
+}
+
+/// Hides the cluster from the clients of databases that come from a standalone server. Some
+/// applications, such as `JuiceFS`, would otherwise look for their keys under other names.
+pub(crate) async fn keep_standalone(
+    target: &Endpoint,
+    databases: DatabaseSet,
+    report: &Report,
+) -> Result {
+    const NAME: &str = "standalone-databases";
+    let mut client = Client::new(target);
+    let before = get(&mut client, NAME).await?.and_then(|it| DatabaseSet::parse(it.as_bytes()));
+    let before = before.unwrap_or(DatabaseSet::NONE);
+    let after = DatabaseSet(before.0 | databases.0);
+    if after == before {
+        return Ok(());
+    }
+    match client.call(0, Request::of("CONFIG SET").arg(NAME).arg(after.to_string())).await {
+        Err(error) => report.lose(&format!("the setting {NAME} {after}: {error}")),
+        Ok(_) => report.say(&format!(
+            "set {NAME} to {after}, so that their clients see a standalone server as before"
+        )),
+    }
+    Ok(())
 }
 
 impl Settings {
@@ -68,6 +95,10 @@ impl Settings {
     pub(crate) async fn apply(&self, target: &Endpoint, report: &Report) -> Result {
         let mut client = Client::new(target);
         for (name, value, default) in self.changed() {
+            if target.selection != Selection::All {
+                report.say(&format!("left {name}, which all databases share; the source has {value}"));
+                continue;
+            }
             if let Some(own) = get(&mut client, name).await?.filter(|it| it != default) {
                 report.say(&format!("kept the cluster's {name}, {own}; the source has {value}"));
                 continue;

@@ -11,7 +11,7 @@ use std::mem::take;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_core::database::DATABASES;
+use kv_core::database::{DATABASES, DatabaseSet};
 use kv_core::limits::STRING_BYTES_MAX;
 use kv_core::{SlotSet, hash_slot};
 use resp::Value;
@@ -25,6 +25,7 @@ use crate::keys::SCAN_COUNT;
 use crate::plan::Plan;
 use crate::report::{Report, counted};
 use crate::request::{Request, error_of, is_too_large, items, page, string, unsigned};
+use crate::selection::Selection;
 
 /// The size of a transaction. A larger command has one of its own.
 const TRANSACTION_COMMANDS_MAX: usize = 16 << 10;
@@ -131,29 +132,54 @@ impl Target {
         self.changes.iter().for_each(|it| it.note_all());
     }
 
+    /// The databases that may have got keys.
+    pub(crate) fn written(&self) -> DatabaseSet {
+        let targets = self.selection().targets().fold(0, |bits, it| bits | 1 << it);
+        DatabaseSet(self.databases & targets)
+    }
+
+    const fn selection(&self) -> Selection {
+        self.client.endpoint.selection
+    }
+
     pub(crate) async fn require_empty(&mut self) -> Result {
         let mut keys = 0;
-        for database in 0..DATABASES {
+        for database in self.selection().targets() {
             let size = self.client.call(database, Request::of("DBSIZE")).await?;
             keys += unsigned(&size).unwrap_or(0);
         }
-        let libraries = self.client.call(0, Request::of("FUNCTION LIST")).await?;
-        let content = match (keys, items(&libraries).len()) {
+        let (place, libraries) = match self.selection() {
+            Selection::All => {
+                let libraries = self.client.call(0, Request::of("FUNCTION LIST")).await?;
+                ("the target".to_owned(), items(&libraries).len())
+            }
+            Selection::One { target, .. } => (format!("database {target} of the target"), 0),
+        };
+        let content = match (keys, libraries) {
             (0, 0) => return Ok(()),
             (0, _) => "function libraries".to_owned(),
             _ => counted(keys, "key"),
         };
-        let message = format!("the target is not empty: it has {content}; nothing was changed");
+        let message = format!("{place} is not empty: it has {content}; nothing was changed");
         Err(Error::new(message).with_hint(
-            "--flush deletes its data first; for a file, --merge replaces only keys of the same name",
+            "--flush deletes its data first, and --database copies one database into an empty one; \
+             for a file, --merge replaces only keys of the same name",
         ))
     }
 
-    /// Deletes all keys and libraries.
+    /// Deletes all keys and libraries, or the keys of the only database that is imported.
     pub(crate) async fn flush(&mut self) -> Result {
-        let request = self.with_token(&Request::of("FLUSHALL"));
-        self.client.call(0, request).await?;
+        if self.selection() != Selection::All {
+            return self.run_once(&Request::of("FLUSHDB")).await;
+        }
+        self.run_once(&Request::of("FLUSHALL")).await?;
         self.client.call(0, Request::of("FUNCTION FLUSH")).await.map(drop)
+    }
+
+    /// Runs a command on whole databases exactly once.
+    pub(crate) async fn run_once(&mut self, request: &Request) -> Result {
+        let request = self.with_token(request);
+        self.client.call(0, request).await.map(drop)
     }
 
     /// Applies a plan, and reports each command that the cluster refuses.
@@ -170,7 +196,9 @@ impl Target {
         for (database, request) in plan.writes {
             let (bytes, crosses) = (request.bytes(), crosses_databases(&request));
             let reaches_all = crosses || request.has(0, &["SWAPDB"]);
-            self.databases |= if reaches_all { u16::MAX } else { 1 << database };
+            if !request.has(0, &CODE) {
+                self.databases |= if reaches_all { u16::MAX } else { 1 << database };
+            }
             let is_alone = request.has(0, &WIDE) || request.has(0, &CODE);
             if request.0.iter().map(Bytes::len).sum::<usize>() > STRING_BYTES_MAX + (1 << 20)
                 || request.0.iter().any(|it| it.len() > STRING_BYTES_MAX)
@@ -235,7 +263,7 @@ impl Target {
 
     /// Deletes the markers. `SWAPDB` may have moved one to any database.
     pub(crate) async fn finish(&mut self) -> Result {
-        for database in 0..DATABASES {
+        for database in self.selection().targets() {
             let request = Request::of("DEL").key(&self.marker);
             self.client.call(database, request).await?;
         }
@@ -265,7 +293,7 @@ impl Target {
 
     /// Applies the flush of one shard of the source.
     async fn flush_slots(&mut self, selected: u8, request: &Request, slots: &SlotSet) -> Result {
-        for database in (0..DATABASES).filter(|it| *it == selected || request.has(0, &["FLUSHALL"]))
+        for database in self.selection().targets().filter(|it| *it == selected || request.has(0, &["FLUSHALL"]))
         {
             if self.client.call(database, Request::of("DBSIZE")).await? != Value::Integer(0) {
                 self.delete_all(database, slots).await?;

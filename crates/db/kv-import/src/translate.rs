@@ -7,10 +7,12 @@ use bytes::Bytes;
 use rdb::Event;
 use resp::parse_i64;
 
-use crate::convert::{Converter, Expiry, NO_SUCH_DATABASE, database_of};
+use crate::convert::{Converter, Expiry, NO_SUCH_DATABASE, SHARED_LIBRARIES, database_of};
+use crate::error::{Error, Result};
 use crate::deadlines::Holds;
 use crate::plan::Plan;
 use crate::request::Request;
+use crate::selection::Selection;
 
 /// The options that introduce a time, and the commands that take the same one for a key or a field.
 const SCALES: [(&[&str], Scale); 4] = [
@@ -35,6 +37,7 @@ enum Scale {
 #[derive(Debug)]
 pub(crate) struct Translator {
     pub(crate) holds: Holds,
+    selection: Selection,
     database: u64,
     /// The stream is between `MULTI` and `EXEC`.
     pub(crate) is_in_transaction: bool,
@@ -43,8 +46,24 @@ pub(crate) struct Translator {
 }
 
 impl Translator {
-    pub(crate) const fn new(holds: Holds, database: u64) -> Self {
-        Self { holds, database, is_in_transaction: false, is_inexact: false }
+    pub(crate) const fn new(holds: Holds, selection: Selection, database: u64) -> Self {
+        Self { holds, selection, database, is_in_transaction: false, is_inexact: false }
+    }
+
+    /// Fails for a command whose effect on a single imported database cannot be followed.
+    pub(crate) fn check(&self, request: &Request) -> Result {
+        let Selection::One { source, .. } = self.selection else {
+            return Ok(());
+        };
+        let names_source = [1, 2].iter().any(|at| number(request, *at) == Some(source));
+        if request.has(0, &["SWAPDB"]) && names_source || request.has(0, &["EVAL", "EVALSHA"]) {
+            let name = request.0[0].escape_ascii();
+            return Err(Error::new(format!(
+                "the source has replicated {name}, which can bring keys of another database into \
+                 database {source}"
+            )));
+        }
+        Ok(())
     }
 
     /// `now_ms` is the origin of durations, which servers before Redis 7 send instead of dates.
@@ -54,24 +73,76 @@ impl Translator {
             b"MULTI" => self.is_in_transaction = true,
             b"EXEC" => self.is_in_transaction = false,
             b"SELECT" => self.database = number(&request, 1).unwrap_or(u64::MAX),
-            b"FLUSHALL" | b"SWAPDB" | b"SCRIPT" => plan.write(0, request),
-            b"FUNCTION" => {
-                make_repeatable(&mut request);
-                plan.write(0, request);
-            }
-            b"RESTORE" | b"RESTORE-ASKING" if request.0.len() >= 4 => {
-                self.restore(&request, now_ms, plan);
-            }
             name => {
-                self.is_inexact |= request.has(0, &INEXACT);
-                // A malformed command is passed on, and the target's error names it.
-                self.rewrite(name, &mut request, now_ms);
-                let Some(database) = database_of(self.database) else {
-                    let (summary, database) = (request.summary(), self.database);
-                    let loss = format!("{summary} in database {database}: {NO_SUCH_DATABASE}");
-                    return plan.losses.push(loss);
-                };
-                plan.write(database, request);
+                if let Selection::One { source, target } = self.selection {
+                    let Some(confined) = self.confine(request, source, plan) else { return };
+                    request = confined;
+                    let name = request.0[0].to_ascii_uppercase();
+                    return self.write((&name, request), target.into(), now_ms, plan);
+                }
+                match name {
+                    b"FLUSHALL" | b"SWAPDB" | b"SCRIPT" => plan.write(0, request),
+                    b"FUNCTION" => {
+                        make_repeatable(&mut request);
+                        plan.write(0, request);
+                    }
+                    _ => self.write((name, request), self.database, now_ms, plan),
+                }
+            }
+        }
+    }
+
+    /// What a command does to the only database that is imported, as a command within that.
+    fn confine(&mut self, mut request: Request, source: u64, plan: &mut Plan) -> Option<Request> {
+        let is_inside = self.database == source;
+        let option = (3..request.0.len()).find(|at| request.has(*at, &["DB"]));
+        // The position of the key that arrives in another database, and that database.
+        let (key, to) = match (&request.0[0].to_ascii_uppercase()[..], option) {
+            (b"FLUSHALL", _) => return Some(Request::of("FLUSHDB")),
+            (b"FUNCTION", _) if request.has(1, &["LOAD", "RESTORE"]) => {
+                plan.losses.push(format!("{}: {SHARED_LIBRARIES}", request.summary()));
+                return None;
+            }
+            (b"FUNCTION" | b"SCRIPT" | b"SWAPDB", _) => return None,
+            (b"MOVE", _) => (1, number(&request, 2)?),
+            (b"COPY", Some(at)) => {
+                let to = number(&request, at + 1)?;
+                request.0.drain(at..at + 2);
+                (2, to)
+            }
+            _ => return is_inside.then_some(request),
+        };
+        let deletion = Request::of("DEL").key(&request.0[key]);
+        match (is_inside, to == source) {
+            (true, true) => Some(request),
+            (true, false) => request.has(0, &["MOVE"]).then_some(deletion),
+            // The stream lacks its value. The deletion names it to the comparison, which copies it.
+            (false, true) => {
+                self.is_inexact = true;
+                Some(deletion)
+            }
+            (false, false) => None,
+        }
+    }
+
+    fn write(
+        &mut self,
+        (name, mut request): (&[u8], Request),
+        database: u64,
+        now_ms: u64,
+        plan: &mut Plan,
+    ) {
+        if matches!(name, b"RESTORE" | b"RESTORE-ASKING") && request.0.len() >= 4 {
+            return self.restore(&request, database, now_ms, plan);
+        }
+        self.is_inexact |= request.has(0, &INEXACT);
+        // A malformed command is passed on, and the target's error names it.
+        self.rewrite(name, &mut request, now_ms);
+        match database_of(database) {
+            Some(database) => plan.write(database, request),
+            None => {
+                let summary = request.summary();
+                plan.losses.push(format!("{summary} in database {database}: {NO_SUCH_DATABASE}"));
             }
         }
     }
@@ -107,12 +178,12 @@ impl Translator {
     }
 
     /// A payload is converted like a key of the dump: it may be large, or have field deadlines.
-    fn restore(&mut self, request: &Request, now_ms: u64, plan: &mut Plan) {
+    fn restore(&mut self, request: &Request, database: u64, now_ms: u64, plan: &mut Plan) {
         let is_date = (4..request.0.len()).any(|at| request.has(at, &["ABSTTL"]));
         let origin_ms = if is_date { 0 } else { now_ms };
         let time_ms = number(request, 2).filter(|it| *it > 0);
         let key = Event::Key {
-            database: self.database,
+            database,
             name: &request.0[1],
             expires_ms: time_ms.map(|it| it.saturating_add(origin_ms)),
         };
@@ -224,7 +295,7 @@ mod tests {
             });
             let expected = Request(expected.map(Bytes::from).collect());
             let (mut translator, mut plan) =
-                (Translator::new(Holds::default(), 0), Plan::default());
+                (Translator::new(Holds::default(), Selection::All, 0), Plan::default());
             translator.translate(Request::of(sent), NOW_MS, &mut plan);
             assert_eq!(plan.writes, [(0, expected)], "{sent}");
             let Holds { has_keys, has_fields, .. } = translator.holds;
@@ -233,8 +304,36 @@ mod tests {
     }
 
     #[test]
+    fn an_import_of_one_database_gets_only_what_happens_in_it() {
+        let selection = Selection::One { source: 20, target: 3 };
+        for (selected, sent, expected) in [
+            (20, "SET k v", "SET k v"),
+            (3, "SET k v", ""),
+            (3, "FLUSHDB", ""),
+            (3, "FLUSHALL ASYNC", "FLUSHDB"),
+            (20, "SWAPDB 1 3", ""),
+            (20, "FUNCTION FLUSH", ""),
+            (20, "MOVE k 3", "DEL k"),
+            (3, "MOVE k 20", "DEL k"),
+            (3, "MOVE k 4", ""),
+            (20, "COPY a DB DB 3", ""),
+            (20, "COPY a b DB 20 REPLACE", "COPY a b REPLACE"),
+            (3, "COPY a b DB 20", "DEL b"),
+        ] {
+            let mut translator = Translator::new(Holds::default(), selection, selected);
+            let mut plan = Plan::default();
+            translator.check(&Request::of(sent)).unwrap();
+            translator.translate(Request::of(sent), NOW_MS, &mut plan);
+            let expected = Vec::from_iter((!expected.is_empty()).then(|| (3, Request::of(expected))));
+            assert_eq!(plan.writes, expected, "{sent} in {selected}");
+            assert_eq!(translator.is_inexact, selected == 3 && sent.ends_with("20"), "{sent}");
+            assert!(translator.check(&Request::of("SWAPDB 0 20")).is_err());
+        }
+    }
+
+    #[test]
     fn writes_to_a_database_that_the_target_lacks_are_named() {
-        let (mut translator, mut plan) = (Translator::new(Holds::default(), 2), Plan::default());
+        let (mut translator, mut plan) = (Translator::new(Holds::default(), Selection::All, 2), Plan::default());
         for sent in ["DEL a", "PING", "SELECT 16", "DEL b", "FLUSHALL"] {
             translator.translate(Request::of(sent), NOW_MS, &mut plan);
         }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
+use kv_core::database::DATABASES;
 use parking_lot::Mutex;
 
 /// A frontend that reports its activity.
@@ -38,6 +39,10 @@ pub trait Reporter: Send + Sync {
 pub struct Traffic {
     /// Commands of Redis clients.
     pub resp_commands: u64,
+    /// The same, by the database that the client had selected.
+    pub database_commands: [u64; DATABASES as usize],
+    /// Those of them that were answered with an error.
+    pub database_errors: [u64; DATABASES as usize],
     /// Operations of gRPC clients.
     pub grpc_operations: u64,
     /// A histogram of the reads of Redis pipelines: bucket `i` counts those that took less than

@@ -21,6 +21,13 @@ pub const OUTCOME_KEY: &str = "kontiki-outcome";
 /// See [`OUTCOME_KEY`].
 pub const OUTCOME_REJECTED: &str = "rejected";
 
+/// The metadata key of a request that a service makes for its state in database 0. From feature
+/// level 13, such a request is refused with the reason [`OLD_NAMES`].
+pub const OLD_NAMES_KEY: &str = "kontiki-old-names";
+
+/// See [`OLD_NAMES_KEY`].
+pub const OLD_NAMES: &str = "OLD_NAMES";
+
 /// The domain of the reasons.
 const DOMAIN: &str = "kontiki";
 const ERROR_INFO: &str = "type.googleapis.com/google.rpc.ErrorInfo";

@@ -16,6 +16,8 @@ impl Reporter for Frontend {
     fn add_traffic(&self, traffic: &mut Traffic) {
         let totals = self.totals();
         traffic.resp_commands += totals.commands;
+        (traffic.database_commands, traffic.database_errors) =
+            (totals.database_commands, totals.database_errors);
         add_histogram(&totals.reads, &mut traffic.read_latency);
         add_histogram(&totals.writes, &mut traffic.write_latency);
     }
@@ -49,16 +51,16 @@ impl Frontend {
 
     /// Counts an error reply, on the thread with this index.
     #[cold]
-    pub(crate) fn count_error(&self, thread: usize, text: &[u8]) {
-        self.stats.thread(thread).errors.add(1);
+    pub(crate) fn count_error(&self, thread: usize, client: &Client, text: &[u8]) {
+        self.stats.thread(thread).errors[usize::from(client.database())].add(1);
         self.recorder().count_error(visitors::Frontend::Redis, text);
     }
 
     /// Counts an encoded reply if it is an error.
     #[inline]
-    pub(crate) fn count_if_error(&self, thread: usize, reply: &[u8]) {
+    pub(crate) fn count_if_error(&self, thread: usize, client: &Client, reply: &[u8]) {
         if let [b'-', text @ ..] = reply {
-            self.count_error(thread, text);
+            self.count_error(thread, client, text);
         }
     }
 }

@@ -155,7 +155,7 @@ impl Client {
         let may_run = |name: &str, first_argument| {
             let command = permissions.catalogue.find(name.as_bytes()).flatten();
             command.is_some_and(|command| {
-                let asked = Asked { command, first_argument, keys: &[] };
+                let asked = Asked { first_argument, ..Asked::command(command) };
                 known.user.check(&asked).is_ok()
             })
         };

@@ -238,7 +238,7 @@ impl Connection {
                 let end = if self.database() == 0 { self.input.len() } else { self.qualified };
                 if let Some(input @ [_, ..]) = self.input.get(self.done..end) {
                     let (reads, bytes) = cold::upcoming_reads(input, |it| {
-                        admit(&self.frontend, &self.auth, it).ok()
+                        admit(&self.frontend, &self.auth, Some(self.database()), it).ok()
                     });
                     self.prefetched = self.done + bytes;
                     return Next::Fetch(reads);
@@ -278,7 +278,7 @@ impl Connection {
         if database != 0 && self.done >= self.qualified {
             return self.qualify_input();
         }
-        let admitted = redirect::admit_here(&self.frontend, &self.client, &self.auth, &request);
+        let admitted = redirect::admit_here(&self.frontend, &self.client, &self.auth, database, &request);
         let (parties, deferred) = ((&*self.frontend, &*self.client), self.output.deferred_count());
         if deferred > 0 && admitted.as_ref().is_ok_and(|it| !joins_deferred(*it, deferred)) {
             return Some(Next::Deferred);
@@ -413,7 +413,7 @@ impl Connection {
     /// Counts a call of a command.
     #[inline]
     fn count(&self, command: Command) {
-        self.frontend.stats.thread(self.thread).calls[usize::from(command.index)].add(1);
+        self.frontend.stats.thread(self.thread).count_call(command.index, self.client.database());
         self.client.last_command.store(command.index, Ordering::Relaxed);
     }
 
@@ -467,7 +467,7 @@ impl Connection {
         if let Some(queue) = &mut self.transaction {
             queue.refused = true;
         }
-        self.frontend.count_error(self.thread, error.text().as_bytes());
+        self.frontend.count_error(self.thread, &self.client, error.text().as_bytes());
         self.doubt.see_error(error.text().as_bytes());
         if self.pending.is_empty() {
             self.output.encoder(self.protocol).error(error.text());

@@ -24,6 +24,7 @@ const OBJECT_BYTES_MAX: usize = 1_024;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Reason {
     Command,
+    Database,
     Key,
     Channel,
     Auth,
@@ -33,6 +34,7 @@ impl Reason {
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Command => "command",
+            Self::Database => "database",
             Self::Key => "key",
             Self::Channel => "channel",
             Self::Auth => "auth",

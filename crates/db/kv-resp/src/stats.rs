@@ -7,6 +7,7 @@ use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
 
 use kv_commands::Hits;
+use kv_core::database::DATABASES;
 
 /// A counter with one writer.
 #[derive(Debug, Default)]
@@ -73,11 +74,13 @@ pub(crate) struct HistogramTotals {
 #[derive(Debug)]
 pub(crate) struct ThreadStats {
     /// Calls of each command, by its index in the table.
-    pub(crate) calls: Box<[Counter]>,
+    calls: Box<[Counter]>,
+    /// Commands, by the database that their client had selected.
+    commands: [Counter; DATABASES as usize],
     /// Nanoseconds that each command took.
     spent: Box<[Counter]>,
-    /// Commands that were answered with an error.
-    pub(crate) errors: Counter,
+    /// Commands that were answered with an error, by database too.
+    pub(crate) errors: [Counter; DATABASES as usize],
     pub(crate) connections: Counter,
     pub(crate) bytes_in: Counter,
     pub(crate) bytes_out: Counter,
@@ -99,7 +102,8 @@ impl ThreadStats {
         Self {
             calls: (0..commands).map(|_| Counter::default()).collect(),
             spent: (0..commands).map(|_| Counter::default()).collect(),
-            errors: Counter::default(),
+            commands: Default::default(),
+            errors: Default::default(),
             connections: Counter::default(),
             bytes_in: Counter::default(),
             bytes_out: Counter::default(),
@@ -108,6 +112,12 @@ impl ThreadStats {
             reads: Histogram::default(),
             writes: Histogram::default(),
         }
+    }
+
+    #[inline]
+    pub(crate) fn count_call(&self, command: u16, database: u8) {
+        self.calls[usize::from(command)].add(1);
+        self.commands[usize::from(database)].add(1);
     }
 
     /// Notes how long calls of a command took.
@@ -119,9 +129,8 @@ impl ThreadStats {
 
     fn reset(&self) {
         self.calls.iter().for_each(Counter::reset);
-        self.spent.iter().for_each(Counter::reset);
+        self.spent.iter().chain(&self.commands).chain(&self.errors).for_each(Counter::reset);
         for counter in [
-            &self.errors,
             &self.connections,
             &self.bytes_in,
             &self.bytes_out,
@@ -149,6 +158,8 @@ pub(crate) struct Totals {
     pub(crate) spent: Vec<u64>,
     pub(crate) commands: u64,
     pub(crate) errors: u64,
+    pub(crate) database_commands: [u64; DATABASES as usize],
+    pub(crate) database_errors: [u64; DATABASES as usize],
     pub(crate) connections: u64,
     pub(crate) bytes_in: u64,
     pub(crate) bytes_out: u64,
@@ -184,7 +195,10 @@ impl Stats {
             for (total, spent) in totals.spent.iter_mut().zip(&thread.spent) {
                 *total += spent.get();
             }
-            totals.errors += thread.errors.get();
+            for at in 0..usize::from(DATABASES) {
+                totals.database_commands[at] += thread.commands[at].get();
+                totals.database_errors[at] += thread.errors[at].get();
+            }
             totals.connections += thread.connections.get();
             totals.bytes_in += thread.bytes_in.get();
             totals.bytes_out += thread.bytes_out.get();
@@ -194,6 +208,7 @@ impl Stats {
             thread.writes.add_to(&mut totals.writes);
         }
         totals.commands = totals.calls.iter().sum();
+        totals.errors = totals.database_errors.iter().sum();
         totals
     }
 }

@@ -30,6 +30,7 @@
 //! Versions count the writes of a key. The count continues when a key is deleted and recreated, so
 //! no version repeats.
 
+mod area;
 mod backup;
 mod embedded;
 mod error;
@@ -39,12 +40,15 @@ mod remote;
 mod txn;
 
 use core::time::Duration;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use listen::Boxed;
 use tokio::time::{Instant, sleep};
 
 use crate::lock::{Lock, LockOptions};
+use area::Unmoved;
+pub use area::{Names, Service};
 use embedded::Embedded;
 pub use error::StoreError;
 pub use location::{Location, LocationError};
@@ -69,7 +73,16 @@ pub const LIST_BYTES_MAX: usize = 1 << 30;
 /// Keys begin with the service's name: `miner/..`, `mr/..`. If all clones are dropped without
 /// [`Self::close`], an embedded node stops as in a crash, which loses no acknowledged write.
 #[derive(Clone, Debug)]
-pub struct Store(Backend);
+pub struct Store {
+    backend: Backend,
+    place: Place,
+}
+
+#[derive(Clone, Debug)]
+enum Place {
+    Fixed(Names),
+    Unmoved(Arc<Unmoved>),
+}
 
 #[derive(Clone, Debug)]
 enum Backend {
@@ -115,10 +128,89 @@ impl Store {
     #[must_use]
     pub fn open(location: &Location) -> Boxed<'_, Result<Self, StoreError>> {
         Box::pin(async move {
-            Ok(Self(match location {
+            let backend = match location {
                 Location::Directory(dir) => Backend::Embedded(Embedded::open(dir).await?),
                 Location::Cluster(addresses) => Backend::Remote(Remote::open(addresses).await?),
-            }))
+            };
+            Ok(Self { backend, place: Place::Fixed(Names::Plain) })
+        })
+    }
+
+    /// Opens the store of one of Kontiki's own services.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::open`] and [`Self::of_service`].
+    pub async fn open_for(
+        service: &'static Service,
+        location: &Location,
+    ) -> Result<Self, StoreError> {
+        Self::open(location).await?.of_service(service).await
+    }
+
+    /// The state of one of Kontiki's own services in this store. A cluster keeps it where its other
+    /// clients cannot read, flush or evict it, and it moves there once the cluster has enabled
+    /// feature level 13. In a directory it is there only after a restore of a cluster's backup.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::put`], or if the user lacks the permission `kontiki.services`.
+    pub fn of_service(&self, service: &'static Service) -> Boxed<'_, Result<Self, StoreError>> {
+        Box::pin(async move {
+            let place = match &self.backend {
+                Backend::Embedded(store) => {
+                    let marker = Names::Services.stored(service.marker.as_bytes());
+                    let has_moved = store.get(&marker).await?.is_some();
+                    Place::Fixed(if has_moved { Names::Services } else { Names::Plain })
+                }
+                Backend::Remote(store) if area::is_due(service, store).await? => {
+                    area::move_state(service, store).await?;
+                    Place::Fixed(Names::Services)
+                }
+                Backend::Remote(store) => Place::Unmoved(Unmoved::watch(service, store.clone())),
+            };
+            Ok(Self { backend: self.backend.clone(), place })
+        })
+    }
+
+    /// Where the keys are now.
+    #[must_use]
+    pub fn names(&self) -> Names {
+        match &self.place {
+            Place::Fixed(names) => *names,
+            Place::Unmoved(unmoved) => unmoved.names(),
+        }
+    }
+
+    /// Returns when the keys are no longer under these names, which may be never.
+    pub async fn until_moved_from(&self, names: Names) {
+        match (&self.place, names) {
+            (Place::Unmoved(unmoved), Names::Plain) => unmoved.until_moved().await,
+            _ => core::future::pending().await,
+        }
+    }
+
+    /// Makes a request, and repeats it if the keys had to move first.
+    fn run<'a, T: Send, F>(
+        &'a self,
+        request: impl Fn(Backend, Names) -> F + Send + Sync + 'a,
+    ) -> Boxed<'a, Result<T, StoreError>>
+    where
+        F: Future<Output = Result<T, StoreError>> + Send,
+    {
+        Box::pin(async move {
+            if let (Place::Unmoved(unmoved), Backend::Remote(remote)) = (&self.place, &self.backend)
+                && let (Names::Plain, entered) = unmoved.enter().await
+            {
+                let marked = Backend::Remote(Remote { client: remote.client.with_old_names() });
+                let result = request(marked, Names::Plain).await;
+                drop(entered);
+                let is_refused = matches!(result, Err(StoreError::Failed { .. }));
+                if !is_refused || !unmoved.catch_up().await.map_err(StoreError::before_write)? {
+                    return result;
+                }
+            }
+            request(self.backend.clone(), self.names()).await
         })
     }
 
@@ -128,12 +220,38 @@ impl Store {
     ///
     /// When it can't be read now; see [`StoreError`].
     pub fn get<'a>(&'a self, key: &'a [u8]) -> Boxed<'a, Result<Option<Found>, StoreError>> {
-        Box::pin(async move {
-            match &self.0 {
+        self.run(move |backend, names| async move {
+            let key = &names.stored(key);
+            match backend {
                 Backend::Embedded(store) => store.get(key).await,
                 Backend::Remote(store) => store.get(key).await,
             }
         })
+    }
+
+    /// Reads several keys, each linearizably. A cluster answers them in one call.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::get`].
+    pub async fn get_all(&self, keys: &[&[u8]]) -> Result<Vec<Option<Found>>, StoreError> {
+        if matches!(self.backend, Backend::Remote(_)) && keys.len() > 1 {
+            let together = self.run(move |backend, names| async move {
+                let keys: Vec<_> = keys.iter().map(|key| names.stored(key)).collect();
+                Ok(match backend {
+                    Backend::Embedded(_) => None,
+                    Backend::Remote(store) => store.get_all(&keys).await,
+                })
+            });
+            if let Some(found) = together.await? {
+                return Ok(found);
+            }
+        }
+        let mut found = Vec::with_capacity(keys.len());
+        for key in keys {
+            found.push(self.get(key).await?);
+        }
+        Ok(found)
     }
 
     /// Writes a key unconditionally and durably; returns its new version.
@@ -142,8 +260,9 @@ impl Store {
     ///
     /// See [`StoreError`] for which errors leave the outcome unknown.
     pub fn put<'a>(&'a self, key: &'a [u8], value: &'a [u8]) -> Boxed<'a, Result<u64, StoreError>> {
-        Box::pin(async move {
-            match &self.0 {
+        self.run(move |backend, names| async move {
+            let key = &names.stored(key);
+            match backend {
                 Backend::Embedded(store) => store.put(key, value).await,
                 Backend::Remote(store) => store.put(key, value).await,
             }
@@ -162,8 +281,9 @@ impl Store {
         value: &'a [u8],
         expected: Expected,
     ) -> Boxed<'a, Result<Result<u64, Conflict>, StoreError>> {
-        Box::pin(async move {
-            match &self.0 {
+        self.run(move |backend, names| async move {
+            let key = &names.stored(key);
+            match backend {
                 Backend::Embedded(store) => store.put_if(key, value, expected).await,
                 Backend::Remote(store) => store.put_if(key, value, expected).await,
             }
@@ -177,11 +297,18 @@ impl Store {
     /// As [`Self::put`]. On a cluster it is retried with an idempotency key while its outcome is
     /// unknown, so [`StoreError::Unknown`] means that the retries timed out.
     pub fn transact<'a>(&'a self, txn: &'a Txn) -> Boxed<'a, Result<Done, StoreError>> {
-        Box::pin(async move {
-            match &self.0 {
-                Backend::Embedded(store) => store.transact(txn).await,
-                Backend::Remote(store) => store.transact(txn).await,
+        self.run(move |backend, names| async move {
+            let txn = &txn.stored(names);
+            let mut done = match backend {
+                Backend::Embedded(store) => store.transact(txn).await?,
+                Backend::Remote(store) => store.transact(txn).await?,
+            };
+            for answer in &mut done.answers {
+                if let Answer::Listed(entries, _) = answer {
+                    entries.iter_mut().for_each(|(key, _)| names.strip(key));
+                }
             }
+            Ok(done)
         })
     }
 
@@ -256,7 +383,7 @@ impl Store {
     ) -> Boxed<'a, Result<Option<Lock>, StoreError>> {
         Box::pin(async move {
             let name = Bytes::copy_from_slice(name);
-            match &self.0 {
+            match &self.backend {
                 Backend::Embedded(store) => store.lock(name, options).await,
                 Backend::Remote(store) => store.lock(name, options).await,
             }
@@ -268,10 +395,11 @@ impl Store {
     #[must_use]
     pub fn fenced(&self, lock: &[u8], token: u64) -> Self {
         let lock = Bytes::copy_from_slice(lock);
-        Self(match &self.0 {
+        let backend = match &self.backend {
             Backend::Embedded(store) => Backend::Embedded(store.fenced(lock, token)),
             Backend::Remote(store) => Backend::Remote(store.fenced(lock, token)),
-        })
+        };
+        Self { backend, place: self.place.clone() }
     }
 
     /// Removes a key; returns whether it existed.
@@ -280,8 +408,9 @@ impl Store {
     ///
     /// As [`Self::put`].
     pub fn delete<'a>(&'a self, key: &'a [u8]) -> Boxed<'a, Result<bool, StoreError>> {
-        Box::pin(async move {
-            match &self.0 {
+        self.run(move |backend, names| async move {
+            let key = &names.stored(key);
+            match backend {
                 Backend::Embedded(store) => store.delete(key).await,
                 Backend::Remote(store) => store.delete(key).await,
             }
@@ -300,12 +429,22 @@ impl Store {
         prefix: &'a [u8],
     ) -> Boxed<'a, Result<Vec<(Bytes, Found)>, StoreError>> {
         Box::pin(async move {
-            let mut list = List::default();
-            match &self.0 {
-                Backend::Embedded(store) => store.list(prefix, &mut list).await?,
-                Backend::Remote(store) => store.list(prefix, &mut list).await?,
+            let (mut list, mut bytes) = (Vec::<(Bytes, Found)>::new(), 0);
+            loop {
+                let (page, has_more) = self.page(prefix, list.last().map(|it| &*it.0)).await?;
+                bytes += page.iter().map(|(key, it)| key.len() + it.value.len()).sum::<usize>();
+                list.extend(page);
+                if list.len() > LIST_ENTRIES_MAX || bytes > LIST_BYTES_MAX {
+                    let what = format!(
+                        "the list exceeds the limit of {LIST_ENTRIES_MAX} entries or \
+                         {LIST_BYTES_MAX} bytes: choose a longer prefix"
+                    );
+                    return Err(StoreError::Invalid { what: what.into() });
+                }
+                if !has_more {
+                    return Ok(list);
+                }
             }
-            Ok(list.entries)
         })
     }
 
@@ -320,11 +459,14 @@ impl Store {
         prefix: &'a [u8],
         after: Option<&'a [u8]>,
     ) -> Boxed<'a, Result<Page, StoreError>> {
-        Box::pin(async move {
-            match &self.0 {
-                Backend::Embedded(store) => store.page(prefix, after).await,
-                Backend::Remote(store) => store.page(prefix, after).await,
-            }
+        self.run(move |backend, names| async move {
+            let (prefix, after) = (&names.stored(prefix), after.map(|it| names.stored(it)));
+            let mut page = match backend {
+                Backend::Embedded(store) => store.page(prefix, after.as_deref()).await?,
+                Backend::Remote(store) => store.page(prefix, after.as_deref()).await?,
+            };
+            page.0.iter_mut().for_each(|(key, _)| names.strip(key));
+            Ok(page)
         })
     }
 
@@ -336,7 +478,7 @@ impl Store {
     /// If an embedded node had already failed; acknowledged writes are still safe.
     pub fn close(self) -> Boxed<'static, Result<(), StoreError>> {
         Box::pin(async move {
-            match self.0 {
+            match self.backend {
                 Backend::Embedded(store) => store.close().await,
                 Backend::Remote(_) => Ok(()),
             }
@@ -353,30 +495,3 @@ impl Conflict {
 
 /// A page of records, and whether there are more.
 pub type Page = (Vec<(Bytes, Found)>, bool);
-
-/// A list being collected, within its limits.
-#[derive(Debug, Default)]
-struct List {
-    entries: Vec<(Bytes, Found)>,
-    bytes: usize,
-}
-
-impl List {
-    fn push(&mut self, key: Bytes, found: Found) -> Result<(), StoreError> {
-        self.bytes += key.len() + found.value.len();
-        if self.entries.len() == LIST_ENTRIES_MAX || self.bytes > LIST_BYTES_MAX {
-            let what = format!(
-                "the list exceeds the limit of {LIST_ENTRIES_MAX} entries or {LIST_BYTES_MAX} bytes: \
-                 choose a longer prefix"
-            );
-            return Err(StoreError::Invalid { what: what.into() });
-        }
-        self.entries.push((key, found));
-        Ok(())
-    }
-
-    /// The last key collected, after which the next page begins.
-    fn last(&self) -> Option<Bytes> {
-        self.entries.last().map(|(key, _)| key.clone())
-    }
-}

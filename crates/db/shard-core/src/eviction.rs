@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kv_core::collections::{Call, Op};
 use kv_core::eviction::{
     Backlog, DataSize, ExpiringKeys, ExpiryCursor, FlushGuard, Limit, Pressure, SAMPLES_PER_VICTIM,
-    Usage, hash_key, is_service_key,
+    Usage, hash_key,
 };
 use kv_core::{Batch, Command, Compare, Meta, Operand, Relation, Reply, Transaction};
 use stdx::{GroupId, Instant, Prng};
@@ -58,7 +58,7 @@ pub struct GroupSize {
     /// Further bytes, of which an unknown part belongs to flushed keys. They may be left out of a
     /// report with cursors.
     pub doubtful_bytes: u64,
-    /// The keys that it serves.
+    /// The keys that it serves in the databases that may be evicted from.
     pub keys: u64,
     /// Those of them that have a deadline.
     pub expiring: u64,
@@ -395,7 +395,7 @@ impl<H: EvictionHost> Evictor<H> {
         group: GroupId,
         mut keys: Vec<Bytes>,
     ) -> Result<Vec<Candidate>, H::Error> {
-        keys.retain(|key| !is_service_key(key));
+        keys.retain(|key| self.limit.may_evict(key));
         let mut reads = Batch::new();
         for key in &keys {
             if reads.bytes().len() < SAMPLE_BYTES_AIM && (reads.len() as u64) < SAMPLE_KEYS_MAX {

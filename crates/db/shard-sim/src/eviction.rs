@@ -50,7 +50,7 @@ pub fn run_eviction(seed: u64, ignores_versions: bool) -> Result<u64, String> {
     lock(&shared).rollout = Rollout::NEWEST;
     let volatile: Vec<_> = Policy::ALL.into_iter().filter(|it| it.eligible(2, 1) == 1).collect();
     let policy = volatile[lock(&shared).prng.index(volatile.len())];
-    let limit = Limit { bytes: LIMIT_BYTES, policy, version: 1 };
+    let limit = Limit { bytes: LIMIT_BYTES, policy, version: 1, ..Limit::default() };
     let is_sparse = seed.is_multiple_of(2);
     for server in servers_of(HOME) {
         let evicted = Arc::clone(&evicted);

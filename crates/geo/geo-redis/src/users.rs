@@ -89,6 +89,8 @@ pub enum UserError {
     NoAdministrator,
     /// The records have reached their size limit.
     Full,
+    /// A rule names databases.
+    Confined,
 }
 
 /// Whether a change to a register affects the users.
@@ -141,7 +143,7 @@ impl Account {
     /// Returns the message for the client.
     pub fn allow_prefix(&self, command: &str, prefix: &[u8]) -> Result<(), String> {
         self.allow(command, &[])?;
-        let covers = |at| self.user.covers(at, prefix, Access::READ);
+        let covers = |at| self.user.covers(&Asked::command(at), prefix, Access::READ);
         if self.is_unrestricted
             || (catalogue().find(command.as_bytes()).flatten()).is_some_and(covers)
         {
@@ -158,13 +160,13 @@ impl Account {
     ) -> Result<(), Denied> {
         let access = catalogue().access(command, 0);
         let keys: Vec<_> = keys.map(|(at, key)| (at, key, access)).collect();
-        self.user.check(&Asked { command, first_argument, keys: &keys })
+        self.user.check(&Asked { first_argument, keys: &keys, ..Asked::command(command) })
     }
 
     pub(crate) fn explain(&self, command: &str, denied: Denied) -> String {
         let name = String::from_utf8_lossy(&self.name);
         match denied {
-            Denied::Command => {
+            Denied::Command | Denied::Database => {
                 format!("User {name} has no permissions to run the '{command}' command")
             }
             Denied::Key(_) => "No permissions to access a key".to_owned(),
@@ -246,7 +248,7 @@ impl Users {
     ///
     /// # Errors
     ///
-    /// If no administrator would remain, or the records would be too large.
+    /// If no administrator would remain, the records would be too large, or a rule names databases.
     pub fn put(
         &self,
         keys: &mut Keyspace<'_>,
@@ -254,6 +256,9 @@ impl Users {
         user: &User,
         random: [u8; 8],
     ) -> Result<(), UserError> {
+        if user.is_confined() {
+            return Err(UserError::Confined);
+        }
         let (before, rules) = (self.get(name), user.describe());
         let freed = before.map_or(0, |account| account.user.describe().len());
         if rules.len() > freed && self.bytes + rules.len() - freed > BYTES_MAX {
@@ -321,6 +326,7 @@ impl fmt::Display for UserError {
                 "no user would be left who may change users: create another administrator first"
             }
             Self::Full => "the store has no room for more users",
+            Self::Confined => "a geo store has one database, so `db=` and `resetdbs` do not apply",
         })
     }
 }
@@ -328,7 +334,7 @@ impl fmt::Display for UserError {
 impl core::error::Error for UserError {}
 
 fn is_administrator(user: &User) -> bool {
-    let asked = |command| Asked { command, first_argument: None, keys: &[] };
+    let asked = Asked::command;
     let command = catalogue().find(b"acl|setuser").flatten();
     user.is_on
         && (user.needs_no_password || !user.passwords.is_empty())

@@ -20,7 +20,7 @@ use cli_base::log::announce;
 use cli_base::process::{Signals, runtime};
 use cli_base::secret::random;
 use cli_base::{note, say};
-use kv::store::{Location, Store};
+use kv::store::{Location, Service, Store};
 use listen::Reach;
 use lsp::{KEY_BYTES, SecretKey};
 use miner::client::{AskError, Job, Outcome};
@@ -38,6 +38,10 @@ const RECONNECT: Duration = Duration::from_mins(1);
 
 /// The store key of the server's private key.
 const IDENTITY: &[u8] = b"miner/identity";
+
+/// The pool's keys.
+const STATE: Service =
+    Service { marker: "miner/moved", patterns: &["miner/identity", "miner/job/*"] };
 
 /// Arguments of `kontiki miner`.
 #[derive(Args, Debug)]
@@ -260,7 +264,7 @@ async fn server(args: ServerArgs) -> Result<ExitCode> {
     };
     let store = match &args.data_dir {
         None => None,
-        Some(location) => Some(Store::open(location).await.context("cannot open the store")?),
+        Some(location) => Some(Store::open_for(&STATE, location).await.context("cannot open the store")?),
     };
     let mut lsp = args.lsp.config();
     if let Some(store) = &store {

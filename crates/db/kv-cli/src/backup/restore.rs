@@ -14,7 +14,8 @@ use bytes::{Bytes, BytesMut};
 use clap::Args;
 use cli_base::note;
 use indicatif::ProgressBar;
-use kv::client::{Client, Options, RestoreAbandon, RestoreOutcome, RestoreResponse, RestoreStep};
+use kv::client::{Client, Listing, Options, RestoreAbandon, RestoreOutcome, RestoreResponse, RestoreStep};
+use kv::store::Names;
 use kv_core::StateMachine;
 use kv_core::codec::check_records;
 use kv_core::layout::split_records;
@@ -22,6 +23,7 @@ use kv_core::restore::copy_records;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking};
 
+use super::database::{self, DatabaseArgs};
 use super::place::Place;
 use super::rewind::{self, RewindArgs};
 use super::{unreadable, users};
@@ -48,7 +50,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(50);
 /// The timeout after which an attempt is retried at another node.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Restore a backup, or a past time from an archive, into an empty cluster.
+/// Restore a backup, or a past time from an archive, into an empty cluster or into one database.
 ///
 /// The restore is atomic: until it commits, readers see no keys and writes are refused. The whole
 /// backup is verified first. Values, versions and expiry times are unchanged, so a key that has
@@ -65,9 +67,15 @@ pub(crate) struct RestoreArgs {
     /// Add the backup's users even if this same cluster has removed them since
     #[arg(long)]
     add_users: bool,
+    /// First delete the state of the shop, the jobs, the pool and the game, which FLUSHALL leaves.
+    /// Stop these services before
+    #[arg(long)]
+    replace_services: bool,
     /// Has no effect: keys always expire at their original times
     #[arg(long = "keep-deadlines", hide = true)]
     _keep_deadlines: bool,
+    #[command(flatten)]
+    one: DatabaseArgs,
     #[command(flatten)]
     rewind: RewindArgs,
     #[command(flatten)]
@@ -99,6 +107,16 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
     }
     let checked = place.clone();
     let Checked { count, state, cluster } = spawn_blocking(move || check(&checked)).await??;
+    if let Some(number) = args.one.database {
+        let mut signals = signals.map_or_else(Signals::new, Ok)?;
+        let keys = database::restore((&args.one, number), place, &args.client, &mut signals).await?;
+        let (keys, seconds) = (counted(keys, "key"), began.elapsed().as_secs_f64());
+        note!("restored database {number}: {keys} in {seconds:.1} s");
+        return Ok(ExitCode::SUCCESS);
+    }
+    if args.replace_services && !has_keys_of_clients(&client).await? {
+        delete_services(&client).await?;
+    }
     let id = stdx::random_id();
     let restoring = Restoring { client, id };
     let mut signals = signals.map_or_else(Signals::new, Ok)?;
@@ -129,6 +147,22 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
         users::report(&restoring.client, &state).await;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn has_keys_of_clients(client: &Client) -> Result<bool> {
+    let first = Listing { keys_only: true, limit: Some(1), ..Listing::default() };
+    Ok(!client.list(&first).await?.entries.is_empty())
+}
+
+async fn delete_services(client: &Client) -> Result<()> {
+    let all = Listing { prefix: Names::Services.stored(b""), keys_only: true, ..Listing::default() };
+    loop {
+        let keys = Vec::from_iter(client.list(&all).await?.entries.into_iter().map(|it| it.0));
+        if keys.is_empty() {
+            return Ok(());
+        }
+        committed(client.delete(keys).await)?;
+    }
 }
 
 /// A summary of a verified backup.
@@ -225,10 +259,15 @@ impl Restoring {
         let answer = self.step(RestoreStep::Begin(state)).await?;
         match answer.outcome() {
             RestoreOutcome::Done => Ok(()),
+            RestoreOutcome::NotEmpty if !has_keys_of_clients(&self.client).await? => bail!(Hint::new(
+                format!("the cluster holds {} of Kontiki's own services", counted(answer.count, "key")),
+                "restore into a new cluster, or stop the services and pass --replace-services"
+            )),
             RestoreOutcome::NotEmpty => bail!(Hint::new(
                 format!("the cluster holds {}", counted(answer.count, "key")),
                 "restore into a new cluster (`kontiki up --data-dir NEW`, or --endpoint), or delete \
-                 these keys first, all of them: redis-cli FLUSHALL"
+                 these keys first, all of them: redis-cli FLUSHALL. `--database N` restores only one \
+                 database, beside the others"
             )),
             RestoreOutcome::GivenUp => bail!(Hint::new(
                 "slots are migrating, or another restore is being committed",

@@ -66,6 +66,10 @@ impl Rpc {
             let metadata = request.metadata_mut();
             metadata.insert("authorization", authorization.clone());
         }
+        if self.has_old_names {
+            let value = tonic::metadata::MetadataValue::from_static("1");
+            request.metadata_mut().insert(kv_proto::reason::OLD_NAMES_KEY, value);
+        }
         request
     }
 

@@ -44,6 +44,12 @@ impl Credentials {
         Self { user: user.into(), password: password.into() }
     }
 
+    /// The user and its password.
+    #[must_use]
+    pub fn into_parts(self) -> (String, String) {
+        (self.user, self.password)
+    }
+
     /// Reads the user from `KONTIKI_USER`, and the password from `KONTIKI_PASSWORD` or the first
     /// line of the file named by `KONTIKI_PASSWORD_FILE`. `None` if no user is set.
     ///

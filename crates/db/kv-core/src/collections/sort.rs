@@ -9,6 +9,7 @@ use super::budget::Budget;
 use super::dictionary::Dictionary;
 use super::sorted_set::SortedSet;
 use super::{Args, Direction, Done, Failure, KeySpec, Keyspace, Op, Output, hashes, integer, is};
+use crate::database::split;
 use crate::number::parse_f64;
 use crate::value::Kind;
 
@@ -63,6 +64,8 @@ impl<'a> Pattern<'a> {
                 let key = [prefix, element, suffix].concat();
                 budget.spend(0, key.len())?;
                 match field {
+                    // Permissions are checked for the command's database, so no pattern leaves it.
+                    _ if split(&key).0 != 0 => Ok(None),
                     Some(field) => hashes::value(keyspace, &key, field),
                     None => keyspace.string(&key),
                 }

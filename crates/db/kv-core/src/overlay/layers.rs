@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::{FRAMING_BYTES, Interrupt, OptimisticCommand, Overlay, Size, Source};
 use crate::DatabaseCommand;
 use crate::command::Command;
-use crate::database::{Qualified, qualify, split};
+use crate::database::{Qualified, SERVICES, qualify, split};
 use crate::remap::{LAYERS_MAX, is_movable};
 use crate::reply::Reply;
 use crate::transaction::{Compare, Transaction};
@@ -53,11 +53,11 @@ impl Change {
     /// Where the keys of a database were before; `None` if it was emptied.
     const fn origin(self, database: u8) -> Option<u8> {
         match self {
-            Self::Clear => None,
+            Self::Clear if database != SERVICES => None,
             Self::Flush(flushed) if flushed == database => None,
             Self::Swap(one, other) if one == database => Some(other),
             Self::Swap(one, other) if other == database => Some(one),
-            Self::Flush(_) | Self::Swap(..) => Some(database),
+            Self::Clear | Self::Flush(_) | Self::Swap(..) => Some(database),
         }
     }
 

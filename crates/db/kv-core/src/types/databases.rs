@@ -10,7 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 pub use self::command::DatabaseCommand;
 use crate::collections::{refusal, transact};
 use crate::command::Command;
-use crate::database::{Counts, prefix, qualify, split};
+use crate::database::{Counts, DATABASES, SERVICES, prefix, qualify, split};
 use crate::execution::Execution;
 use crate::limits::KEY_BYTES_MAX;
 use crate::listing::ListQuery;
@@ -86,12 +86,13 @@ fn counts<T: Table>(execution: &mut Execution<'_, T>) -> Result<Counts, T::Error
     Ok(Versions::remap(execution.versions.as_ref()).map_or(stored, |it| it.counts(stored)))
 }
 
-/// `FLUSHALL`.
+/// `FLUSHALL`, which leaves the state of the services.
 pub(super) fn flush_all<T: Table>(execution: &mut Execution<'_, T>) -> Result<Reply, T::Error> {
-    if execution.clears_quickly() {
+    let counts = counts(execution)?;
+    if counts[usize::from(SERVICES)] == 0 && execution.clears_quickly() {
         return execution.clear_keys();
     }
-    for (database, count) in (0..).zip(counts(execution)?) {
+    for (database, count) in (0..DATABASES).zip(counts) {
         if count > 0 {
             change(execution, database, None)?;
         }

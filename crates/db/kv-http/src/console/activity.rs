@@ -1,4 +1,4 @@
-//! `/console/clients` and `/console/slow`: this node's connections and slow log.
+//! `/console/clients`, `/console/databases` and `/console/slow`: what this node's clients do.
 
 use kv_node::api::Handle;
 use kv_node::api::visitors::Frontend;
@@ -31,6 +31,13 @@ pub(super) fn clients(handle: &Handle) -> Value {
         })
     });
     json!({"count": entries.len(), "clients": Value::from_iter(clients)})
+}
+
+pub(super) fn databases(handle: &Handle) -> Value {
+    let loads = crate::databases::loads(handle).into_iter().map(|it| {
+        json!({"database": it.database, "keys": it.keys, "commands": it.commands, "errors": it.errors})
+    });
+    loads.collect()
 }
 
 pub(super) fn slow_commands(handle: &Handle) -> Value {

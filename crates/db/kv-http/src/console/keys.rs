@@ -6,6 +6,7 @@
 use kv_core::database::{self, DATABASES, qualify_pattern, split};
 use kv_core::limits::KEY_BYTES_MAX;
 use kv_core::{Batch, Command, Kind, ListItem, ListQuery, Reply};
+use kv_node::api::accounts::Forbidden;
 use kv_node::api::{Freshness, Handle};
 use monitor::{Refusal, Request};
 use serde_json::{Value, json};
@@ -67,12 +68,14 @@ pub(super) async fn list(
     access: &Access<'_>,
     request: &Request,
 ) -> Result<Value, Refusal> {
-    let search = Search::new(selected_database(access, request)?, request)?;
+    let search = Search::new(selected_database(request)?, request)?;
     let cursor = request.parameter("cursor");
-    access.allow("scan")?;
     access.check(|bounds| {
-        let covered = bounds.allow_prefix(&search.prefix, true);
-        covered.map_err(|error| format!("{error}: enter a prefix that its key patterns cover"))
+        bounds.allow_listing(search.database, &search.prefix, true).map_err(|error| match error {
+            Forbidden::Key { .. } => format!("{error}: enter a prefix that its key patterns cover"),
+            Forbidden::Database { .. } => format!("{error}: choose another database"),
+            Forbidden::Command { .. } => error.to_string(),
+        })
     })?;
     let (keys, cursor) = match search.database {
         0 => list_in_order(handle, &search, &cursor).await?,
@@ -84,17 +87,14 @@ pub(super) async fn list(
     Ok(json!({"keys": Value::from_iter(keys), "cursor": cursor}))
 }
 
-/// The request's database, if the user may select it.
-pub(super) fn selected_database(access: &Access<'_>, request: &Request) -> Result<u8, Refusal> {
+/// The request's database.
+pub(super) fn selected_database(request: &Request) -> Result<u8, Refusal> {
     let text = request.parameter("database");
     if matches!(text.as_str(), "" | "0") {
         return Ok(0);
     }
     let number = text.parse().ok().filter(|it| *it < DATABASES);
-    let number =
-        number.ok_or_else(|| Refusal::bad_request("a database is a number from 0 to 15"))?;
-    access.check(|bounds| bounds.allow_database(number))?;
-    Ok(number)
+    number.ok_or_else(|| Refusal::bad_request("a database is a number from 0 to 15"))
 }
 
 /// Lists database 0, skipping the range that each other database occupies among its keys.
@@ -126,8 +126,7 @@ async fn list_in_order(handle: &Handle, search: &Search, cursor: &str) -> Result
         };
         after = Some(match split(&last.key).0 {
             0 => last.key.to_vec(),
-            // The character after the brace that opens every hash tag.
-            other => [&database::prefix(other)[..], b"|"].concat(),
+            other => database::end_of(other).into_vec(),
         });
     }
 }

@@ -5,7 +5,7 @@
 
 use accounts::commands::Access as KeyAccess;
 use kv_core::collections::{Call, Op, Token, tokens};
-use kv_core::database::{qualify, split};
+use kv_core::database::qualify;
 use kv_core::limits::KEY_BYTES_MAX;
 use kv_core::{Command, Kind, Reply};
 use kv_node::api::Handle;
@@ -50,9 +50,9 @@ pub(super) async fn show(
     access: &Access<'_>,
     request: &Request,
 ) -> Result<Value, Refusal> {
-    let key = requested_key(access, request)?;
-    let (bare, cursor) = (split(&key).1, request.parameter("cursor"));
-    let allow = |command| access.check(|bounds| bounds.allow(command, &[bare], KeyAccess::READ));
+    let key = requested_key(request)?;
+    let cursor = request.parameter("cursor");
+    let allow = |command| access.check(|bounds| bounds.allow(command, &[&key], KeyAccess::READ));
     // Either one tells whether the key exists, and whether it is a string.
     allow("type").or_else(|_| allow("get"))?;
     let look = Command::Look { key: &key, with_value: true };
@@ -82,8 +82,8 @@ pub(super) async fn consumer_groups(
     access: &Access<'_>,
     request: &Request,
 ) -> Result<Value, Refusal> {
-    let (key, op) = (requested_key(access, request)?, Op::named("xinfo|groups"));
-    access.check(|bounds| bounds.allow(op.name, &[split(&key).1], KeyAccess::READ))?;
+    let (key, op) = (requested_key(request)?, Op::named("xinfo|groups"));
+    access.check(|bounds| bounds.allow(op.name, &[&key], KeyAccess::READ))?;
     let command = Command::Call(Call::new(op, vec![&b"groups"[..], &key[..]], 0));
     let Reply::Output(output) = read(handle, &command).await? else {
         return Err(unexpected());
@@ -97,9 +97,9 @@ pub(super) async fn consumer_groups(
     Ok(json!({"count": count, "groups": Value::from_iter(groups)}))
 }
 
-fn requested_key(access: &Access<'_>, request: &Request) -> Result<Vec<u8>, Refusal> {
+fn requested_key(request: &Request) -> Result<Vec<u8>, Refusal> {
     let name = key_of(&request.parameter("name"))?;
-    let key = qualify(selected_database(access, request)?, &name).into_vec();
+    let key = qualify(selected_database(request)?, &name).into_vec();
     if key.len() > KEY_BYTES_MAX {
         return Err(Refusal::bad_request("the key is too long"));
     }

@@ -20,9 +20,11 @@ use crate::live::{Positions, Replay, SharedReplay, Stream, follow, when_idle};
 use crate::release::release;
 use crate::report::{Stage, counted};
 use crate::scan::Scanner;
-use crate::settings::Settings;
+use crate::selection::Selection;
+use crate::settings::{Settings, keep_standalone};
 use crate::target::Target;
 use crate::translate::Translator;
+use crate::users::Users;
 use crate::verify::Verifier;
 
 const FOLLOWING: &str = "following writes; to cut over, stop the writers and press Ctrl-C";
@@ -52,18 +54,27 @@ impl Import {
         let mut source = Endpoint::of_url(url, args.source_tls_dir.as_deref(), args.timeout)?;
         let password = env::var_os("KONTIKI_SOURCE_PASSWORD").map(OsString::into_encoded_bytes);
         source.password = source.password.or(password);
+        source.selection = self.target.selection;
         let prepare = async {
-            let target = self.connect().await?;
-            report.say(&format!("copying all databases of {}", source.addresses[0]));
-            Ok((target, cluster::discover(&source).await?))
+            let (target, address) = (self.connect().await?, &source.addresses[0]);
+            report.say(&match source.selection {
+                Selection::All => format!("copying all databases of {address}"),
+                Selection::One { source, target } => {
+                    format!("copying database {source} of {address} into database {target}")
+                }
+            });
+            let shards = cluster::discover(&source).await?;
+            let users = if args.users { Some(Users::read(&source).await?) } else { None };
+            Ok((target, shards, users, cluster::is_cluster(&source).await?))
         };
-        let (target, shards) = signals.interrupt(prepare).await?;
+        let (target, shards, users, is_cluster) = signals.interrupt(prepare).await?;
         if shards.len() > 1 {
             report.say(&format!("it is a Redis Cluster of {} shards", shards.len()));
         }
         let settings = signals.interrupt(Settings::read(&shards)).await?;
         settings.announce(args.dry_run, report);
         let Some(replay) = target.map(Replay::shared) else {
+            users.iter().for_each(|it| it.announce(report));
             return self.copy(&shards, None, signals).await;
         };
         let watchdog = self.start_watchdog()?;
@@ -72,7 +83,18 @@ impl Import {
             watchdog.dismiss()?;
         }
         copied?;
-        signals.interrupt(settings.apply(&self.target, report)).await
+        let finish = async {
+            settings.apply(&self.target, report).await?;
+            if !is_cluster {
+                let written = replay.lock().await.target.written();
+                keep_standalone(&self.target, written, report).await?;
+            }
+            match users {
+                Some(users) => users.add(&self.target, report).await,
+                None => Ok(()),
+            }
+        };
+        signals.interrupt(finish).await
     }
 
     async fn copy(
@@ -209,11 +231,12 @@ impl Import {
             self.prepare(&mut replay.target).await?;
             replay.target.note_hold(true).await?;
         }
+        let selection = self.target.selection;
         for (dump, stream) in dumps.into_iter().zip(streams) {
             let holds = replay.as_ref().map(|it| it.holds).unwrap_or_default();
             let target = replay.as_mut().map(|it| &mut it.target);
-            let converter = dump.load(Expiry::Held(holds), target).await?;
-            stream.translator = Translator::new(holds, converter.stream_database);
+            let converter = dump.load((Expiry::Held(holds), selection), target).await?;
+            stream.translator = Translator::new(holds, selection, converter.stream_database);
             if let (Some(replay), Expiry::Held(holds)) = (&mut replay, converter.expiry) {
                 replay.holds = holds;
             }

@@ -4,8 +4,9 @@
 //! [`Description`] states. A new frontend therefore needs no checks of its own.
 
 use accounts::catalogue::Catalogue;
-use accounts::commands::Access;
-use accounts::rules::{Asked, Denied};
+use accounts::commands::{Access, SERVICES as SERVICES_PERMISSION};
+use accounts::rules::{Asked, Databases, Denied};
+use kv_core::database::{SERVICES, split, split_prefix};
 use kv_core::opcode::{Description, KeyAccess, Keys, Permission};
 use kv_core::{Batch, Command, Operand};
 use thiserror::Error;
@@ -23,6 +24,14 @@ pub enum Forbidden {
         /// The command.
         command: &'static str,
     },
+    /// The user may not use a database that the command needs.
+    #[error("user {user} has no permission to access a database that '{command}' needs")]
+    Database {
+        /// The user.
+        user: Box<str>,
+        /// The command.
+        command: &'static str,
+    },
     /// The user may not access a key of the command.
     #[error("user {user} has no permission to run '{command}' with one of these keys")]
     Key {
@@ -31,6 +40,27 @@ pub enum Forbidden {
         /// The command.
         command: &'static str,
     },
+}
+
+/// The databases whose keys an ordered listing or a watch shows.
+#[derive(Clone, Copy, Debug)]
+pub struct Shown([bool; SERVICES as usize + 1]);
+
+impl Shown {
+    /// Those for a client with all permissions. The services' keys are shown only if the prefix
+    /// names them.
+    #[must_use]
+    pub fn to_anyone(prefix: &[u8]) -> Self {
+        let mut shown = [true; SERVICES as usize + 1];
+        shown[usize::from(SERVICES)] = split(prefix).0 == SERVICES;
+        Self(shown)
+    }
+
+    /// Whether a stored key is shown.
+    #[must_use]
+    pub fn has(&self, key: &[u8]) -> bool {
+        self.0[usize::from(split(key).0)]
+    }
 }
 
 /// Permission checks for one user.
@@ -62,70 +92,108 @@ impl Bounds<'_> {
         Ok(())
     }
 
-    /// Checks that a Redis command may run on some keys.
+    /// Checks that a Redis command may run on some stored keys.
     ///
     /// # Errors
     ///
-    /// The command or key that the user may not use.
+    /// The command, database or key that the user may not use.
     pub fn allow(
         &self,
         command: &'static str,
         keys: &[&[u8]],
         access: Access,
     ) -> Result<(), Forbidden> {
-        self.allow_call((command, None), keys, access)
+        if self.known.is_unrestricted() {
+            return Ok(());
+        }
+        let (mut databases, mut names) = (Databases::NONE, Vec::with_capacity(keys.len()));
+        for key in keys {
+            let name = self.known.locate(key, Some(0), &mut databases);
+            names.push((0, name.map_err(|_| self.out_of_reach(split(key).0))?, access));
+        }
+        self.check(command, &Asked { keys: &names, databases, ..self.asked(command)? })
     }
 
-    /// Checks that a database may be selected, also under rules such as `+select|3`.
+    /// Checks that a command may run on a lock. Its name counts as a key of no database.
     ///
     /// # Errors
     ///
-    /// If the user may not select it.
-    pub fn allow_database(&self, database: u8) -> Result<(), Forbidden> {
-        let number = database.to_string();
-        self.allow_call(("select", Some(number.as_bytes())), &[], Access::NONE)
-    }
-
-    fn allow_call(
+    /// The command or name that the user may not use.
+    pub fn allow_lock(
         &self,
-        (command, first_argument): (&'static str, Option<&[u8]>),
-        keys: &[&[u8]],
+        command: &'static str,
+        name: &[u8],
         access: Access,
     ) -> Result<(), Forbidden> {
         if self.known.is_unrestricted() {
             return Ok(());
         }
-        let keys: Vec<_> = keys.iter().map(|&key| (0, key, access)).collect();
-        let found = self.catalogue.find(command.as_bytes()).flatten();
-        let asked = Asked {
-            command: found.ok_or_else(|| self.forbid(command, Denied::Command))?,
-            first_argument,
-            keys: &keys,
-        };
-        let checked = self.known.user.check(&asked);
-        checked.map_err(|denied| self.forbid(command, denied))
+        self.check(command, &Asked { keys: &[(0, name, access)], ..self.asked(command)? })
     }
 
-    /// Checks that all keys with a prefix may be listed, with or without their values.
+    /// Checks that all stored keys with a prefix may be listed, with or without their values.
     ///
     /// # Errors
     ///
-    /// The command or key that the user may not use.
+    /// The command, database or key that the user may not use.
     pub fn allow_prefix(&self, prefix: &[u8], keys_only: bool) -> Result<(), Forbidden> {
-        self.cover("scan", prefix, Access::NONE)?;
-        if keys_only { Ok(()) } else { self.cover("get", prefix, Access::READ) }
+        let (database, prefix) = split_prefix(prefix);
+        self.allow_listing(database, prefix, keys_only)
     }
 
-    /// Checks that a command may run on every key with a prefix.
-    fn cover(&self, command: &'static str, prefix: &[u8], access: Access) -> Result<(), Forbidden> {
-        self.allow(command, &[], Access::NONE)?;
-        let found = self.catalogue.find(command.as_bytes()).flatten();
-        if self.known.is_unrestricted()
-            || found.is_some_and(|it| self.known.user.covers(it, prefix, access))
-        {
+    /// As [`Self::allow_prefix`], for the names of one database.
+    ///
+    /// # Errors
+    ///
+    /// The command, database or key that the user may not use.
+    pub fn allow_listing(
+        &self,
+        database: u8,
+        prefix: &[u8],
+        keys_only: bool,
+    ) -> Result<(), Forbidden> {
+        if self.known.is_unrestricted() {
             return Ok(());
         }
-        Err(self.forbid(command, Denied::Key(0)))
+        if !self.known.reaches(database) {
+            return Err(self.out_of_reach(database));
+        }
+        let needed = [("scan", Access::NONE), ("get", Access::READ)];
+        for (command, access) in needed.into_iter().take(2 - usize::from(keys_only)) {
+            let asked = Asked { databases: Databases::only(database), ..self.asked(command)? };
+            self.check(command, &asked)?;
+            if !self.known.user.covers(&asked, prefix, access) {
+                return Err(self.forbid(command, Denied::Key(0)));
+            }
+        }
+        Ok(())
+    }
+
+    /// What a listing shows once [`Self::allow_prefix`] has passed. A short prefix also spans the
+    /// other databases, whose keys can have any name.
+    #[must_use]
+    pub fn shown(&self, prefix: &[u8], keys_only: bool) -> Shown {
+        let (own, mut shown) = (split_prefix(prefix).0, Shown::to_anyone(prefix));
+        for (database, is_shown) in (0..).zip(&mut shown.0) {
+            *is_shown &= database == own || self.allow_listing(database, b"", keys_only).is_ok();
+        }
+        shown
+    }
+
+    fn asked(&self, command: &'static str) -> Result<Asked<'static>, Forbidden> {
+        let found = self.catalogue.find(command.as_bytes()).flatten();
+        found.map(Asked::command).ok_or_else(|| self.forbid(command, Denied::Command))
+    }
+
+    fn check(&self, command: &'static str, asked: &Asked<'_>) -> Result<(), Forbidden> {
+        self.known.user.check(asked).map_err(|denied| self.forbid(command, denied))
+    }
+
+    fn out_of_reach(&self, database: u8) -> Forbidden {
+        match database {
+            SERVICES => self.forbid(SERVICES_PERMISSION, Denied::Command),
+            _ => self.forbid("select", Denied::Database),
+        }
     }
 
     fn allow_command(&self, command: &Command<'_>) -> Result<(), Forbidden> {
@@ -145,7 +213,7 @@ impl Bounds<'_> {
             }
             Command::Once(once) => self.allow_command(&once.command),
             Command::Fenced(fenced) => {
-                one("kontiki.fence", fenced.fence.name, Access::READ)?;
+                self.allow_lock("kontiki.fence", fenced.fence.name, Access::READ)?;
                 self.allow_command(&fenced.command)
             }
             other => match other.describe() {
@@ -164,7 +232,7 @@ impl Bounds<'_> {
                 return self.allow_prefix(prefix, keys_only);
             }
             Permission::Lock { command, name } => {
-                return self.allow(command, &[name], Access::BOTH);
+                return self.allow_lock(command, name, Access::BOTH);
             }
             Permission::Command(command, KeyAccess::Metadata) => (command, Access::NONE),
             Permission::Command(command, KeyAccess::Read) => (command, Access::READ),
@@ -183,6 +251,7 @@ impl Bounds<'_> {
     fn forbid(&self, command: &'static str, denied: Denied) -> Forbidden {
         let user = String::from_utf8_lossy(&self.known.name).into();
         match denied {
+            Denied::Database => Forbidden::Database { user, command },
             Denied::Command => Forbidden::Command { user, command },
             Denied::Key(_) => Forbidden::Key { user, command },
         }

@@ -11,8 +11,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use accounts::catalogue::Catalogue;
-use accounts::rules::User;
+use accounts::commands::SERVICES as SERVICES_PERMISSION;
+use accounts::rules::{Asked, Databases, Denied, User};
 use kv_core::SystemRecords;
+use kv_core::database::{SERVICES, split};
 use listen::{Identity, Reach, is_here};
 use parking_lot::RwLock;
 use passwords::{Attempt, Busy, Passwords, Proofs, sha256};
@@ -39,6 +41,8 @@ pub struct Known {
     pub user: User,
     hashes: Vec<Arc<str>>,
     is_unrestricted: bool,
+    /// For each database, whether the user may name its keys without having selected it.
+    reach: [bool; SERVICES as usize + 1],
 }
 
 /// A snapshot of all users.
@@ -117,8 +121,22 @@ enum Proof {
 }
 
 impl Known {
-    fn new(name: &[u8], version: u64, user: User) -> Self {
+    fn new(catalogue: &Catalogue, name: &[u8], version: u64, user: User) -> Self {
+        let may_run = |command: &str, argument: &[u8], databases| {
+            catalogue.find(command.as_bytes()).flatten().is_some_and(|command| {
+                let first_argument = Some(argument);
+                user.check(&Asked { command, first_argument, keys: &[], databases }).is_ok()
+            })
+        };
+        let mut reach = [true; SERVICES as usize + 1];
+        for (database, reaches) in (0..).zip(&mut reach).skip(1) {
+            *reaches = match database {
+                SERVICES => may_run(SERVICES_PERMISSION, b"", Databases::NONE),
+                _ => may_run("select", database.to_string().as_bytes(), Databases::only(database)),
+            };
+        }
         Self {
+            reach,
             name: name.into(),
             version,
             hashes: user.passwords.iter().map(|it| Arc::from(&**it)).collect(),
@@ -131,6 +149,38 @@ impl Known {
     #[must_use]
     pub const fn is_unrestricted(&self) -> bool {
         self.is_unrestricted
+    }
+
+    /// Whether it may name the keys of a database by their prefix. That takes the permission to
+    /// select the database, or else the one for the services' state.
+    pub(crate) fn reaches(&self, database: u8) -> bool {
+        self.is_unrestricted || self.reach[usize::from(database)]
+    }
+
+    /// Adds the database of a stored key to those of a command, and returns the key's name. A name
+    /// that has a prefix again needs that database too, because `MOVE` and `COPY` would follow it.
+    ///
+    /// # Errors
+    ///
+    /// If the key is in a database that is neither `selected` nor one that the user could select.
+    pub fn locate<'k>(
+        &self,
+        mut key: &'k [u8],
+        selected: Option<u8>,
+        databases: &mut Databases,
+    ) -> Result<&'k [u8], Denied> {
+        loop {
+            let database;
+            (database, key) = split(key);
+            let is_selected = database != SERVICES && selected.is_none_or(|it| it == database);
+            if !is_selected && !self.reaches(database) {
+                return Err(Denied::Database);
+            }
+            *databases = databases.with(database);
+            if split(key).0 == 0 {
+                return Ok(key);
+            }
+        }
     }
 
     /// Whether a password login as this user can succeed.
@@ -154,13 +204,13 @@ impl Users {
                 Arc::clone(old)
             } else {
                 let user = User::parse(catalogue, &record.value);
-                Arc::new(Known::new(name, record.version, user))
+                Arc::new(Known::new(catalogue, name, record.version, user))
             };
             by_name.insert(name.into(), known);
         }
         by_name.entry(DEFAULT_USER.into()).or_insert_with(|| {
             let user = User::anybody(catalogue);
-            Arc::new(Known::new(DEFAULT_USER, 0, user))
+            Arc::new(Known::new(catalogue, DEFAULT_USER, 0, user))
         });
         Self { by_name }
     }
@@ -180,7 +230,7 @@ impl Users {
                     continue;
                 }
             };
-            by_name.insert(name.into(), Arc::new(Known::new(name, 0, user)));
+            by_name.insert(name.into(), Arc::new(Known::new(catalogue, name, 0, user)));
         }
         Self { by_name }
     }
@@ -201,10 +251,7 @@ impl Users {
     pub(crate) fn has_administrator(&self, catalogue: &Catalogue) -> bool {
         let administers = catalogue.find(b"acl|setuser").flatten();
         self.iter().any(|known| {
-            let may = administers.is_some_and(|command| {
-                let asked = accounts::rules::Asked { command, first_argument: None, keys: &[] };
-                known.user.check(&asked).is_ok()
-            });
+            let may = administers.is_some_and(|it| known.user.check(&Asked::command(it)).is_ok());
             may && known.can_sign_in()
         })
     }
@@ -271,11 +318,18 @@ impl Permissions {
         self.latest.load(Ordering::Acquire) == 0 && !self.is_settled.load(Ordering::Acquire)
     }
 
-    /// A filter for the key names that a listing command may show to a user.
+    /// A filter for the stored keys that a listing command may show to a user.
     pub fn listable(&self, user: Option<&Known>, command: &str) -> impl Fn(&[u8]) -> bool {
         let is_unrestricted = user.is_some_and(Known::is_unrestricted);
         let asker = user.zip(self.catalogue.find(command.as_bytes()).flatten());
-        move |key| is_unrestricted || asker.is_some_and(|(it, at)| it.user.may_list(at, key))
+        move |key| {
+            let (database, name) = split(key);
+            is_unrestricted
+                || asker.is_some_and(|(it, at)| {
+                    (database != SERVICES || it.reaches(SERVICES))
+                        && it.user.may_list(at, Databases::only(database), name)
+                })
+        }
     }
 
     /// The current view of the users.

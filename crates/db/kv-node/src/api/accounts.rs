@@ -6,7 +6,7 @@ mod sign_in;
 mod tokens;
 pub mod users;
 
-pub use crate::accounts::bounds::{Bounds, Forbidden};
+pub use crate::accounts::bounds::{Bounds, Forbidden, Shown};
 pub use crate::accounts::permissions::{
     AGE_MAX, Caller, DEFAULT_USER, Known, Permissions, Place, Users,
 };

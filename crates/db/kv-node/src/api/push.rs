@@ -243,6 +243,12 @@ impl Database {
         *self.bus.hub.events.borrow()
     }
 
+    /// The databases whose clients are told that the server is not a cluster.
+    #[must_use]
+    pub fn standalone_databases(&self) -> kv_core::database::DatabaseSet {
+        *self.bus.hub.standalone.lock()
+    }
+
     /// The next revision of each group. Events of earlier ones precede a new subscription.
     ///
     /// # Errors

@@ -3,7 +3,6 @@
 use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use kv_core::database::split;
 use push_core::wire::Request;
 use serde::Serialize;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -77,7 +76,7 @@ impl Monitor {
         }
         let user = if let Viewer::User(known) = viewer { Some(known) } else { None };
         let may_list = permissions.listable(user, "scan");
-        let is_visible = |key: &[u8]| matches!(viewer, Viewer::Trusted) || may_list(split(key).1);
+        let is_visible = |key: &[u8]| matches!(viewer, Viewer::Trusted) || may_list(key);
         all.hot_keys.retain(|it| is_visible(&it.key));
         all.large_keys.retain(|it| is_visible(&it.key));
         all.hot_keys.truncate(ROWS_MAX);

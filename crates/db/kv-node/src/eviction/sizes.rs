@@ -8,6 +8,7 @@
 
 use engine::{EngineError, ReadView, cursor_of_slot};
 use kv_core::SLOT_COUNT;
+use kv_core::database::DatabaseSet;
 use kv_core::eviction::DataSize;
 use kv_core::slot::CURSOR_ORDER_BITS;
 use shard_core::eviction::{CURSORS, GroupSize};
@@ -23,11 +24,11 @@ pub(crate) async fn report(node: &NodeHandle, state: &Eviction, step: u64) -> Ve
     if step == 0 {
         *state.reported.lock() = Some((clock::now(), positions(node)));
     }
-    let mut numbers = Vec::new();
+    let (mut numbers, databases) = (Vec::new(), state.limit().databases);
     let led = node.led_groups().into_iter().filter_map(|it| node.shared().replicas.get(it));
     for replica in Vec::from_iter(led) {
         let group = replica.group;
-        match replica.read(move |view| measure(group, view, step)).await {
+        match replica.read(move |view| measure(group, view, databases, step)).await {
             Ok(GroupSize {
                 group,
                 applied,
@@ -58,7 +59,8 @@ pub(crate) fn positions(node: &NodeHandle) -> Positions {
 /// The size of a node's replicas, except those that cannot be read now.
 pub(crate) fn local_bytes(node: &NodeHandle) -> u64 {
     let replicas = node.shared().replicas.all();
-    let sizes = replicas.iter().filter_map(|it| measure(it.group, &it.data.try_view()?, 0).ok());
+    let all = DatabaseSet::ALL;
+    let sizes = replicas.iter().filter_map(|it| measure(it.group, &it.data.try_view()?, all, 0).ok());
     sizes.map(|it| it.bytes).sum()
 }
 
@@ -71,9 +73,16 @@ pub(crate) fn parse(numbers: &[u64], step: u64) -> impl Iterator<Item = GroupSiz
     })
 }
 
-fn measure(group: GroupId, view: &ReadView<'_>, step: u64) -> Result<GroupSize, EngineError> {
-    let [keys, expiring] = view.database_sizes()?.map(|counts| counts.iter().sum::<u64>());
-    let DataSize { bytes, doubtful_bytes } = DataSize::of(view.machine(), view.user_bytes(), keys);
+fn measure(
+    group: GroupId,
+    view: &ReadView<'_>,
+    databases: DatabaseSet,
+    step: u64,
+) -> Result<GroupSize, EngineError> {
+    let counts = view.database_sizes()?;
+    let DataSize { bytes, doubtful_bytes } =
+        DataSize::of(view.machine(), view.user_bytes(), counts[0].iter().sum());
+    let [keys, expiring] = counts.map(|it| databases.sum(&it));
     Ok(GroupSize {
         group,
         applied: view.applied().get(),
@@ -124,7 +133,7 @@ mod tests {
             begin_payload(&mut entry, 1);
             command.encode(&mut entry);
             engine.apply(engine.applied().next(), engine.applied_term(), &entry, None).unwrap();
-            measure(GroupId::new(1), &engine.view(), 0).unwrap().bytes
+            measure(GroupId::new(1), &engine.view(), DatabaseSet::ALL, 0).unwrap().bytes
         };
         let small = bytes_after(&Command::Put(Put::new(b"a", b"small")));
         assert!(bytes_after(&Command::Put(Put::new(b"b", &[0; 1_000]))) > small + 1_000);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_core::database::split;
+use kv_core::database::{SERVICES, split};
 use kv_core::glob::Glob;
 use kv_core::{Batch, Change, Reply};
 use parking_lot::{Mutex, RwLock};
@@ -343,7 +343,10 @@ impl Caches {
     }
 
     fn changed(&mut self, stored_key: &[u8], broadcasts: &mut Broadcasts) {
-        let (key, mut spared) = (split(stored_key).1, Vec::new());
+        let ((database, key), mut spared) = (split(stored_key), Vec::new());
+        if database == SERVICES {
+            return;
+        }
         let mut clients = self.table.changed(key);
         self.own_writes.retain(|client, own| {
             if own.withholds(stored_key, clients.contains(client)) && clients.remove(client) {
@@ -355,7 +358,7 @@ impl Caches {
         clients.retain(|client| {
             let mut prefixes = self.prefixes.get(client).into_iter().flatten();
             let Some(nth) = prefixes.position(|it| key.starts_with(it)) else { return true };
-            let key = copy.get_or_insert_with(|| Bytes::copy_from_slice(key));
+            let key = copy.get_or_insert_with(|| Bytes::copy_from_slice(stored_key));
             broadcasts.entry((*client, nth)).or_default().insert(key.clone());
             false
         });

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kv_core::eviction::Limit;
-use kv_core::system::KEYSPACE_EVENTS;
+use kv_core::database::DatabaseSet;
+use kv_core::system::{KEYSPACE_EVENTS, STANDALONE};
 use kv_core::{EventFilter, SystemRecords};
 use parking_lot::{Mutex, RwLock};
 use push_core::wire::{Request, Response};
@@ -43,6 +44,8 @@ pub(crate) struct Hub {
     pub(crate) event_bits: Arc<AtomicU32>,
     /// The same for the feed.
     pub(crate) events: watch::Sender<EventFilter>,
+    /// The value of `standalone-databases`.
+    pub(crate) standalone: Mutex<DatabaseSet>,
     /// The revision of the system records that the filter was read from.
     revision: AtomicU64,
     /// Whether the feed is running.
@@ -67,6 +70,7 @@ impl Hub {
             has_waiters: AtomicBool::new(false),
             event_bits: Arc::default(),
             events: watch::Sender::default(),
+            standalone: Mutex::new(DatabaseSet::NONE),
             revision: AtomicU64::new(0),
             is_following: watch::Sender::new(false),
             undelivered: watch::Sender::default(),
@@ -85,6 +89,8 @@ impl Hub {
                 return false;
             }
             self.eviction.configure(Limit::of(records));
+            let standalone = records.get(STANDALONE).and_then(|it| DatabaseSet::parse(&it.value));
+            *self.standalone.lock() = standalone.unwrap_or(DatabaseSet::NONE);
             let record = records.get(KEYSPACE_EVENTS);
             let filter = record.and_then(|record| EventFilter::parse(&record.value));
             let filter = filter.unwrap_or_default();

@@ -43,7 +43,7 @@ pub enum Notice {
     Invalidate(Option<Bytes>),
     /// A line of `MONITOR`.
     Command(Bytes),
-    /// One entry has changed these keys of a broadcast prefix.
+    /// One entry has changed these stored keys of a broadcast prefix.
     InvalidateMany(Vec<Bytes>),
     /// The client that should have received an invalidation has gone.
     RedirectBroken,

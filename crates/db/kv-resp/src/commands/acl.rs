@@ -3,11 +3,13 @@
 use kv_commands::arguments::{is, text};
 use kv_commands::{Lookup, acl, write_list};
 use kv_node::api::accounts::{Known, random_hex};
-use resp::{Encoder, Request, parse_i64};
+use kv_commands::databases::qualified;
+use resp::{Decoder, Encoder, Request, parse_i64};
 
 use super::help::write_help;
 use crate::connection::{allows, explain};
 use crate::error::CommandError;
+use crate::limits;
 use crate::session::{Flow, Frontend, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
@@ -118,7 +120,11 @@ fn dryrun(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_
     if !command.spec.accepts(wanted.len()) {
         return Err(CommandError::wrong_arity(command.spec.name));
     }
-    match allows(frontend, known, command, &wanted) {
+    let (database, mut decoder) = (session.client.database(), Decoder::new(limits::REQUEST));
+    let encoded = qualified(database, &frontend.commands, &wanted);
+    let in_database = encoded.as_deref().and_then(|it| decoder.decode(it).ok()?);
+    let wanted = in_database.unwrap_or(wanted);
+    match allows(frontend, known, Some(database), command, &wanted) {
         Ok(()) => out.ok(),
         Err(_) if command.spec.flags.has(kv_commands::Flags::NO_AUTH) => out.ok(),
         Err(denied) => {
@@ -127,6 +133,9 @@ fn dryrun(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_
             // An administrator may be told which key was denied.
             let why = match denied {
                 accounts::rules::Denied::Command => why,
+                accounts::rules::Denied::Database => {
+                    format!("User {user} has no permissions to access database {object}")
+                }
                 accounts::rules::Denied::Key(_) => {
                     let what = reason.name();
                     format!("User {user} has no permissions to access the '{object}' {what}")

@@ -135,7 +135,17 @@ fn runs_by_group(topology: &Topology) -> BTreeMap<GroupId, Vec<(u16, u16)>> {
     runs
 }
 
+/// Some applications name their keys differently once the server describes a cluster.
+fn refuse_if_standalone(session: &Session<'_>) -> Result<(), CommandError> {
+    let standalone = session.frontend.handle.database().standalone_databases();
+    if standalone.has(session.client.database()) && !session.frontend.shows_leaders {
+        return Err(CommandError::fixed("ERR This instance has cluster support disabled"));
+    }
+    Ok(())
+}
+
 fn info(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    refuse_if_standalone(session)?;
     let status = session.frontend.handle.monitor().status();
     let health = session.frontend.handle.monitor().health();
     let (short, unavailable) = (health.groups_under_replicated(), health.groups_unavailable());
@@ -159,6 +169,7 @@ fn info(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>
 }
 
 fn nodes(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    refuse_if_standalone(session)?;
     let own = session.frontend.handle.monitor().node_id();
     let seen = seen(session);
     let primary = seen.groups.values().flatten().next().filter(|_| leaders(session).is_none());
@@ -193,6 +204,7 @@ fn nodes(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
 }
 
 fn slots(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    refuse_if_standalone(session)?;
     let seen = seen(session);
     let addresses = places_by_node(&seen);
     out.array(seen.runs.len());
@@ -214,6 +226,7 @@ fn slots(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
 }
 
 fn shards(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    refuse_if_standalone(session)?;
     let status = session.frontend.handle.monitor().status();
     let offset = i64::try_from(status.applied.get()).unwrap_or(i64::MAX);
     let seen = seen(session);

@@ -6,10 +6,12 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 
 use kv_commands::arguments::{from, is, text};
+use kv_core::database::DatabaseSet;
 use kv_core::eviction::Policy;
 use kv_core::limits::STRING_BYTES_MAX;
-use kv_core::system::{KEYSPACE_EVENTS, MAXMEMORY};
+use kv_core::system::{KEYSPACE_EVENTS, MAXMEMORY, STANDALONE};
 use kv_core::{EventFilter, glob_match};
+use kv_node::api::Feature;
 use kv_node::api::visitors;
 use listen::KEEPALIVE;
 use resp::{Encoder, Request, parse_i64};
@@ -87,8 +89,8 @@ enum Setting {
     ScriptTime(u64),
     LatencyThreshold(u64),
     Events(EventFilter),
-    /// A system record of eviction, and its value.
-    Eviction(&'static [u8], String),
+    /// A system record, and its value.
+    Record(&'static [u8], String),
     Hint(&'static str, String),
     Unchanged,
 }
@@ -106,6 +108,10 @@ impl Setting {
             None => Err("argument couldn't be parsed into an integer".to_owned()),
         };
         let size = |number: i64| usize::try_from(number).unwrap_or(usize::MAX);
+        let databases = || {
+            let invalid = "argument must be 'all', 'none', or numbers from 0 to 15 such as '1,2'";
+            DatabaseSet::parse(value).map(|it| it.to_string()).ok_or(invalid)
+        };
         let is_hint = HINTS.iter().any(|hint| hint.0 == name);
         Ok(match name {
             "maxclients" => {
@@ -134,13 +140,15 @@ impl Setting {
             }
             "maxmemory" => {
                 let bytes = parse_memory(value).ok_or("argument must be a memory value")?;
-                Self::Eviction(MAXMEMORY[0], bytes.to_string())
+                Self::Record(MAXMEMORY[0], bytes.to_string())
             }
             "maxmemory-policy" => {
                 let names = Policy::ALL.map(Policy::name).join(", ");
                 let unknown = format!("argument(s) must be one of the following: {names}");
-                Self::Eviction(MAXMEMORY[1], Policy::parse(value).ok_or(unknown)?.name().to_owned())
+                Self::Record(MAXMEMORY[1], Policy::parse(value).ok_or(unknown)?.name().to_owned())
             }
+            "maxmemory-databases" => Self::Record(MAXMEMORY[2], databases()?),
+            "standalone-databases" => Self::Record(STANDALONE, databases()?),
             "notify-keyspace-events" => Self::Events(
                 EventFilter::parse(value)
                     .ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")?,
@@ -199,11 +207,13 @@ fn parameters(frontend: &Frontend, local_port: u16) -> Vec<(&'static str, String
         ("latency-monitor-threshold", records.latency_threshold_ms.to_string()),
         ("maxclients", frontend.clients.limit().to_string()),
         ("maxmemory", limit.bytes.to_string()),
+        ("maxmemory-databases", limit.databases.to_string()),
         ("maxmemory-policy", limit.policy.name().to_owned()),
         ("notify-keyspace-events", events.to_string()),
         ("script-time-limit", frontend.executor.time_limit().as_millis().to_string()),
         ("slowlog-log-slower-than", records.slow.threshold.to_string()),
         ("slowlog-max-len", records.slow.count_max.to_string()),
+        ("standalone-databases", frontend.handle.database().standalone_databases().to_string()),
         ("timeout", frontend.idle_timeout_seconds.load(Ordering::Relaxed).to_string()),
         ("tracking-table-max-keys", tracked_keys_max.to_string()),
     ]);
@@ -244,6 +254,9 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
             )));
         };
         let setting = Setting::parse(name, value, now).map_err(|why| refused(name, &why))?;
+        if name.ends_with("-databases") && !frontend.handle.database().supports(Feature::Level13) {
+            return Err(refused(name, "it needs feature level 13: finish the upgrade of all nodes"));
+        }
         settings.push(setting);
     }
     let (timings, mut records) = (&frontend.timings, BTreeMap::new());
@@ -262,7 +275,7 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
             Setting::SlowCount(count) => timings.configure(|it| it.slow.count_max = count),
             Setting::LatencyThreshold(ms) => timings.configure(|it| it.latency_threshold_ms = ms),
             Setting::Events(filter) => drop(records.insert(KEYSPACE_EVENTS, filter.to_string())),
-            Setting::Eviction(name, value) => drop(records.insert(name, value)),
+            Setting::Record(name, value) => drop(records.insert(name, value)),
             Setting::Hint(name, value) => drop(frontend.hints.lock().insert(name, value)),
             Setting::TrackedKeys(count) => {
                 frontend.handle.database().broker().limit_tracked_keys(count);

@@ -5,6 +5,7 @@ use std::process;
 use std::time::Instant;
 
 use kv_commands::arguments::from;
+use kv_core::database::DATABASES;
 use kv_node::api::process::{CpuTime, Memory};
 use kv_node::api::push::{Cluster, Kind};
 use kv_node::api::{NodeStatus, visitors};
@@ -175,7 +176,7 @@ fn keyspace(frontend: &Frontend, text: &mut Text) {
         // The other sections matter most when the storage has failed.
         Err(error) => return tracing::error!("keys cannot be counted: {error}"),
     };
-    for (database, (keys, expiring)) in keys.into_iter().zip(expiring).enumerate() {
+    for (database, (keys, expiring)) in (0..DATABASES).zip(keys.into_iter().zip(expiring)) {
         if keys > 0 {
             let sizes = format_args!("keys={keys},expires={expiring}");
             text.line(&format!("db{database}"), sizes);

@@ -91,7 +91,7 @@ fn sync(session: &mut Session<'_>, _request: &Request<'_>, _out: &mut Encoder<'_
         ));
     }
     let command = session.frontend.commands.find(b"sync").ok_or(CommandError::NO_REPLY)?;
-    let asked = Asked { command: command.index.into(), first_argument: None, keys: &[] };
+    let asked = Asked::command(command.index.into());
     if !session.client.caller.lock().who().is_some_and(|it| it.user.may_read_any_key(&asked)) {
         return Err(CommandError::fixed("NOPERM a dump needs permission to read all keys"));
     }

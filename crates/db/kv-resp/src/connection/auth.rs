@@ -6,6 +6,7 @@ use std::sync::Arc;
 use accounts::commands::Categories;
 use accounts::rules::{Asked, Denied};
 use kv_commands::arguments::text;
+use kv_commands::databases::{has_qualified_keys, used_without_keys};
 use kv_commands::hello::{NO_PASSWORD, UNAUTHENTICATED, WRONG_PASSWORD};
 use kv_commands::{Command, Control, Flags, Handler, Role, Spec};
 use kv_core::database::split;
@@ -125,6 +126,7 @@ impl Auth {
     fn allows(
         &self,
         frontend: &Frontend,
+        selected: Option<u8>,
         command: Command,
         request: &Request<'_>,
     ) -> Result<(), Denial> {
@@ -142,7 +144,7 @@ impl Auth {
         if known.is_unrestricted() {
             return Ok(());
         }
-        allows(frontend, known, command, request).map_err(|denied| {
+        allows(frontend, known, selected, command, request).map_err(|denied| {
             let (text, reason, object) = explain(known, command, request, denied);
             Denial {
                 error: CommandError::new(format!("NOPERM {text}")),
@@ -163,10 +165,12 @@ fn runs_without_proof(frontend: &Frontend, spec: &Spec) -> bool {
             && (is_harmless || frontend.handle.admission().permissions().are_unheard_of())
 }
 
-/// Whether a user may run a command.
+/// Whether a user may run a qualified request. `selected` is the client's database; `None` if the
+/// request has been admitted in it before.
 pub(crate) fn allows(
     frontend: &Frontend,
     known: &Known,
+    selected: Option<u8>,
     command: Command,
     request: &Request<'_>,
 ) -> Result<(), Denied> {
@@ -174,19 +178,25 @@ pub(crate) fn allows(
     let index = usize::from(command.index);
     let spec = command.spec;
     let by_options = spec.access_by_options(request);
-    let positions = spec.key_positions(request).enumerate();
-    let keys: Vec<_> = positions
-        .filter_map(|(nth, at)| {
-            let access = by_options.unwrap_or_else(|| catalogue.access(index, nth));
-            Some((at, split(request.get(at)?).1, access))
-        })
-        .collect();
+    let (mut keys, mut databases) = (Vec::new(), used_without_keys(spec, request, selected));
+    for (nth, at) in spec.key_positions(request).enumerate() {
+        let Some(key) = request.get(at) else { continue };
+        let name = match has_qualified_keys(spec) {
+            true => known.locate(key, selected, &mut databases)?,
+            false => split(key).1,
+        };
+        keys.push((at, name, by_options.unwrap_or_else(|| catalogue.access(index, nth))));
+    }
+    if spec.role == Role::FlushDatabase {
+        known.locate(&request[request.len() - 1], selected, &mut databases)?;
+    }
     // Skip the subcommand, if there is one.
     let first = 1 + usize::from(spec.name.contains('|'));
     let asked = Asked {
         command: index,
         first_argument: request.get(first).map(|it| split(it).1),
         keys: &keys,
+        databases,
     };
     known.user.check(&asked)?;
     // The patterns of `SORT BY` and `SORT GET` can name any key.
@@ -214,6 +224,14 @@ pub(crate) fn explain(
     denied: Denied,
 ) -> (String, Reason, Vec<u8>) {
     match denied {
+        Denied::Database => (
+            "No permissions to access database".to_owned(),
+            Reason::Database,
+            match command.spec.role {
+                Role::Select => request[1].to_vec(),
+                _ => command.spec.name.as_bytes().to_vec(),
+            },
+        ),
         Denied::Command => (
             format!(
                 "User {} has no permissions to run the '{}' command",
@@ -236,16 +254,18 @@ pub(crate) fn explain(
     }
 }
 
-/// The command that a request names, if it can run and the client may run it.
+/// The command that a request names, if it can run and the client may run it. See [`allows`] for
+/// `selected`.
 #[inline]
 pub(super) fn admit(
     frontend: &Frontend,
     auth: &Auth,
+    selected: Option<u8>,
     request: &Request<'_>,
 ) -> Result<Command, Rejected> {
     let command = check(frontend, request)?;
     if !auth.is_unrestricted {
-        let allowed = auth.allows(frontend, command, request);
+        let allowed = auth.allows(frontend, selected, command, request);
         allowed.map_err(|denial| Rejected::Denied(Box::new(denial)))?;
     }
     Ok(command)

@@ -331,7 +331,7 @@ impl Connection {
                     continue;
                 }
             }
-            frontend.count_if_error(self.thread, self.output.since(mark));
+            frontend.count_if_error(self.thread, &self.client, self.output.since(mark));
             self.doubt.see_reply(self.output.since(mark));
             large.add(&frontend, position, self.output.since(mark).len());
         }

@@ -373,7 +373,7 @@ impl Wait {
         let mut decoder = Decoder::new(limits::REQUEST);
         let request = decoder.decode(&self.request).ok().flatten();
         let request = request.ok_or(CommandError::SYNTAX)?;
-        allows(&self.frontend, known, self.command, &request).map_err(|denied| {
+        allows(&self.frontend, known, None, self.command, &request).map_err(|denied| {
             let (why, reason, object) = explain(known, self.command, &request, denied);
             self.frontend.note_denial(&self.client, reason, object, &known.name, Origin::TopLevel);
             CommandError::new(format!("NOPERM {why}"))

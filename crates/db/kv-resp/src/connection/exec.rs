@@ -236,7 +236,7 @@ impl Connection {
             }
             // The transaction may run again for a reply that was cut.
             if !is_cut {
-                frontend.count_if_error(self.thread, output.since(before));
+                frontend.count_if_error(self.thread, &self.client, output.since(before));
             }
         });
         let bytes_max = ReplyStream::scaled_bytes_max(frontend.handle.database());

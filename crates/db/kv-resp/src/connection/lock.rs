@@ -106,6 +106,6 @@ fn check_permission(
         return Err(CommandError::fixed("NOAUTH Authentication required."));
     };
     let catalogue = &permissions.catalogue;
-    let allowed = Bounds { catalogue, known }.allow("kontiki.lock", &[name], Access::BOTH);
+    let allowed = Bounds { catalogue, known }.allow_lock("kontiki.lock", name, Access::BOTH);
     allowed.map_err(|forbidden| CommandError::new(format!("NOPERM {forbidden}")))
 }

@@ -8,9 +8,11 @@ use core::time::Duration;
 use std::io;
 use std::sync::Arc;
 
+use accounts::rules::Databases;
 use bytes::{Bytes, BytesMut};
 use kv_commands::{Command, Flags, Spec};
 use kv_core::{Batch, Reply};
+use kv_core::database::split;
 use kv_node::api::push::{Cluster, Kind, Message, Notice};
 use resp::{Encoder, Protocol, Request};
 
@@ -171,12 +173,18 @@ impl Connection {
         if !permissions.is_present(&caller) {
             permissions.refresh(&mut caller);
         }
-        let may_see = |key: &[u8]| caller.who().is_some_and(|it| it.user.may_see(key));
+        let may_see = |(databases, key): (Databases, &[u8])| {
+            caller.who().is_some_and(|it| it.user.may_see(databases, key))
+        };
         let pushes = self.client.pushes.lock();
         self.output.notify(self.protocol, |out| {
             for mut notice in mailbox.take() {
                 if let Notice::InvalidateMany(keys) = &mut notice {
-                    keys.retain(|key| may_see(key));
+                    keys.retain_mut(|key| {
+                        let (database, name) = split(key);
+                        *key = key.slice_ref(name);
+                        may_see((Databases::only(database), key))
+                    });
                 }
                 if revealed_key(&notice).is_none_or(may_see) {
                     write_notice(&notice, &pushes, out);
@@ -206,7 +214,7 @@ impl Connection {
                 }
                 out.integer(counts.next().map_or(0, u64::cast_signed));
             } else if let Err(error) = run_job(job, &self.frontend, &self.client, &mut out).await {
-                self.frontend.count_error(self.thread, error.text().as_bytes());
+                self.frontend.count_error(self.thread, &self.client, error.text().as_bytes());
                 out.error(error.text());
             }
             replies.push(reply.split());
@@ -314,14 +322,17 @@ async fn complete_subscription(
 }
 
 /// The key that an invalidation or a keyspace event names.
-fn revealed_key(notice: &Notice) -> Option<&[u8]> {
+fn revealed_key(notice: &Notice) -> Option<(Databases, &[u8])> {
     match notice {
-        Notice::Invalidate(key) => key.as_deref(),
+        // The client has read a key of this name.
+        Notice::Invalidate(key) => Some((Databases::NONE, key.as_deref()?)),
         Notice::Message { message, origin: Some(_), .. } => {
-            match message.channel.strip_prefix(b"__keyspace@") {
-                Some(rest) => rest.splitn(2, |byte| *byte == b':').last(),
-                None => Some(&message.payload),
-            }
+            let mut parts = message.channel.splitn(2, |byte| *byte == b':');
+            let (head, tail) = (parts.next()?, parts.next()?);
+            let digits = head.iter().filter(|it| it.is_ascii_digit());
+            let database = digits.fold(0, |number: u8, digit| number * 10 + (digit - b'0'));
+            let key = if head.starts_with(b"__keyspace@") { tail } else { &message.payload[..] };
+            Some((Databases::only(database), key))
         }
         Notice::Message { .. }
         | Notice::Command(_)

@@ -267,7 +267,7 @@ impl<'a> Consumed<'a> {
     }
 
     fn visible(&self, request: &Request<'_>) -> Option<&'static Spec> {
-        let spec = admit(self.frontend, self.auth, request).ok()?.spec;
+        let spec = admit(self.frontend, self.auth, None, request).ok()?.spec;
         (!is_secret(&self.frontend.commands, spec, request)).then_some(spec)
     }
 }

@@ -33,7 +33,7 @@ impl<'a> Terms<'a> {
     /// Strips the prefixes from a request, and returns them with the command that follows.
     fn take(
         frontend: &Frontend,
-        auth: &Auth,
+        (auth, database): (&Auth, u8),
         request: &mut Request<'a>,
         first: Command,
     ) -> Result<(Self, Command), Rejected> {
@@ -57,7 +57,7 @@ impl<'a> Terms<'a> {
                 _ => return Ok((terms, command)),
             };
             *request = request.skip(arguments);
-            command = admit(frontend, auth, request)?;
+            command = admit(frontend, auth, Some(database), request)?;
         }
     }
 
@@ -132,7 +132,7 @@ impl Connection {
         let is_exec = in_transaction && is_exec(&self.frontend.commands, &request);
         let refused = |text| Err(CommandError::fixed(text));
         let mut batch = Batch::new();
-        let result = match Terms::take(&self.frontend, &self.auth, &mut request, first) {
+        let result = match Terms::take(&self.frontend, (&self.auth, self.client.database()), &mut request, first) {
             Err(rejected) => {
                 self.done += bytes;
                 self.reject(rejected, is_exec);

@@ -120,7 +120,7 @@ impl Connection {
     fn write_step(&mut self, pending: &Pending, reply: StepReply, receivers: &[u64]) {
         match (reply, pending) {
             (StepReply::Request(RequestReply::Encoded(reply)), _) => {
-                self.frontend.count_if_error(self.thread, &reply);
+                self.frontend.count_if_error(self.thread, &self.client, &reply);
                 self.doubt.see_reply(&reply);
                 self.output.append(reply);
             }
@@ -162,7 +162,7 @@ impl Connection {
             match replies.next() {
                 None => return,
                 Some(RequestReply::Encoded(reply)) => {
-                    frontend.count_if_error(self.thread, &reply);
+                    frontend.count_if_error(self.thread, &self.client, &reply);
                     return output.append(reply);
                 }
                 Some(RequestReply::Published(nth)) => {

@@ -131,7 +131,7 @@ impl Connection {
             &mut Encoder<'_>,
         ) -> Option<Result<(), CommandError>>,
     ) -> Stop {
-        let end = readable_end(self);
+        let (end, database) = (readable_end(self), self.database());
         let bytes_max = ReplyStream::scaled_bytes_max(self.frontend.handle.database());
         let stats = self.frontend.stats.thread(self.thread);
         let is_single = self.mode.is_tracking || self.output.is_skipping();
@@ -152,11 +152,11 @@ impl Connection {
                 self.done += request.consumed();
                 if let Some(why) = self.decoder.refused() {
                     encoder.error(CommandError::generic(why).text());
-                    self.frontend.count_error(self.thread, b"ERR");
+                    self.frontend.count_error(self.thread, &self.client, b"ERR");
                 }
                 break;
             }
-            let Ok(command) = admit(&self.frontend, &self.auth, &request) else { break };
+            let Ok(command) = admit(&self.frontend, &self.auth, Some(database), &request) else { break };
             let Handler::Read(read) = command.spec.handler else { break };
             // These need `step`, which has seen only the first read.
             let is_special =
@@ -178,13 +178,13 @@ impl Connection {
                 stop = Stop::Large(Bytes::copy_from_slice(bytes));
             } else if let Err(error) = result {
                 encoder.error(error.text());
-                self.frontend.count_error(self.thread, error.text().as_bytes());
+                self.frontend.count_error(self.thread, &self.client, error.text().as_bytes());
             } else {
-                self.frontend.count_if_error(self.thread, encoder.since(before));
+                self.frontend.count_if_error(self.thread, &self.client, encoder.since(before));
                 replied(parties, &self.input[self.done..], encoder.len() - before);
             }
             self.done += request.consumed();
-            stats.calls[usize::from(command.index)].add(1);
+            stats.count_call(command.index, database);
             // Read the clock once per run of the same command.
             if let Some(other) = last.replace(command.index)
                 && other != command.index

@@ -23,9 +23,10 @@ pub(super) fn admit_here(
     frontend: &Frontend,
     client: &Client,
     auth: &Auth,
+    database: u8,
     request: &Request<'_>,
 ) -> Result<Command, Rejected> {
-    let command = admit(frontend, auth, request)?;
+    let command = admit(frontend, auth, Some(database), request)?;
     match frontend.pressure_on(command.spec, request) {
         Pressure::Admit => {}
         Pressure::Wait => return Err(Rejected::Throttled),

@@ -126,7 +126,7 @@ impl Connection {
                     return Err(io::Error::other(String::from(error)));
                 }
                 Err(Failure::Read(error) | Failure::Interrupted(error)) => {
-                    self.frontend.count_error(self.thread, error.text().as_bytes());
+                    self.frontend.count_error(self.thread, &self.client, error.text().as_bytes());
                     unsent.bytes.clear();
                     Encoder::new(&mut unsent.bytes, self.protocol).error(error.text());
                 }

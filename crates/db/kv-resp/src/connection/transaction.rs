@@ -131,7 +131,7 @@ impl Connection {
             _ => return None,
         };
         // These errors do not abort an open transaction.
-        self.frontend.count_error(self.thread, error.as_bytes());
+        self.frontend.count_error(self.thread, &self.client, error.as_bytes());
         self.output.encoder(self.protocol).error(error);
         None
     }
@@ -142,13 +142,13 @@ impl Connection {
         let watched = core::mem::take(&mut self.watched);
         let terms = core::mem::take(&mut self.terms);
         let (mut is_denied, mut changes_tracking, mut has_flush) = (false, false, false);
-        let mut commands = Vec::with_capacity(queue.count);
+        let (mut commands, mut database) = (Vec::with_capacity(queue.count), self.client.database());
         for (nth, segment) in queue.segments.iter().enumerate() {
             if nth > 0 {
                 tokio::task::yield_now().await;
             }
             for_each_in(segment, |request| {
-                let admitted = admit(&self.frontend, &self.auth, request);
+                let admitted = self.admit_queued(&mut database, request);
                 if self.mode.is_tracking
                     && let Ok(command) = &admitted
                 {
@@ -196,13 +196,27 @@ impl Connection {
         }
     }
 
+    /// Checks a queued request again, because the permissions may have changed. `database` follows
+    /// the transaction's `SELECT`s.
+    pub(super) fn admit_queued(
+        &self,
+        database: &mut u8,
+        request: &Request<'_>,
+    ) -> Result<Command, Rejected> {
+        let command = admit(&self.frontend, &self.auth, Some(*database), request)?;
+        if command.spec.role == Role::Select {
+            *database = kv_commands::databases::number(&request[1]).unwrap_or(*database);
+        }
+        Ok(command)
+    }
+
     pub(super) fn for_each_admitted(
         &self,
         queue: &Queue,
         mut visit: impl FnMut(&Spec, &Request<'_>),
     ) {
         queue.for_each(|request| {
-            if let Ok(command) = admit(&self.frontend, &self.auth, request) {
+            if let Ok(command) = admit(&self.frontend, &self.auth, None, request) {
                 visit(command.spec, request);
             }
         });

@@ -187,9 +187,9 @@ impl Connection {
         let queue = self.transaction.as_ref().filter(|it| !it.refused)?;
         let requests = queue.if_small().filter(|_| self.watched.keys.is_empty())?;
         let (mut calls, mut returns_values) = (Vec::with_capacity(queue.count), false);
+        let mut database = self.client.database();
         for_each_in(requests, |request| {
-            // The client's permissions may have changed since it queued the request.
-            let admitted = admit(&self.frontend, &self.auth, request).ok();
+            let admitted = self.admit_queued(&mut database, request).ok();
             if let Some(command) = admitted.filter(|it| suits_a_window(it.spec, request)) {
                 calls.push(command.index);
                 returns_values |= command.spec.is_read() || command.spec.fetches(request);
@@ -290,14 +290,14 @@ impl Connection {
     /// Writes an error as the reply to the window's next request.
     #[cold]
     pub(super) fn answer_error(&mut self, error: &CommandError) {
-        self.frontend.count_error(self.thread, error.text().as_bytes());
+        self.frontend.count_error(self.thread, &self.client, error.text().as_bytes());
         self.doubt.see_error(error.text().as_bytes());
         self.output.encoder(self.protocol).error(error.text());
     }
 
     /// Counts the commands of a transaction that has run.
     pub(super) fn count_calls(&self, calls: &[u16]) {
-        let counters = &self.frontend.stats.thread(self.thread).calls;
-        calls.iter().for_each(|index| counters[usize::from(*index)].add(1));
+        let (stats, database) = (self.frontend.stats.thread(self.thread), self.client.database());
+        calls.iter().for_each(|index| stats.count_call(*index, database));
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use engine::ReadView;
-use kv_commands::databases::{number, qualify};
+use kv_commands::databases::{number, qualified};
 use kv_commands::{
     AccessCounts, Command, Context, Flags, Handler, Hits, Listing, Lookup, Method, Role,
     write_reply,
@@ -566,11 +566,8 @@ impl Host {
         if self.database == 0 {
             return None;
         }
-        let (mut decoder, mut qualified) = (Decoder::new(limits::REQUEST), BytesMut::new());
-        let request = decoder.decode(request).ok()??;
-        let arguments = qualify(self.database, &self.node().frontend.commands, &request)?;
-        encode_request(&mut qualified, &arguments);
-        Some(qualified)
+        let mut decoder = Decoder::new(limits::REQUEST);
+        qualified(self.database, &self.node().frontend.commands, &decoder.decode(request).ok()??)
     }
 
     /// The command that a script's request names, if the script may run it.
@@ -591,7 +588,7 @@ impl Host {
         crate::connection::check_level(frontend, command.spec, request)?;
         let user = caller.user.as_deref().ok_or(NOT_ALLOWED)?;
         if !user.is_unrestricted()
-            && let Err(denied) = allows(frontend, user, command, request)
+            && let Err(denied) = allows(frontend, user, Some(self.database), command, request)
         {
             let (text, reason, object) = explain(user, command, request, denied);
             frontend.note_denial(&caller.client, reason, object, &user.name, Origin::Script);
@@ -660,7 +657,9 @@ impl kv_script::Host for Host {
 
     fn allows(&mut self, request: &[u8]) -> Option<bool> {
         let (frontend, mut decoder) = (&*self.node().frontend, Decoder::new(limits::REQUEST));
-        let request = decoder.decode(request).ok()?.filter(|it| !it.is_empty())?;
+        let qualified = self.qualified(request);
+        let request = decoder.decode(qualified.as_deref().unwrap_or(request)).ok()?;
+        let request = request.filter(|it| !it.is_empty())?;
         let Lookup::Known(command) = frontend.commands.lookup(&request) else {
             return None;
         };
@@ -669,6 +668,6 @@ impl kv_script::Host for Host {
             // Its keys and channels cannot be found.
             return user.filter(|it| it.is_unrestricted()).map(|_| true);
         }
-        Some(user.is_some_and(|user| allows(frontend, user, command, &request).is_ok()))
+        Some(user.is_some_and(|user| allows(frontend, user, Some(self.database), command, &request).is_ok()))
     }
 }

@@ -41,7 +41,7 @@ impl Store {
     }
 
     fn node(&self) -> Result<Handle, StoreError> {
-        match &self.0 {
+        match &self.backend {
             Backend::Embedded(store) => store.handle(),
             Backend::Remote(_) => Err(StoreError::Invalid {
                 what: "the store is a cluster: use its own backup and restore".into(),

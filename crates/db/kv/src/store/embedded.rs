@@ -16,7 +16,7 @@ use tonic::Code;
 
 use crate::lock::{Lock, LockOptions};
 use crate::store::remote::refused;
-use crate::store::{Conflict, Done, Expected, Found, List, StoreError, Txn, txn};
+use crate::store::{Conflict, Done, Expected, Found, StoreError, Txn, txn};
 use kv_node::api::{Freshness, ReadSet};
 use kv_node::config::{Cluster, Config, OnFatal};
 use kv_node::node::{ExecuteError, Handle, Node, ReadError};
@@ -162,19 +162,6 @@ impl Embedded {
             Reply::Integer(removed) => Ok(removed > 0),
             other => Err(unexpected(&other)),
         }
-    }
-
-    pub(super) async fn list(&self, prefix: &[u8], list: &mut List) -> Result<(), StoreError> {
-        let mut more = true;
-        while more {
-            let after = list.last();
-            let page;
-            (page, more) = self.page(prefix, after.as_deref()).await?;
-            for (key, found) in page {
-                list.push(key, found)?;
-            }
-        }
-        Ok(())
     }
 
     pub(super) async fn page(

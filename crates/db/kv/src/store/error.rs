@@ -69,6 +69,14 @@ impl From<StartError> for StoreError {
 }
 
 impl StoreError {
+    /// The error of a step before a write, which leaves that write certainly unexecuted.
+    pub(super) fn before_write(self) -> Self {
+        match self {
+            Self::Unknown { what } => Self::Unavailable { what },
+            other => other,
+        }
+    }
+
     /// Whether nothing was changed and the same call may succeed later.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {

@@ -7,7 +7,7 @@ use tonic::Code;
 
 use crate::client::{self, Client, Consistency, Expiry, Failed, Listing, Options, Outcome, Swap};
 use crate::lock::{Lock, LockOptions};
-use crate::store::{Conflict, Done, Expected, Found, List, StoreError, Txn, txn};
+use crate::store::{Conflict, Done, Expected, Found, StoreError, Txn, txn};
 
 /// A key that is read to check that the cluster serves. It is never written.
 const PROBE_KEY: &[u8] = b"kontiki/probe";
@@ -17,7 +17,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
 pub(super) struct Remote {
-    client: Client,
+    pub(super) client: Client,
 }
 
 impl Remote {
@@ -97,22 +97,17 @@ impl Remote {
         Ok(committed(self.client.delete(keys).await)? > 0)
     }
 
-    pub(super) async fn list(&self, prefix: &[u8], list: &mut List) -> Result<(), StoreError> {
-        let mut listing = Listing {
-            prefix: Bytes::copy_from_slice(prefix),
-            consistency: Consistency::Linearizable,
-            ..Listing::default()
+    /// Reads the keys in one batch. After a failure they are read singly, which fails over.
+    pub(super) async fn get_all(&self, keys: &[Bytes]) -> Option<Vec<Option<Found>>> {
+        let reads = keys.iter().fold(Txn::new(), |reads, key| reads.get(key));
+        let Outcome::Committed(results) = self.client.batch(reads.request.success).await else {
+            return None;
         };
-        loop {
-            let page = self.client.list(&listing).await.map_err(refused)?;
-            for (key, value) in page.entries {
-                list.push(key, found_value(value.unwrap_or_default()))?;
-            }
-            match page.next {
-                Some(next) => listing.after = Some(next),
-                None => return Ok(()),
-            }
-        }
+        let found = results.into_iter().map(|result| match result.result {
+            Some(client::operation_result::Result::Get(get)) => Some(get.value.map(found_value)),
+            _ => None,
+        });
+        found.collect::<Option<Vec<_>>>().filter(|found| found.len() == keys.len())
     }
 
     pub(super) async fn page(

@@ -1,12 +1,14 @@
 //! Atomic transactions: comparisons, then writes and reads of several keys.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use kv_proto::kv::v1 as pb;
 use pb::compare::{Relation, With};
 use pb::operation::Operation;
 use pb::operation_result::Result as Answered;
 
-use crate::store::{Found, StoreError};
+use crate::store::{Found, Names, StoreError};
 
 /// A transaction under construction.
 ///
@@ -185,6 +187,29 @@ impl Txn {
             prefix: Bytes::copy_from_slice(prefix),
             ..pb::ListRequest::default()
         }))
+    }
+
+    /// The same transaction on the stored forms of its keys.
+    pub(super) fn stored(&self, names: Names) -> Cow<'_, Self> {
+        if names == Names::Plain {
+            return Cow::Borrowed(self);
+        }
+        let mut txn = self.clone();
+        let pb::TxnRequest { compare, success, failure, .. } = &mut txn.request;
+        let operations = success.iter_mut().chain(failure).filter_map(|it| it.operation.as_mut());
+        let keys = operations.flat_map(|operation| match operation {
+            Operation::Put(pb::PutRequest { key, .. })
+            | Operation::Get(pb::GetRequest { key, .. })
+            | Operation::Append(pb::AppendRequest { key, .. })
+            | Operation::Increment(pb::IncrementRequest { key, .. })
+            | Operation::List(pb::ListRequest { prefix: key, .. }) => core::slice::from_mut(key),
+            Operation::Delete(delete) => &mut delete.keys[..],
+            Operation::CompareAndSet(_) | Operation::Txn(_) => unreachable!("no method adds these"),
+        });
+        for key in keys.chain(compare.iter_mut().map(|it| &mut it.key)) {
+            *key = names.stored(key);
+        }
+        Cow::Owned(txn)
     }
 
     fn compare(mut self, key: &[u8], with: With) -> Self {

@@ -1,5 +1,6 @@
 //! Commands on keys of any type, and on the whole keyspace.
 
+use accounts::rules::Databases;
 use kv_commands::write_list;
 use stdx::glob::glob_match;
 
@@ -302,7 +303,7 @@ fn list(
     let next = call.keys.view().scan(position, scan.count, |key, content| {
         if scan.matches(key)
             && scan.kind.is_none_or(|kind| is(kind, type_name(content)))
-            && restricted.is_none_or(|account| account.user.may_list(command.0, key))
+            && restricted.is_none_or(|account| account.user.may_list(command.0, Databases::NONE, key))
         {
             names.push(key.to_vec());
         }

@@ -85,14 +85,9 @@ fn is_own_password(account: &Account, body: &pb::SetUserRequest) -> bool {
 }
 
 fn describe(account: &Account) -> pb::User {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let selectors = account.user.selectors().map(|[commands, keys, channels]| {
-        let parts = [keys, channels, commands].into_iter();
-        let parts: Vec<_> = parts.filter(|it| !it.is_empty()).collect();
-        text(&parts.join(&b' '))
-    });
+    let selectors = account.user.selectors().map(|it| it.to_string());
     pb::User {
-        name: text(&account.name),
+        name: String::from_utf8_lossy(&account.name).into_owned(),
         on: account.user.is_on,
         needs_no_password: account.user.needs_no_password,
         passwords: u32::try_from(account.user.passwords.len()).unwrap_or(u32::MAX),

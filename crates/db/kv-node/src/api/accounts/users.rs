@@ -7,6 +7,7 @@ use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, SystemRecords};
 use passwords::{Busy, Edit, EditError};
 use thiserror::Error;
 
+use crate::levels::Feature;
 use crate::accounts::permissions::{DEFAULT_USER, Known, PREFIX, Users};
 use crate::api::Handle;
 use crate::error::{ExecuteError, ReadError};
@@ -50,6 +51,9 @@ pub enum UserError {
     /// The user does not exist.
     #[error("there is no user with this name")]
     Missing,
+    /// Nodes of an earlier release would ignore a rule, and allow all databases.
+    #[error("`db=` and `resetdbs` need feature level 13: finish the upgrade of all nodes")]
+    TooEarly,
     /// The system records are at their size limit.
     #[error("the cluster has no room for more users")]
     Full,
@@ -97,7 +101,11 @@ pub async fn set(
             (None, Scope::Present) => return Err(UserError::Missing),
             (None, _) => User::new(catalogue),
         };
-        let text = edit.apply(catalogue, user).await?.describe();
+        let user = edit.apply(catalogue, user).await?;
+        if user.is_confined() && !handle.database().supports(Feature::Level13) {
+            return Err(UserError::TooEarly);
+        }
+        let text = user.describe();
         if write(handle, &records, &[(&key, Some(&text))]).await? {
             let users = handle.admission().permissions().users();
             return users.get(name).cloned().ok_or(UserError::Contended);
