@@ -142,7 +142,9 @@ impl Files {
         if kind.starts_with(FILE_KIND) {
             self.stored.extend(key.rsplit('/').next().map(str::to_owned));
         }
-        PREFIXES.iter().any(|prefix| key.starts_with(prefix)) && key != Restored::key(&()).as_str() && key != crate::STATE.marker
+        PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+            && key != Restored::key(&()).as_str()
+            && key != crate::STATE.marker
     }
 }
 

@@ -520,7 +520,10 @@ async fn follow(store: Store, cluster: Client, notifier: Notifier) {
     }
 }
 
-fn inbox(names: kv::store::Names, change: &kv::client::Change) -> Option<(market_core::Party, u64)> {
+fn inbox(
+    names: kv::store::Names,
+    change: &kv::client::Change,
+) -> Option<(market_core::Party, u64)> {
     let key = core::str::from_utf8(names.name(&change.key)?).ok()?;
     let inbox: Result<Inbox, Refusal> = decode(key, &change.value);
     Some((whose(key)?, inbox.ok()?.last))

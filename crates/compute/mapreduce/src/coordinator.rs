@@ -137,7 +137,9 @@ async fn serve(
     scratch: &Path,
     leading: &Leading,
 ) -> Result<(), Error> {
-    let store = Store::open_for(&STATE, &config.store).await.context("cannot open the coordinator's store")?;
+    let store = Store::open_for(&STATE, &config.store)
+        .await
+        .context("cannot open the coordinator's store")?;
     let result = match config.store {
         // A directory is exclusive to one process, so no leader election is needed.
         Location::Directory(_) => {

@@ -62,7 +62,11 @@ pub fn export(
     let writer = FileWriter::new(target, is_valkey, layout.unwrap_or_default());
     let mut dump = Dump { writer, knows_layout: layout.is_some(), exported: Exported::default() };
     if database.is_none() {
-        snapshot.machine().system().list(LIBRARY).for_each(|(_, it)| dump.writer.library(&it.value));
+        snapshot
+            .machine()
+            .system()
+            .list(LIBRARY)
+            .for_each(|(_, it)| dump.writer.library(&it.value));
     }
     let (mut spool, mut slot) = (Spool::new(time, scratch), 0);
     while snapshot.advance().map_err(io::Error::other)? {

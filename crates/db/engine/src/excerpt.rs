@@ -50,7 +50,9 @@ impl Excerpt {
         let mut records = self.source.records();
         while let Some((key, stored)) = take_record(&mut records) {
             let (meta, value) = split_value(stored).ok_or_else(|| damaged("a value's header"))?;
-            if meta.kind == Kind::String && let Some(key) = keep(key, value) {
+            if meta.kind == Kind::String
+                && let Some(key) = keep(key, value)
+            {
                 self.writer.stored(&key, &[stored]);
             }
         }

@@ -61,7 +61,8 @@ impl Summary {
     /// The summary of the last checkpoint, if it has one of a known version.
     pub(crate) fn read(disk: &Disk, saved: &Saved) -> Result<Option<Self>, EngineError> {
         let stored = disk.summary()?;
-        let Some([version @ WITHOUT_SLOT_BYTES..=WITH_SERVICES, bytes @ ..]) = stored.as_deref() else {
+        let Some([version @ WITHOUT_SLOT_BYTES..=WITH_SERVICES, bytes @ ..]) = stored.as_deref()
+        else {
             return Ok(None);
         };
         let decoded = Self::decode(*version, bytes, saved.data_bytes);

@@ -25,6 +25,7 @@
 //! * Log storage, networking and snapshots: the driver performs these for the core.
 //! * Frontend logic: nothing is forwarded or retried here.
 
+pub mod backlog;
 mod batch_window;
 mod config;
 mod contact;

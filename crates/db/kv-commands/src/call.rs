@@ -34,9 +34,10 @@ pub(crate) fn command<'a>(
     Ok(Command::Call(call))
 }
 
-/// Returns true if a key has a database's prefix twice, or with the wrong hash tag. A call strips
-/// the prefix and adds it again, so it would be routed by one key and write another. That is
-/// also so for a key of the services, which has no tag.
+/// Returns true if a key has a database's prefix twice, or with the wrong hash tag.
+///
+/// A call strips the prefix and adds it again, so it would be routed by one key and write another.
+/// The same holds for a key of the services, which has no tag.
 #[must_use]
 pub fn has_malformed_key(op: &'static Op, request: &Request<'_>) -> bool {
     let is_malformed = |key: &[u8]| {

@@ -87,7 +87,8 @@ impl Event<'_> {
         let (database, key) = split(self.key);
         let forms =
             [(KEYSPACE, "keyspace", key, self.name), (KEYEVENT, "keyevent", self.name, key)];
-        let selected = forms.into_iter().filter(move |it| self.filter.0 & it.0 != 0 && database != SERVICES);
+        let selected =
+            forms.into_iter().filter(move |it| self.filter.0 & it.0 != 0 && database != SERVICES);
         selected.map(move |(_, prefix, suffix, payload)| {
             let channel = [format!("__{prefix}@{database}__:").as_bytes(), suffix].concat();
             (channel.into(), Bytes::copy_from_slice(payload))

@@ -165,7 +165,9 @@ impl Limit {
         Self {
             bytes: bytes.and_then(|it| str::from_utf8(&it.value).ok()?.parse().ok()).unwrap_or(0),
             policy: policy.and_then(|it| Policy::parse(&it.value)).unwrap_or_default(),
-            databases: databases.and_then(|it| DatabaseSet::parse(&it.value)).unwrap_or(DatabaseSet::ALL),
+            databases: databases
+                .and_then(|it| DatabaseSet::parse(&it.value))
+                .unwrap_or(DatabaseSet::ALL),
             version: all.into_iter().flatten().map(|it| it.version).max().unwrap_or(0),
         }
     }

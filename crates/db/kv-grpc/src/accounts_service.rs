@@ -125,7 +125,9 @@ impl AccountsService {
             UserError::Invalid(_) => Code::InvalidArgument,
             UserError::Exists => Code::AlreadyExists,
             UserError::Missing => Code::NotFound,
-            UserError::DefaultUser | UserError::NoAdministrator | UserError::TooEarly => Code::FailedPrecondition,
+            UserError::DefaultUser | UserError::NoAdministrator | UserError::TooEarly => {
+                Code::FailedPrecondition
+            }
             UserError::Full => Code::ResourceExhausted,
             UserError::Busy(_) | UserError::Contended => Code::Unavailable,
         };

@@ -212,6 +212,12 @@ fn describe(handle: &Handle, catching_up: Option<Condition>) -> pb::StatusRespon
         false => format!("{}:{}", it.host, it.port),
     });
     pb::StatusResponse {
+        applied_by_group: handle
+            .monitor()
+            .groups()
+            .iter()
+            .map(|it| (it.group.get(), it.applied.get()))
+            .collect(),
         resp_address: resp_address.unwrap_or_default(),
         node_id: status.node_id.get(),
         cluster_id: status.cluster_id.into(),

@@ -52,6 +52,7 @@ fn describe(found: Diagnosis) -> pb::DiagnoseResponse {
         micros: it.micros,
         arguments: it.arguments.into_iter().map(Into::into).collect(),
         client: it.client,
+        user: it.user,
     });
     let errors = found.errors.into_iter().map(|it| pb::ErrorCount {
         protocol: it.protocol,

@@ -10,7 +10,9 @@ use core::task::{Context, Poll};
 use std::sync::Arc;
 
 use kv_core::Batch;
-use kv_node::api::accounts::{AGE_MAX, Applicant, Bounds, Caller, Denied, Forbidden, Known, Place, Shown};
+use kv_node::api::accounts::{
+    AGE_MAX, Applicant, Bounds, Caller, Denied, Forbidden, Known, Place, Shown,
+};
 use kv_node::api::{Feature, Handle, Scope};
 use kv_proto::reason::{OLD_NAMES, OLD_NAMES_KEY, failed};
 use listen::grpc::Peer;

@@ -230,7 +230,9 @@ impl AcceptedWatch {
             for revision in &piece.revisions {
                 let before = revision.index.get().saturating_sub(1);
                 for change in Change::all(&revision.changes) {
-                    if !is_watched(&change, &self.prefix) || change.key().is_some_and(|key| !shown.has(key)) {
+                    if !is_watched(&change, &self.prefix)
+                        || change.key().is_some_and(|key| !shown.has(key))
+                    {
                         continue;
                     }
                     if let Some(end) = self.changes.end_at(&change) {

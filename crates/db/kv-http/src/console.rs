@@ -48,7 +48,9 @@ pub(crate) async fn query(
         return Ok(causes::get(handle, access.viewer(backend.is_insecure).await).await);
     }
     let access = match name {
-        "state" | "charts" | "log" | "clients" | "databases" => Access::for_status(handle, request).await?,
+        "state" | "charts" | "log" | "clients" | "databases" => {
+            Access::for_status(handle, request).await?
+        }
         _ => Access::confirmed(handle, request).await?,
     };
     if !matches!(name, "state" | "charts") {

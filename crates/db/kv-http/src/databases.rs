@@ -1,6 +1,6 @@
 //! The load of each numbered database at this node, for the metrics and the console.
 
-use kv_core::database::{Counts, DATABASES};
+use kv_core::database::DATABASES;
 use kv_node::api::Handle;
 
 #[derive(Debug)]
@@ -14,7 +14,7 @@ pub(crate) struct Load {
 /// Database 0, and the others that have keys or have had commands.
 pub(crate) fn loads(handle: &Handle) -> Vec<Load> {
     // The other figures matter most when the storage has failed, which the node's status reports.
-    let keys = handle.monitor().database_sizes().map_or(Counts::default(), |[keys, _]| keys);
+    let [keys, _] = handle.monitor().database_sizes().unwrap_or_default();
     let traffic = handle.admission().activity().traffic();
     let loads = (0..DATABASES).map(|database| {
         let at = usize::from(database);

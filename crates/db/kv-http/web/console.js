@@ -182,19 +182,22 @@ function showCluster(state) {
 const quoted = (word) => (/^[^\s"]+$/.test(word) ? word : `"${word.replaceAll('"', '\\"')}"`);
 
 const slowCommands = (commands) => table(
-  ["Command", "Duration", "Time", "Client"],
+  ["Command", "Duration", "Time", "User", "Client"],
   commands.map((it) => [
     element("code", { className: "text" }, it.arguments.map(quoted).join(" ")),
-    duration(it.seconds), moment(it.at), it.address,
+    duration(it.seconds), moment(it.at), it.user, it.address,
   ]),
   "No command has taken longer than slowlog-log-slower-than, by default 10 ms.");
 
+const blocked = (client) => (client.overdue_seconds == null ? duration(client.blocked_seconds)
+  : styled("bad", `${duration(client.overdue_seconds)} past its timeout`));
+
 const clients = (found) => [
   table(
-    ["ID", "Protocol", "Address", "Name", "User", "Database", "Last command", "Idle", "Age"],
+    ["ID", "Protocol", "Address", "Name", "User", "Database", "Last command", "Blocked", "Idle", "Age"],
     found.clients.map((it) => [
       `${it.id}`, it.protocol, it.address ?? "–", styled("text", it.name || "–"), it.user ?? "–", count(it.database),
-      it.command?.replace("|", " ") ?? "–", duration(it.idle_seconds), duration(it.age_seconds),
+      it.command?.replace("|", " ") ?? "–", blocked(it), duration(it.idle_seconds), duration(it.age_seconds),
     ]),
     "No client is connected."),
   found.count > found.clients.length ? `${count(found.count - found.clients.length)} older clients are not shown.` : "",
@@ -221,10 +224,10 @@ function showCauses() {
   show("hot-keys", table(["Key", "Accesses/s"], causes.hot_keys.map((it) => [keyName(it), perSecond(it.per_minute / 60)]), none("No key stands out.")));
   show("search-state", causes.is_search_complete || isHidden ? "" : "found so far");
   show("large-keys", table(["Key", "Type", "Size"], causes.large_keys.map((it) => [keyName(it), it.type, size(it.bytes)]), none("No key was found.")));
-  show("slowest", table(["Command", "Duration", "Node"], causes.slow_commands.map((it) => {
+  show("slowest", table(["Command", "Duration", "User", "Node"], causes.slow_commands.map((it) => {
     const command = it.arguments.map(quoted).join(" ");
     const title = `${moment(it.at_ms / 1000)}: ${command}`;
-    return [element("code", { className: "text", title }, command), duration(it.micros / 1e6), `${it.node}`];
+    return [element("code", { className: "text", title }, command), duration(it.micros / 1e6), it.user, `${it.node}`];
   }), none("No command was slow.")));
   show("events", table(["Time", "Event"], causes.events.map((it) => [moment(it.at_ms / 1000), styled("text", it.text)])));
   show("errors", table(["Kind", "Protocol", "Count", "Latest"],

@@ -229,7 +229,9 @@ impl<'a> Pass<'a> {
                 });
             }
         }
-        all.retain(|shards: &Vec<Database<'_>>| self.sides.selection.targets().contains(&shards[0].number));
+        all.retain(|shards: &Vec<Database<'_>>| {
+            self.sides.selection.targets().contains(&shards[0].number)
+        });
         Ok(all)
     }
 }

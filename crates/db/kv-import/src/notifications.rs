@@ -66,7 +66,9 @@ impl Listener {
             let frame = self.subscription.next().await?;
             if let Some([_, _, channel, message]) = frame.as_ref().map(items) {
                 self.is_unproven = false;
-                if let Some(name) = changed_key(self.endpoint.selection, &string(channel), &string(message)) {
+                if let Some(name) =
+                    changed_key(self.endpoint.selection, &string(channel), &string(message))
+                {
                     self.changes.note(&name);
                 }
                 continue;
@@ -155,7 +157,8 @@ fn off(connection: &Connection, evidence: &str) -> Error {
 fn changed_key(selection: Selection, channel: &[u8], message: &[u8]) -> Option<Vec<u8>> {
     let (kind, rest) = channel.split_at_checked("__keyspace@".len())?;
     let end = memchr::memmem::find(rest, b"__:")?;
-    let database = database_of(selection.target_of(str::from_utf8(&rest[..end]).ok()?.parse().ok()?)?)?;
+    let database =
+        database_of(selection.target_of(str::from_utf8(&rest[..end]).ok()?.parse().ok()?)?)?;
     let name = &rest[end + "__:".len()..];
     let (key, event) = if kind == b"__keyspace@" { (name, message) } else { (message, name) };
     (event != b"keymiss").then(|| [&[database], key].concat())

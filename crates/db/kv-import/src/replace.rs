@@ -56,9 +56,11 @@ impl Replacement {
         interrupted: impl Future<Output = ()>,
     ) -> std::result::Result<u64, Error> {
         let (database, report) = (self.database, Report::new());
-        let unchanged = |error: Error| error.with_hint(&format!("database {database} is unchanged"));
+        let unchanged =
+            |error: Error| error.with_hint(&format!("database {database} is unchanged"));
         let security = self.tls_dir.as_deref().map(Security::of_directory).transpose()?;
-        let (user, password) = self.login.map(|(user, password)| (user.into(), password.into())).unzip();
+        let (user, password) =
+            self.login.map(|(user, password)| (user.into(), password.into())).unzip();
         let mut endpoint = Endpoint {
             side: Side::Target,
             addresses: self.addresses,
@@ -83,8 +85,8 @@ impl Replacement {
             never = report.show() => match never {},
         };
         report.clear();
-        if report.progress().losses > 0 {
-            loaded = loaded.and(Err(Error::new("some keys cannot be restored")));
+        if loaded.is_ok() && report.progress().losses > 0 {
+            loaded = Err(Error::new("some keys cannot be restored"));
         }
         let leftover = format!("database {spare} may hold a copy: delete it with FLUSHDB");
         if let Err(error) = loaded {

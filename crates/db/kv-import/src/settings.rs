@@ -96,7 +96,9 @@ impl Settings {
         let mut client = Client::new(target);
         for (name, value, default) in self.changed() {
             if target.selection != Selection::All {
-                report.say(&format!("left {name}, which all databases share; the source has {value}"));
+                report.say(&format!(
+                    "left {name}, which all databases share; the source has {value}"
+                ));
                 continue;
             }
             if let Some(own) = get(&mut client, name).await?.filter(|it| it != default) {

@@ -293,7 +293,8 @@ impl Target {
 
     /// Applies the flush of one shard of the source.
     async fn flush_slots(&mut self, selected: u8, request: &Request, slots: &SlotSet) -> Result {
-        for database in self.selection().targets().filter(|it| *it == selected || request.has(0, &["FLUSHALL"]))
+        for database in
+            self.selection().targets().filter(|it| *it == selected || request.has(0, &["FLUSHALL"]))
         {
             if self.client.call(database, Request::of("DBSIZE")).await? != Value::Integer(0) {
                 self.delete_all(database, slots).await?;

@@ -8,8 +8,8 @@ use rdb::Event;
 use resp::parse_i64;
 
 use crate::convert::{Converter, Expiry, NO_SUCH_DATABASE, SHARED_LIBRARIES, database_of};
-use crate::error::{Error, Result};
 use crate::deadlines::Holds;
+use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::request::Request;
 use crate::selection::Selection;
@@ -138,13 +138,11 @@ impl Translator {
         self.is_inexact |= request.has(0, &INEXACT);
         // A malformed command is passed on, and the target's error names it.
         self.rewrite(name, &mut request, now_ms);
-        match database_of(database) {
-            Some(database) => plan.write(database, request),
-            None => {
-                let summary = request.summary();
-                plan.losses.push(format!("{summary} in database {database}: {NO_SUCH_DATABASE}"));
-            }
-        }
+        let Some(database) = database_of(database) else {
+            let loss = format!("{} in database {database}: {NO_SUCH_DATABASE}", request.summary());
+            return plan.losses.push(loss);
+        };
+        plan.write(database, request);
     }
 
     fn rewrite(&mut self, name: &[u8], request: &mut Request, now_ms: u64) -> Option<()> {
@@ -324,7 +322,8 @@ mod tests {
             let mut plan = Plan::default();
             translator.check(&Request::of(sent)).unwrap();
             translator.translate(Request::of(sent), NOW_MS, &mut plan);
-            let expected = Vec::from_iter((!expected.is_empty()).then(|| (3, Request::of(expected))));
+            let expected =
+                Vec::from_iter((!expected.is_empty()).then(|| (3, Request::of(expected))));
             assert_eq!(plan.writes, expected, "{sent} in {selected}");
             assert_eq!(translator.is_inexact, selected == 3 && sent.ends_with("20"), "{sent}");
             assert!(translator.check(&Request::of("SWAPDB 0 20")).is_err());
@@ -333,7 +332,8 @@ mod tests {
 
     #[test]
     fn writes_to_a_database_that_the_target_lacks_are_named() {
-        let (mut translator, mut plan) = (Translator::new(Holds::default(), Selection::All, 2), Plan::default());
+        let (mut translator, mut plan) =
+            (Translator::new(Holds::default(), Selection::All, 2), Plan::default());
         for sent in ["DEL a", "PING", "SELECT 16", "DEL b", "FLUSHALL"] {
             translator.translate(Request::of(sent), NOW_MS, &mut plan);
         }

@@ -30,7 +30,8 @@ impl Users {
         let (mut client, mut added) = (Client::new(target), 0);
         let existing = client.call(0, Request::of("ACL USERS")).await?;
         for (name, rules) in &self.0 {
-            let lose = |cause: &str| report.lose(&format!("the user {}: {cause}", name.escape_ascii()));
+            let lose =
+                |cause: &str| report.lose(&format!("the user {}: {cause}", name.escape_ascii()));
             if items(&existing).iter().any(|it| string(it) == name) {
                 lose("the cluster has a user of that name");
                 continue;
@@ -79,7 +80,9 @@ fn user(line: &Bytes, selection: Selection) -> Option<(Bytes, Vec<Bytes>)> {
 /// Whether a rule leaves a database allowed.
 fn allows(rule: &[u8], database: u64) -> bool {
     match rule.strip_prefix(b"db=") {
-        Some(list) => list.split(|byte| *byte == b',').any(|it| it == database.to_string().as_bytes()),
+        Some(list) => {
+            list.split(|byte| *byte == b',').any(|it| it == database.to_string().as_bytes())
+        }
         None => rule != b"resetdbs",
     }
 }

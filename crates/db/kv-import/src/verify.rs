@@ -193,7 +193,9 @@ impl<'a> Verifier<'a> {
             self.report.begin(Stage::Releasing);
             drop(self.changes.take());
             let (epoch, holds) = (self.changes.epoch(), self.replay.lock().await.holds);
-            for database in self.target.selection.targets().filter(|_| holds.has_keys || holds.has_fields) {
+            for database in
+                self.target.selection.targets().filter(|_| holds.has_keys || holds.has_fields)
+            {
                 let keys = self.sides.target(database);
                 let visit = async |page: Vec<Bytes>| {
                     // The stream has priority, because its lag now lets keys expire too early.
@@ -216,7 +218,8 @@ impl<'a> Verifier<'a> {
     /// A rename, copy or move can take a held deadline to a key that the scan has passed.
     async fn release_changes(&self, replay: &Replay) -> Result {
         let names = self.changes.take();
-        let databases = self.target.selection.targets().filter(|it| replay.target.may_have_keys_in(*it));
+        let databases =
+            self.target.selection.targets().filter(|it| replay.target.may_have_keys_in(*it));
         for database in databases.filter(|_| replay.holds.has_keys || replay.holds.has_fields) {
             for page in names.chunks(SCAN_COUNT) {
                 release_page(self.sides.target(database), page, replay.holds).await?;

@@ -65,6 +65,10 @@ pub struct ClientDetails {
     pub command: Option<&'static str>,
     /// The time since that command.
     pub idle: Duration,
+    /// How long it has waited in a blocking command.
+    pub blocked: Option<Duration>,
+    /// The part of that time beyond the command's timeout.
+    pub overdue: Option<Duration>,
 }
 
 /// An entry of the slow log.
@@ -78,6 +82,8 @@ pub struct SlowCommand {
     pub arguments: Vec<Vec<u8>>,
     /// The client's address.
     pub peer: SocketAddr,
+    /// The client's user.
+    pub user: Vec<u8>,
 }
 
 /// The reporters of one node.

@@ -32,7 +32,7 @@ pub enum ConditionKind {
     ArchiveFailing,
     /// A majority of the voters needs one zone.
     VotersInOneZone,
-    /// It has not applied the log of one of its groups since it started.
+    /// It has not applied the log of one of its groups since it started, or has fallen behind.
     CatchingUp,
 }
 

@@ -38,6 +38,7 @@ impl Reporter for Frontend {
             duration: Duration::from_micros(it.amount),
             arguments: it.arguments.clone(),
             peer: it.peer,
+            user: it.user.clone(),
         });
         commands.collect()
     }
@@ -76,7 +77,10 @@ fn details(frontend: &Frontend, client: &Client) -> ClientDetails {
     let labels = client.labels.lock().clone();
     let user = client.caller.lock().who().map(|it| it.name.to_vec());
     let command = client.last_command.load(Ordering::Relaxed);
+    let blocked = client.blocked.lock().map(|(since, timeout)| (since.elapsed(), timeout));
     ClientDetails {
+        blocked: blocked.map(|(time, _)| time),
+        overdue: blocked.and_then(|(time, timeout)| time.checked_sub(timeout?)),
         name: match labels.name.is_empty() {
             true => labels.library,
             false => labels.name,

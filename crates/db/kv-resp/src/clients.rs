@@ -72,6 +72,8 @@ pub(super) struct Client {
     /// The time of its last input, in milliseconds after `since`.
     pub(super) last_request_ms: AtomicU64,
     pub(super) idle_timer: IdleTimer,
+    /// The start of its blocking command, and that command's timeout.
+    pub(super) blocked: Mutex<Option<(Instant, Option<Duration>)>>,
     pub(super) pushes: Mutex<Pushes>,
     /// Absent until the client can be sent a notice.
     pub(super) mailbox: OnceLock<Arc<Mailbox>>,
@@ -247,6 +249,7 @@ impl Clients {
             last_command: AtomicU16::new(u16::MAX),
             last_request_ms: AtomicU64::new(0),
             idle_timer: IdleTimer::default(),
+            blocked: Mutex::default(),
             pushes: Mutex::default(),
             mailbox: OnceLock::new(),
             stopped: AtomicBool::new(false),

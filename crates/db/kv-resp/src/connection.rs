@@ -278,7 +278,8 @@ impl Connection {
         if database != 0 && self.done >= self.qualified {
             return self.qualify_input();
         }
-        let admitted = redirect::admit_here(&self.frontend, &self.client, &self.auth, database, &request);
+        let admitted =
+            redirect::admit_here(&self.frontend, &self.client, &self.auth, database, &request);
         let (parties, deferred) = ((&*self.frontend, &*self.client), self.output.deferred_count());
         if deferred > 0 && admitted.as_ref().is_ok_and(|it| !joins_deferred(*it, deferred)) {
             return Some(Next::Deferred);

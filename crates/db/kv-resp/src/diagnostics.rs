@@ -18,6 +18,12 @@ use resp::Request;
 const ARGUMENTS_MAX: usize = 32;
 const ARGUMENT_BYTES_MAX: usize = 128;
 
+/// The length of each log, as in Redis.
+const DEFAULT_ENTRIES: usize = 128;
+
+/// A full log keeps the highest entry of each command for this long.
+const KEPT_SECONDS: u64 = 600;
+
 /// Samples of one latency event that are kept, as in Redis.
 const SAMPLES_MAX: usize = 160;
 
@@ -68,6 +74,8 @@ pub(super) struct LoggedCommand {
     pub(super) arguments: Vec<Vec<u8>>,
     pub(super) peer: SocketAddr,
     pub(super) name: Vec<u8>,
+    pub(super) user: Vec<u8>,
+    command: &'static str,
 }
 
 /// The spikes of one event.
@@ -84,13 +92,14 @@ pub(super) struct Source<'a> {
     pub(super) now: Duration,
     pub(super) peer: SocketAddr,
     pub(super) name: &'a [u8],
+    pub(super) user: &'a [u8],
 }
 
 impl Default for Timings {
     fn default() -> Self {
         let log = |threshold| CommandLog {
             threshold,
-            count_max: 128,
+            count_max: DEFAULT_ENTRIES,
             entries: VecDeque::new(),
             next_id: 0,
         };
@@ -194,10 +203,27 @@ impl CommandLog {
                 arguments: abridge(original(spec, request)),
                 peer: source.peer,
                 name: source.name.to_vec(),
+                user: source.user.to_vec(),
+                command: spec.name,
             });
             self.next_id += 1;
-            self.entries.truncate(self.count_max);
+            if self.entries.len() > self.count_max {
+                self.entries.remove(self.dispensable(source.now.as_secs()));
+            }
         }
+    }
+
+    /// The oldest entry that is not the recent maximum of its command. One slow command makes many
+    /// others wait, and their entries must not displace its own. A short log is a plain queue.
+    fn dispensable(&self, now_seconds: u64) -> usize {
+        let is_kept = |entry: &LoggedCommand| {
+            self.count_max >= DEFAULT_ENTRIES
+                && entry.at_seconds + KEPT_SECONDS > now_seconds
+                && !self.entries.iter().any(|it| {
+                    it.command == entry.command && (it.amount, it.id) > (entry.amount, entry.id)
+                })
+        };
+        self.entries.iter().rposition(|it| !is_kept(it)).unwrap_or(self.count_max)
     }
 }
 

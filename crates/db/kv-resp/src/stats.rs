@@ -130,13 +130,9 @@ impl ThreadStats {
     fn reset(&self) {
         self.calls.iter().for_each(Counter::reset);
         self.spent.iter().chain(&self.commands).chain(&self.errors).for_each(Counter::reset);
-        for counter in [
-            &self.connections,
-            &self.bytes_in,
-            &self.bytes_out,
-            &self.key_hits,
-            &self.key_misses,
-        ] {
+        for counter in
+            [&self.connections, &self.bytes_in, &self.bytes_out, &self.key_hits, &self.key_misses]
+        {
             counter.reset();
         }
         self.reads.reset();

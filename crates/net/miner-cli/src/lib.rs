@@ -264,7 +264,9 @@ async fn server(args: ServerArgs) -> Result<ExitCode> {
     };
     let store = match &args.data_dir {
         None => None,
-        Some(location) => Some(Store::open_for(&STATE, location).await.context("cannot open the store")?),
+        Some(location) => {
+            Some(Store::open_for(&STATE, location).await.context("cannot open the store")?)
+        }
     };
     let mut lsp = args.lsp.config();
     if let Some(store) = &store {

@@ -21,7 +21,8 @@ fn may(rules: &str, command: &str, arguments: &[&str], access: Access) -> Result
     let keys: Vec<_> =
         arguments.iter().enumerate().map(|(at, key)| (at + 1, key.as_bytes(), access)).collect();
     user.check(&Asked {
-databases: Databases::NONE,         command,
+        databases: Databases::NONE,
+        command,
         first_argument: arguments.first().map(|it| it.as_bytes()),
         keys: &keys,
     })
@@ -124,7 +125,11 @@ fn a_prefix_is_covered_by_patterns_with_an_open_end() {
     ] {
         let (catalogue, user) = user(rules);
         let get = catalogue.find(b"get").unwrap().unwrap();
-        assert_eq!(user.covers(&Asked::command(get), prefix.as_bytes(), Access::READ), covers, "{rules} {prefix}");
+        assert_eq!(
+            user.covers(&Asked::command(get), prefix.as_bytes(), Access::READ),
+            covers,
+            "{rules} {prefix}"
+        );
     }
 }
 
@@ -172,7 +177,12 @@ fn a_subcommand_that_is_none_here_is_a_first_argument() {
     assert_eq!(user.set(&catalogue, b"+command|info"), Ok(()));
     let command = catalogue.find(b"command").unwrap().unwrap();
     let may = |argument: &str| {
-        user.check(&Asked { databases: Databases::NONE, command, first_argument: Some(argument.as_bytes()), keys: &[] })
+        user.check(&Asked {
+            databases: Databases::NONE,
+            command,
+            first_argument: Some(argument.as_bytes()),
+            keys: &[],
+        })
     };
     assert_eq!(may("info"), Ok(()));
     assert_eq!(may("count"), Err(Denied::Command));
@@ -261,7 +271,8 @@ fn rules_about_subcommands_outside_the_catalogue_are_accepted_and_enforced() {
     assert!(!user.is_unrestricted());
     let check = |argument: &str| {
         user.check(&Asked {
-databases: Databases::NONE,             command: catalogue.find(b"command").unwrap().unwrap(),
+            databases: Databases::NONE,
+            command: catalogue.find(b"command").unwrap().unwrap(),
             first_argument: Some(argument.as_bytes()),
             keys: &[],
         })
@@ -280,7 +291,8 @@ fn reading_unnamed_keys_needs_the_selector_that_allows_the_named_ones() {
     ] {
         let (catalogue, user) = user(rules);
         let asked = Asked {
-databases: Databases::NONE,             command: catalogue.find(b"set").unwrap().unwrap(),
+            databases: Databases::NONE,
+            command: catalogue.find(b"set").unwrap().unwrap(),
             first_argument: None,
             keys: &[(1, b"out", Access::WRITE)],
         };

@@ -14,7 +14,9 @@ use bytes::{Bytes, BytesMut};
 use clap::Args;
 use cli_base::note;
 use indicatif::ProgressBar;
-use kv::client::{Client, Listing, Options, RestoreAbandon, RestoreOutcome, RestoreResponse, RestoreStep};
+use kv::client::{
+    Client, Listing, Options, RestoreAbandon, RestoreOutcome, RestoreResponse, RestoreStep,
+};
 use kv::store::Names;
 use kv_core::StateMachine;
 use kv_core::codec::check_records;
@@ -109,7 +111,8 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
     let Checked { count, state, cluster } = spawn_blocking(move || check(&checked)).await??;
     if let Some(number) = args.one.database {
         let mut signals = signals.map_or_else(Signals::new, Ok)?;
-        let keys = database::restore((&args.one, number), place, &args.client, &mut signals).await?;
+        let keys =
+            database::restore((&args.one, number), place, &args.client, &mut signals).await?;
         let (keys, seconds) = (counted(keys, "key"), began.elapsed().as_secs_f64());
         note!("restored database {number}: {keys} in {seconds:.1} s");
         return Ok(ExitCode::SUCCESS);
@@ -155,7 +158,8 @@ async fn has_keys_of_clients(client: &Client) -> Result<bool> {
 }
 
 async fn delete_services(client: &Client) -> Result<()> {
-    let all = Listing { prefix: Names::Services.stored(b""), keys_only: true, ..Listing::default() };
+    let all =
+        Listing { prefix: Names::Services.stored(b""), keys_only: true, ..Listing::default() };
     loop {
         let keys = Vec::from_iter(client.list(&all).await?.entries.into_iter().map(|it| it.0));
         if keys.is_empty() {
@@ -259,10 +263,15 @@ impl Restoring {
         let answer = self.step(RestoreStep::Begin(state)).await?;
         match answer.outcome() {
             RestoreOutcome::Done => Ok(()),
-            RestoreOutcome::NotEmpty if !has_keys_of_clients(&self.client).await? => bail!(Hint::new(
-                format!("the cluster holds {} of Kontiki's own services", counted(answer.count, "key")),
-                "restore into a new cluster, or stop the services and pass --replace-services"
-            )),
+            RestoreOutcome::NotEmpty if !has_keys_of_clients(&self.client).await? => {
+                bail!(Hint::new(
+                    format!(
+                        "the cluster holds {} of Kontiki's own services",
+                        counted(answer.count, "key")
+                    ),
+                    "restore into a new cluster, or stop the services and pass --replace-services"
+                ))
+            }
             RestoreOutcome::NotEmpty => bail!(Hint::new(
                 format!("the cluster holds {}", counted(answer.count, "key")),
                 "restore into a new cluster (`kontiki up --data-dir NEW`, or --endpoint), or delete \

@@ -1,7 +1,7 @@
 //! `kontiki status --wait`: waits until it is safe to stop a node.
 //!
 //! Under load a follower always lacks a few entries, so no lag is small enough to prove anything.
-//! A follower has caught up once it has what its leader had applied in an earlier round.
+//! A follower has caught up once it has applied what its leader had applied in an earlier round.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -23,10 +23,19 @@ pub(super) struct Progress(BTreeMap<u64, LedGroup>);
 
 impl Progress {
     pub(super) fn of<'a>(statuses: impl Iterator<Item = &'a StatusResponse>) -> Self {
-        let mut groups: Vec<_> = statuses.flat_map(|it| &it.led_groups).collect();
+        let statuses: BTreeMap<_, _> = statuses.map(|it| (it.node_id, it)).collect();
+        let mut groups: Vec<_> = statuses.values().flat_map(|it| it.led_groups.clone()).collect();
         // A deposed leader may not know it yet.
         groups.sort_by_key(|it| it.term);
-        Self(groups.into_iter().map(|it| (it.group, it.clone())).collect())
+        for LedGroup { group, applied, lags, .. } in &mut groups {
+            // A leader knows only which entries a follower has stored.
+            for lag in lags {
+                let theirs =
+                    statuses.get(&lag.node_id).and_then(|it| it.applied_by_group.get(group));
+                lag.entries = lag.entries.max(theirs.map_or(0, |it| applied.saturating_sub(*it)));
+            }
+        }
+        Self(groups.into_iter().map(|it| (it.group, it)).collect())
     }
 
     /// The entries that a node lacks in all groups.

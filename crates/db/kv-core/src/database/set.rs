@@ -22,7 +22,9 @@ impl DatabaseSet {
             "none" => Some(Self::NONE),
             list => list.split([',', ' ']).filter(|it| !it.is_empty()).try_fold(
                 Self::NONE,
-                |set, number| Some(Self(set.0 | 1 << number.parse::<u8>().ok().filter(|it| *it < DATABASES)?)),
+                |set, number| {
+                    Some(Self(set.0 | 1 << number.parse::<u8>().ok().filter(|it| *it < DATABASES)?))
+                },
             ),
         }
     }

@@ -1,5 +1,7 @@
 //! `/console/clients`, `/console/databases` and `/console/slow`: what this node's clients do.
 
+use core::time::Duration;
+
 use kv_node::api::Handle;
 use kv_node::api::visitors::Frontend;
 use serde_json::{Value, json};
@@ -9,14 +11,18 @@ use super::text::shown;
 const CLIENTS_MAX: usize = 200;
 const SLOW_COMMANDS_MAX: usize = 50;
 
-/// The newest connections, except those of this frontend.
+/// A blocking command waits too long once its timeout has passed by this much.
+const OVERDUE_MIN: Duration = Duration::from_secs(1);
+
+/// The clients that wait too long, and then the newest, except those of this frontend.
 pub(super) fn clients(handle: &Handle) -> Value {
     let mut entries = handle.admission().connections().list();
     entries.retain(|entry| entry.frontend != Frontend::Http);
-    let newest = &entries[entries.len().saturating_sub(CLIENTS_MAX)..];
-    let ids: Vec<_> = newest.iter().map(|entry| entry.id).collect();
+    let ids: Vec<_> = entries.iter().map(|entry| entry.id).collect();
     let details = handle.admission().activity().clients(&ids);
-    let clients = newest.iter().rev().map(|entry| {
+    let overdue = |id| details.get(&id)?.overdue.filter(|it| *it >= OVERDUE_MIN);
+    entries.sort_by_key(|entry| overdue(entry.id));
+    let clients = entries.iter().rev().take(CLIENTS_MAX).map(|entry| {
         let details = details.get(&entry.id);
         json!({
             "id": entry.id,
@@ -27,6 +33,8 @@ pub(super) fn clients(handle: &Handle) -> Value {
             "user": details.and_then(|it| it.user.as_deref()).map(shown),
             "database": details.map(|it| it.database),
             "command": details.and_then(|it| it.command),
+            "blocked_seconds": details.and_then(|it| it.blocked).map(|it| it.as_secs()),
+            "overdue_seconds": overdue(entry.id).map(|it| it.as_secs()),
             "idle_seconds": details.map(|it| it.idle.as_secs()),
         })
     });
@@ -48,6 +56,7 @@ pub(super) fn slow_commands(handle: &Handle) -> Value {
             "at": command.at_seconds,
             "seconds": command.duration.as_secs_f64(),
             "arguments": Value::from_iter(command.arguments.iter().map(|it| shown(it))),
+            "user": shown(&command.user),
             "address": command.peer.to_string(),
         })
     });

@@ -32,7 +32,7 @@ pub(super) async fn get(handle: &Handle, viewer: Viewer<'_>) -> Value {
     });
     let slow_commands = found.slow_commands.iter().take(ROWS_MAX).map(|it| {
         let arguments = Value::from_iter(it.arguments.iter().map(|it| shown(it)));
-        json!({"node": it.node, "at_ms": it.at_ms, "micros": it.micros, "arguments": arguments})
+        json!({"node": it.node, "at_ms": it.at_ms, "micros": it.micros, "arguments": arguments, "user": it.user})
     });
     json!({
         "nodes": Value::from_iter(nodes),

@@ -27,8 +27,24 @@ impl Monitor {
             Kind::Diverged.with(divergence(node)),
             Kind::ArchiveFailing.with(self.archive.trouble().filter(|_| self.is_leading())),
             Kind::VotersInOneZone.with(self.voter_trouble()),
+            Kind::CatchingUp.with(self.backlog()),
         ];
         conditions.into_iter().flatten().collect()
+    }
+
+    /// Names a group whose entries this node applies too slowly to serve its reads.
+    pub(super) fn backlog(&self) -> Option<String> {
+        let replicas = self.node.shared().replicas.all();
+        let mut followers =
+            replicas.iter().filter(|it| !it.is_retired() && !it.published.is_leading());
+        followers.find_map(|replica| {
+            let (own, group) = (self.node_id().get(), replica.group.get());
+            let entries = replica.backlog.lock().entries()?;
+            Some(format!(
+                "node {own} has yet to apply {entries} entries of group {group}: check its disk, and \
+                 stop no other node"
+            ))
+        })
     }
 
     /// Whether a group that this node leads cannot commit, because too few zones are available.

@@ -327,7 +327,7 @@ impl Monitor {
     }
 
     /// Checks that this node has caught up once since it started, in every available group.
-    /// Until then, stopping another node would stall writes. A later lag does not count.
+    /// Until then, stopping another node would stall writes. A later lag is one of its conditions.
     ///
     /// # Errors
     ///
@@ -372,6 +372,10 @@ impl Monitor {
         }
         if self.node.permissions.are_unheard_of() && self.node.home.is_left_behind() {
             return Err("its disk is full or stalled, so it cannot confirm its ACLs".to_owned());
+        }
+        // A node with a full disk never catches up, but forwards its requests.
+        if let Some(text) = self.backlog().filter(|_| !self.node.shared().full_disk.is_full()) {
+            return Err(text);
         }
         match problems.iter().map(Problem::unavailable_slots).sum::<u64>() {
             slots if slots <= unavailable_max => Ok(()),

@@ -1,6 +1,7 @@
 //! Collects the reports of all nodes for an operator, and tells all nodes of a flush.
 
 use core::time::Duration;
+use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
 use push_core::wire::Request;
@@ -114,14 +115,19 @@ impl Monitor {
         let disk = rustix::fs::statvfs(&node.config().data_dir).ok();
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let id = status.node_id.get();
-        let slow_commands =
-            self.clients.activity.slow_commands(ROWS_MAX).into_iter().map(|it| SlowCommand {
-                node: id,
-                at_ms: it.at_seconds * 1_000,
-                micros: u64::try_from(it.duration.as_micros()).unwrap_or(u64::MAX),
-                arguments: it.arguments,
-                client: it.peer.to_string(),
-            });
+        // The commands that have waited for a slow one must not crowd it out.
+        let (mut slowest, mut names) =
+            (self.clients.activity.slow_commands(usize::MAX), BTreeSet::new());
+        slowest.sort_by_key(|it| core::cmp::Reverse(it.duration));
+        slowest.retain(|it| names.insert(it.arguments.first().map(|it| it.to_ascii_lowercase())));
+        let slow_commands = slowest.into_iter().take(ROWS_MAX).map(|it| SlowCommand {
+            user: it.user.escape_ascii().to_string(),
+            node: id,
+            at_ms: it.at_seconds * 1_000,
+            micros: u64::try_from(it.duration.as_micros()).unwrap_or(u64::MAX),
+            arguments: it.arguments,
+            client: it.peer.to_string(),
+        });
         let (hot_keys, used_keys) = {
             let sampled = recorder.hot_keys.lock();
             (sampled.hottest(), sampled.used_keys.iter().cloned().collect())
@@ -129,7 +135,9 @@ impl Monitor {
         let flushes = recorder.flushes_from(0).into_iter().rev().take(ROWS_MAX);
         let (cpu_percent, events) =
             (*recorder.cpu_percent.lock(), recorder.timeline.lock().events());
+        let absences = recorder.timeline.lock().absences.clone().into();
         Diagnosis {
+            absences,
             nodes: vec![NodeLoad {
                 id,
                 cpu_percent,

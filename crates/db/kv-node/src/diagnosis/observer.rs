@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::time::{Instant, sleep};
 
 use super::timeline::Observation;
+use crate::clock;
 use crate::diagnosis::state::Recorder;
 use crate::ids::HOME_GROUP;
 use crate::process::CpuTime;
@@ -21,6 +22,10 @@ pub(crate) async fn run(recorder: Arc<Recorder>, hub: Arc<Hub>, node: NodeHandle
     loop {
         let observation = observe(&node, &hub);
         recorder.timeline.lock().observe(node.home.replica.date_ms(), observation);
+        for replica in node.shared().replicas.all() {
+            let committed = replica.published.snapshot().committed;
+            replica.backlog.lock().observe(clock::now(), committed, replica.published.applied());
+        }
         sleep(PERIOD).await;
         recorder.tick();
         let now = cpu_time();

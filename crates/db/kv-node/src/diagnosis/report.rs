@@ -25,7 +25,7 @@ pub struct Diagnosis {
     /// Whether the search for those has passed all keys once.
     #[serde(skip)]
     pub is_search_complete: bool,
-    /// The slowest of the latest entries of the slow logs first.
+    /// The slowest recent call of each command at each node, the slowest first.
     pub slow_commands: Vec<SlowCommand>,
     /// The latest first.
     pub errors: Vec<ErrorCount>,
@@ -34,6 +34,8 @@ pub struct Diagnosis {
     /// Why parts are missing for this viewer.
     #[serde(skip)]
     pub notes: Vec<&'static str>,
+    /// The periods in which a node was frozen or cut off, so that it may blame the wrong nodes.
+    pub(crate) absences: Vec<(u64, u64)>,
     pub(crate) flushes: Vec<Flush>,
     /// Keys that were hot at some time, which makes them likely to be large.
     pub(crate) used_keys: Vec<Vec<u8>>,
@@ -87,6 +89,9 @@ pub struct SlowCommand {
     pub arguments: Vec<Vec<u8>>,
     /// The client's address.
     pub client: String,
+    /// The client's user, escaped.
+    #[serde(default)]
+    pub user: String,
 }
 
 /// The error replies of one kind.
@@ -129,7 +134,13 @@ impl Diagnosis {
     pub(crate) fn merge(mut reports: Vec<Self>, now_ms: u64, shows_clients: bool) -> Self {
         // All nodes see the same changes, and the one that has run longest has seen most of them.
         reports.sort_by_key(|it| Reverse(it.nodes.first().map(|node| node.uptime_ms)));
-        let events = reports.first().map(|it| it.events.clone()).unwrap_or_default();
+        // While that one was absent, the next one that was present is the witness.
+        let witness =
+            |at_ms| reports.iter().position(|it| it.was_present(at_ms, now_ms)).unwrap_or(0);
+        let events = reports.iter().enumerate().flat_map(|(nth, report)| {
+            report.events.iter().filter(move |it| witness(it.at_ms) == nth).cloned()
+        });
+        let events = events.collect();
         let mut all = Self { events, ..Self::default() };
         let (mut rates, mut flushes) = (BTreeMap::<_, u64>::new(), BTreeSet::new());
         for report in reports {
@@ -161,6 +172,11 @@ impl Diagnosis {
         all.events.sort_by_key(|it| Reverse(it.at_ms));
         all.events.truncate(EVENTS_MAX);
         all
+    }
+
+    fn was_present(&self, at_ms: u64, now_ms: u64) -> bool {
+        self.nodes.first().is_some_and(|it| now_ms.saturating_sub(it.uptime_ms) <= at_ms)
+            && !self.absences.iter().any(|(from_ms, to_ms)| (*from_ms..=*to_ms).contains(&at_ms))
     }
 
     fn add_errors(&mut self, errors: ErrorCount) {

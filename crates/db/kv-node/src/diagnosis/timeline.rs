@@ -12,6 +12,12 @@ const CHANGES_MAX: usize = 100;
 /// Evictions, or moves between the same groups, are one event unless they pause for this long.
 const PAUSE_MS: u64 = 60_000;
 
+/// A node notices this late that it is cut off, and needs as long to hear all peers again.
+const NOTICE_MS: u64 = 7_000;
+
+/// A longer pause between two observations means that the node was frozen.
+const GAP_MS_MAX: u64 = 3_000;
+
 /// Beyond this many, groups are counted instead of listed.
 const GROUPS_SHOWN_MAX: usize = 8;
 
@@ -50,10 +56,18 @@ pub(crate) struct Timeline {
     known: Observation,
     slots: BTreeMap<GroupId, SlotSet>,
     entries: VecDeque<Entry>,
+    observed_ms: Option<u64>,
+    /// The periods in which this node was frozen, or heard no majority.
+    pub(crate) absences: VecDeque<(u64, u64)>,
 }
 
 impl Timeline {
     pub(super) fn observe(&mut self, now_ms: u64, new: Observation) {
+        let before_ms = self.observed_ms.replace(now_ms).unwrap_or(now_ms);
+        let live = new.members.values().filter(|it| **it).count();
+        if now_ms.saturating_sub(before_ms) > GAP_MS_MAX || 2 * live <= new.members.len() {
+            self.add_absence(before_ms.saturating_sub(NOTICE_MS), now_ms + NOTICE_MS);
+        }
         for (node, is_live) in &new.members {
             // A node that has never answered may not have been asked yet.
             match (self.known.members.get(node), is_live) {
@@ -85,6 +99,14 @@ impl Timeline {
             self.add(now_ms, Change::Moved(from, to), count);
         }
         self.slots = slots;
+    }
+
+    fn add_absence(&mut self, from_ms: u64, to_ms: u64) {
+        let earlier = self.absences.pop_back_if(|(_, end_ms)| *end_ms >= from_ms);
+        self.absences.push_back((earlier.map_or(from_ms, |it| it.0), to_ms));
+        if self.absences.len() > CHANGES_MAX {
+            self.absences.pop_front();
+        }
     }
 
     fn add(&mut self, now_ms: u64, change: Change, count: u64) {

@@ -60,7 +60,8 @@ pub(crate) fn positions(node: &NodeHandle) -> Positions {
 pub(crate) fn local_bytes(node: &NodeHandle) -> u64 {
     let replicas = node.shared().replicas.all();
     let all = DatabaseSet::ALL;
-    let sizes = replicas.iter().filter_map(|it| measure(it.group, &it.data.try_view()?, all, 0).ok());
+    let sizes =
+        replicas.iter().filter_map(|it| measure(it.group, &it.data.try_view()?, all, 0).ok());
     sizes.map(|it| it.bytes).sum()
 }
 

@@ -296,6 +296,28 @@ pub(super) async fn watch_identity(home: ReplicaHandle, founders: Vec<NodeId>) {
     }
 }
 
+/// Asks the members of `--join` for the cluster's addresses, whenever this node hears no leader. All
+/// addresses that it has stored may have changed.
+pub(super) async fn follow_addresses(home: ReplicaHandle, members: Vec<String>) {
+    loop {
+        let leader = home.replica.published.leadership().leader;
+        if !leader.is_some_and(|it| home.transport.live_nodes().contains(&it)) {
+            let questions = members.iter().cloned().map(|member| {
+                let transport = home.transport.clone();
+                async move {
+                    if let Err(error) = transport.fetch_book(&member).await {
+                        tracing::debug!(
+                            "cannot get the cluster's addresses from {member}: {error}"
+                        );
+                    }
+                }
+            });
+            questions.collect::<JoinSet<_>>().join_all().await;
+        }
+        sleep(PAUSE_MAX).await;
+    }
+}
+
 /// Gives a unique id to a cluster whose directories have none, as those below feature level 11.
 async fn draw_id(home: &ReplicaHandle) {
     let node = home.node();

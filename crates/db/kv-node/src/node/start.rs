@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use stdx::{LogIndex, NodeId};
 use tokio::runtime;
 use tokio::sync::{mpsc, watch};
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 
 use crate::api::Handle;
@@ -24,7 +24,7 @@ use crate::features::Features;
 use crate::ids::HOME_GROUP;
 use crate::levels::negotiation::Levels;
 use crate::levels::{FULL_STOP, Feature};
-use crate::membership::join::ask_in_turn;
+use crate::membership::join::{JOIN_PAUSE, ask_in_turn};
 use crate::node::enrol::{FOUNDING_DELAY, check_not_mistaken};
 use crate::node::peer_endpoint::PeerEndpoint;
 use crate::node::repair::{self, identity_of};
@@ -335,16 +335,31 @@ async fn new_identity(
     Ok(identity)
 }
 
-/// Asks the given members, following redirects, until one admits this node.
+/// Asks the given members, following redirects, until one admits this node. One that is silent,
+/// perhaps because it is still joining itself, delays the next one only briefly.
 async fn join(
     config: &Config,
     members: &[String],
     own_address: &str,
 ) -> Result<Welcome, StartError> {
-    let (tls, node, level) = (config.tls.as_ref(), config.node_id, config.feature_level_max);
-    let ask = |member| async move { transport::join(tls, &member, node, own_address, level).await };
-    let joined = ask_in_turn(members, JOIN_ROUNDS, ask).await;
-    joined.map_err(|reason| StartError::Join { reason: reason.into() })
+    let (node, level, mut requests) = (config.node_id, config.feature_level_max, JoinSet::new());
+    for (nth, member) in (0..).zip(members) {
+        let (tls, member, own) = (config.tls.clone(), [member.clone()], own_address.to_owned());
+        requests.spawn(async move {
+            sleep(JOIN_PAUSE * nth).await;
+            let (tls, own) = (tls.as_ref(), &*own);
+            let ask = |member| async move { transport::join(tls, &member, node, own, level).await };
+            ask_in_turn(&member, JOIN_ROUNDS, ask).await
+        });
+    }
+    let mut reasons = Vec::new();
+    while let Some(answer) = requests.join_next().await {
+        match answer.unwrap_or_else(|error| Err(error.to_string())) {
+            Ok(welcome) => return Ok(welcome),
+            Err(reason) => reasons.push(reason),
+        }
+    }
+    Err(StartError::Join { reason: reasons.join("; ").into() })
 }
 
 /// The parts that a node is built from.

@@ -12,7 +12,7 @@ use crate::disk;
 use crate::evictor;
 use crate::membership::voters::keep_voters;
 use crate::membership::zones::declare_home;
-use crate::node::enrol::{confirm_copy, enrol, watch_identity};
+use crate::node::enrol::{confirm_copy, enrol, follow_addresses, watch_identity};
 use crate::node::heartbeats::tell_time;
 use crate::node::promotion::promote_when_ready;
 use crate::node::runner::Runner;
@@ -64,6 +64,12 @@ pub(super) fn spawn_tasks(
         start("the choice of voters", Box::pin(keep_voters(node.members.clone())));
         let task = watch_identity(node.home.clone(), found.voters.clone());
         start("the cluster's identity", Box::pin(task));
+    }
+    if let Cluster::Join { members } = &node.config().cluster {
+        start(
+            "the cluster's addresses",
+            Box::pin(follow_addresses(node.home.clone(), members.clone())),
+        );
     }
     let (own, weak) = (node.clone(), Arc::downgrade(runner));
     let become_member = async move {

@@ -6,8 +6,8 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kv_core::eviction::Limit;
 use kv_core::database::DatabaseSet;
+use kv_core::eviction::Limit;
 use kv_core::system::{KEYSPACE_EVENTS, STANDALONE};
 use kv_core::{EventFilter, SystemRecords};
 use parking_lot::{Mutex, RwLock};

@@ -28,6 +28,7 @@ pub(crate) struct Replica {
     pub(crate) published: Published,
     /// The bound on this replica's staleness.
     pub(crate) staleness: Staleness,
+    pub(crate) backlog: Mutex<group_core::backlog::Backlog>,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) data: Views,
     /// `None` if the engine builds all replies in memory.
@@ -75,6 +76,7 @@ impl Replica {
             group,
             published,
             staleness: Staleness::default(),
+            backlog: Mutex::default(),
             time: Timekeeping::new(node.identity.node, applied, clock_error),
             unclaimed: engine.pin_replies(node.identity.node.get()),
             engine,

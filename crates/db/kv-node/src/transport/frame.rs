@@ -253,6 +253,8 @@ pub(crate) struct ItemReader<R> {
     buffer: BytesMut,
     /// Reads fail once this route gets another relay: the connection has gone silent.
     pub(super) route: Option<Route>,
+    /// Keeps the peer's link, whose probes find that route.
+    pub(super) link: Option<std::sync::Arc<()>>,
 }
 
 impl ItemReader<Stream> {
@@ -263,13 +265,13 @@ impl ItemReader<Stream> {
     /// Splits the connection, and keeps what was read ahead.
     pub(crate) fn into_split(self) -> (ItemReader<ReadHalf>, WriteHalf) {
         let (stream, writer) = self.stream.into_split();
-        (ItemReader { stream, buffer: self.buffer, route: self.route }, writer)
+        (ItemReader { stream, buffer: self.buffer, route: self.route, link: self.link }, writer)
     }
 }
 
 impl<R: AsyncRead + Unpin> ItemReader<R> {
     pub(crate) fn new(stream: R) -> Self {
-        Self { stream, buffer: BytesMut::with_capacity(READ_BYTES), route: None }
+        Self { stream, buffer: BytesMut::with_capacity(READ_BYTES), route: None, link: None }
     }
 
     /// The next item; payloads share the read buffer. Cancel-safe.

@@ -115,6 +115,28 @@ impl Transport {
         }
         Standing::Silent
     }
+
+    /// Learns the addresses that a member of this node's cluster knows.
+    pub(crate) async fn fetch_book(&self, address: &str) -> Result<(), FrameError> {
+        let Identity { cluster, node, .. } = self.identity();
+        let question = question(NO_CLUSTER, PROMOTE, node, "", Details::default());
+        let member = Recipient::At(address.to_owned());
+        let (_, mut body) = exchange(self.tls(), &member, &question, CONNECT_TIMEOUT).await?;
+        let theirs = take_u64(&mut body)?;
+        take_u8(&mut body)?;
+        take_text(&mut body)?;
+        let book = Book::decode(&mut body)?;
+        take_levels(&mut body)?;
+        let ids = take_cluster_id(&mut body)?.zip(self.owner().enrolment().id.get());
+        if theirs != cluster || ids.is_some_and(|(theirs, own)| theirs != own) {
+            return Err(FrameError::Refused("it belongs to another cluster".into()));
+        }
+        self.off_thread(move |transport| {
+            transport.merge_book(&book);
+            Ok(())
+        })
+        .await
+    }
 }
 
 /// Asks one member to add this node as a learner.

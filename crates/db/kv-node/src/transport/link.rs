@@ -84,6 +84,8 @@ pub(crate) struct Link {
     last_fragment: Mutex<Option<Instant>>,
     /// Whether the first attempt to connect has ended.
     is_dialled: watch::Sender<bool>,
+    /// Each dedicated connection to the peer has a clone.
+    pub(super) streams: Arc<()>,
 }
 
 /// The owner of a link. Dropping it ends the link's task and connection.
@@ -108,7 +110,9 @@ impl WantedLink {
     /// Counts a heartbeat, and returns whether the link has been idle for long enough to close it.
     pub(super) fn has_expired(&self) -> bool {
         let idle = HEARTBEAT_PERIOD * self.idle_heartbeats.fetch_add(1, Ordering::Relaxed);
-        idle >= LINK_IDLE_MAX && !self.link.has_forwards()
+        idle >= LINK_IDLE_MAX
+            && !self.link.has_forwards()
+            && Arc::strong_count(&self.link.streams) == 1
     }
 }
 
@@ -124,6 +128,7 @@ impl Link {
             forwards: Mutex::default(),
             last_fragment: Mutex::default(),
             is_dialled: watch::Sender::new(false),
+            streams: Arc::default(),
         });
         let mut dialler = Dialler::new(transport.clone(), Arc::clone(&link));
         let probes = probe::run(transport.clone(), peer);

@@ -485,7 +485,7 @@ impl Transport {
         self.change_book(|book| book.set(node, address, clock::wall_ms()).then(|| vec![node]));
     }
 
-    fn merge_book(&self, other: &Book) {
+    pub(super) fn merge_book(&self, other: &Book) {
         let own = self.inner.identity.node;
         self.change_book(|book| {
             let (address, changed) = (book.address(own), book.merge(other));

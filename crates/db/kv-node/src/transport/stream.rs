@@ -24,6 +24,8 @@ pub(crate) async fn open(
 ) -> Result<(ItemReader<ReadHalf>, WriteHalf), FrameError> {
     let unknown = || FrameError::Refused("its address is not known yet".into());
     let address = transport.address(node).ok_or_else(unknown)?;
+    // The link probes the peer, also one that shares no group with this node.
+    let link = transport.link(node).map(|it| std::sync::Arc::clone(&it.streams));
     let mut route = transport.routes().watch(node);
     let relay = *route.borrow_and_update();
     let connect = |attempt| relay::connect(transport, (node, &address), relay, attempt);
@@ -42,7 +44,7 @@ pub(crate) async fn open(
     writer.write_all(&first).await?;
     writer.flush().await?;
     let mut reader = ItemReader::new(reader);
-    reader.route = Some(route);
+    (reader.route, reader.link) = (Some(route), link);
     Ok((reader, writer))
 }
 

@@ -1,9 +1,9 @@
 //! `ACL`: users and their permissions. Changes to users wait for a commit: see `connection::auth`.
 
 use kv_commands::arguments::{is, text};
+use kv_commands::databases::qualified;
 use kv_commands::{Lookup, acl, write_list};
 use kv_node::api::accounts::{Known, random_hex};
-use kv_commands::databases::qualified;
 use resp::{Decoder, Encoder, Request, parse_i64};
 
 use super::help::write_help;

@@ -255,7 +255,10 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
         };
         let setting = Setting::parse(name, value, now).map_err(|why| refused(name, &why))?;
         if name.ends_with("-databases") && !frontend.handle.database().supports(Feature::Level13) {
-            return Err(refused(name, "it needs feature level 13: finish the upgrade of all nodes"));
+            return Err(refused(
+                name,
+                "it needs feature level 13: finish the upgrade of all nodes",
+            ));
         }
         settings.push(setting);
     }

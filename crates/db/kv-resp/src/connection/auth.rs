@@ -38,6 +38,10 @@ pub(super) struct Auth {
 }
 
 impl Auth {
+    pub(super) fn who(&self) -> Option<&Known> {
+        self.caller.who().map(|it| &**it)
+    }
+
     pub(super) fn new(caller: Caller) -> Self {
         Self {
             is_unrestricted: caller.is_unrestricted(),

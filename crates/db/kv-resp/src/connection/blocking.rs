@@ -127,7 +127,9 @@ impl Connection {
             unblocked: None,
             failure: None,
         };
+        *self.client.blocked.lock() = Some((std::time::Instant::now(), wait.blocking.timeout()));
         let outcome = self.serve_blocked(&mut wait).await;
+        *self.client.blocked.lock() = None;
         let has_blocked = self.client.pushes.lock().unblock.take().is_some();
         wait.abandon_pop();
         let Some(outcome) = outcome?.filter(|it| *it != Ok(None) || !self.client.is_stopped())

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use accounts::rules::Databases;
 use bytes::{Bytes, BytesMut};
 use kv_commands::{Command, Flags, Spec};
-use kv_core::{Batch, Reply};
 use kv_core::database::split;
+use kv_core::{Batch, Reply};
 use kv_node::api::push::{Cluster, Kind, Message, Notice};
 use resp::{Encoder, Protocol, Request};
 

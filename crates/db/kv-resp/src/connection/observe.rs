@@ -207,18 +207,16 @@ impl<'a> Consumed<'a> {
 
     #[cold]
     fn record_large(&self) {
-        let now = self.frontend.handle.database().time_of_day();
         let name = self.client.labels.lock().name.clone();
-        let source = Source { now, peer: self.client.peer, name: &name };
+        let source = self.source(&name);
         self.for_each(|spec, request| self.frontend.timings.record_size(spec, request, source));
     }
 
     /// Logs the requests at these positions, which count every request that gets a reply.
     #[cold]
     fn record_replies(&self, mut replies: &[(usize, usize)]) {
-        let now = self.frontend.handle.database().time_of_day();
         let name = self.client.labels.lock().name.clone();
-        let source = Source { now, peer: self.client.peer, name: &name };
+        let source = self.source(&name);
         let (mut decoder, mut rest, mut position) = (Decoder::new(limits::REQUEST), self.input, 0);
         while let [(wanted, bytes), later @ ..] = replies
             && let Ok(Some(request)) = decoder.decode(rest)
@@ -246,10 +244,15 @@ impl<'a> Consumed<'a> {
         if !self.frontend.timings.is_notable(spent) {
             return;
         }
-        let now = self.frontend.handle.database().time_of_day();
         let name = self.client.labels.lock().name.clone();
-        let source = Source { now, peer: self.client.peer, name: &name };
+        let source = self.source(&name);
         self.for_each(|spec, request| self.frontend.timings.record(spec, request, spent, source));
+    }
+
+    fn source<'n>(&'n self, name: &'n [u8]) -> Source<'n> {
+        let now = self.frontend.handle.database().time_of_day();
+        let user = self.auth.who().map_or(&[][..], |it| &it.name);
+        Source { now, peer: self.client.peer, name, user }
     }
 
     /// Visits the requests, except those that were not admitted or may contain a password.

@@ -132,7 +132,12 @@ impl Connection {
         let is_exec = in_transaction && is_exec(&self.frontend.commands, &request);
         let refused = |text| Err(CommandError::fixed(text));
         let mut batch = Batch::new();
-        let result = match Terms::take(&self.frontend, (&self.auth, self.client.database()), &mut request, first) {
+        let result = match Terms::take(
+            &self.frontend,
+            (&self.auth, self.client.database()),
+            &mut request,
+            first,
+        ) {
             Err(rejected) => {
                 self.done += bytes;
                 self.reject(rejected, is_exec);

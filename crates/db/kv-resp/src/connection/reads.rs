@@ -156,7 +156,9 @@ impl Connection {
                 }
                 break;
             }
-            let Ok(command) = admit(&self.frontend, &self.auth, Some(database), &request) else { break };
+            let Ok(command) = admit(&self.frontend, &self.auth, Some(database), &request) else {
+                break;
+            };
             let Handler::Read(read) = command.spec.handler else { break };
             // These need `step`, which has seen only the first read.
             let is_special =

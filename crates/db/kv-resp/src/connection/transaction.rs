@@ -142,7 +142,8 @@ impl Connection {
         let watched = core::mem::take(&mut self.watched);
         let terms = core::mem::take(&mut self.terms);
         let (mut is_denied, mut changes_tracking, mut has_flush) = (false, false, false);
-        let (mut commands, mut database) = (Vec::with_capacity(queue.count), self.client.database());
+        let (mut commands, mut database) =
+            (Vec::with_capacity(queue.count), self.client.database());
         for (nth, segment) in queue.segments.iter().enumerate() {
             if nth > 0 {
                 tokio::task::yield_now().await;

@@ -19,7 +19,7 @@ use super::notices::track;
 use super::pending::{Exec, Pending};
 use super::plan::Plan;
 use super::queue::{Queue, for_each_in};
-use super::{Connection, Next, admit, check, observe};
+use super::{Connection, Next, check, observe};
 use crate::error::CommandError;
 use crate::flushes::is_flush;
 use crate::session::{Flow, Session};

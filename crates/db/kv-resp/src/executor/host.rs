@@ -19,7 +19,7 @@ use kv_node::api::diagnosis::Flush;
 use kv_node::api::push::{Cluster, Kind, Message};
 use kv_node::api::{Freshness, LocalReads, Staging, WorkingMemory};
 use kv_script::Abort;
-use resp::{Decoder, Encoder, Request, encode_request};
+use resp::{Decoder, Encoder, Request};
 use script_core::Listings;
 use tokio::runtime::Runtime;
 
@@ -668,6 +668,8 @@ impl kv_script::Host for Host {
             // Its keys and channels cannot be found.
             return user.filter(|it| it.is_unrestricted()).map(|_| true);
         }
-        Some(user.is_some_and(|user| allows(frontend, user, Some(self.database), command, &request).is_ok()))
+        Some(user.is_some_and(|user| {
+            allows(frontend, user, Some(self.database), command, &request).is_ok()
+        }))
     }
 }

@@ -217,10 +217,15 @@ fn moving(marker: &[u8], found: &[(Bytes, Value)]) -> Txn {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     found.iter().fold(Txn::new().if_absent(marker), |txn, (key, found)| {
         // The deletion comes first, so that the key's versions continue.
-        let (txn, moved) = (txn.if_version(key, found.version).delete(key), Names::Services.stored(key));
+        let (txn, moved) =
+            (txn.if_version(key, found.version).delete(key), Names::Services.stored(key));
         match Duration::from_millis(found.expires_at_ms) {
             Duration::ZERO => txn.put(&moved, &found.value),
-            end => txn.put_for(&moved, &found.value, end.saturating_sub(now).max(Duration::from_millis(1))),
+            end => txn.put_for(
+                &moved,
+                &found.value,
+                end.saturating_sub(now).max(Duration::from_millis(1)),
+            ),
         }
     })
 }

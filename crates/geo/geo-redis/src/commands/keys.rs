@@ -303,7 +303,8 @@ fn list(
     let next = call.keys.view().scan(position, scan.count, |key, content| {
         if scan.matches(key)
             && scan.kind.is_none_or(|kind| is(kind, type_name(content)))
-            && restricted.is_none_or(|account| account.user.may_list(command.0, Databases::NONE, key))
+            && restricted
+                .is_none_or(|account| account.user.may_list(command.0, Databases::NONE, key))
         {
             names.push(key.to_vec());
         }

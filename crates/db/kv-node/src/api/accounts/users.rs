@@ -7,10 +7,10 @@ use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, SystemRecords};
 use passwords::{Busy, Edit, EditError};
 use thiserror::Error;
 
-use crate::levels::Feature;
 use crate::accounts::permissions::{DEFAULT_USER, Known, PREFIX, Users};
 use crate::api::Handle;
 use crate::error::{ExecuteError, ReadError};
+use crate::levels::Feature;
 
 /// A record that every change of users writes. This serializes the changes, since each is validated
 /// against all users.
