@@ -5,15 +5,16 @@
 
 mod channels;
 mod databases;
+mod error;
 
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};
 
 use stdx::glob::glob_match;
-use thiserror::Error;
 
 use self::databases::Allowed;
 pub use self::databases::Databases;
+pub use self::error::RuleError;
 use crate::catalogue::Catalogue;
 use crate::commands::{Access, Categories};
 use crate::password;
@@ -26,49 +27,6 @@ pub const PASSWORD_BYTES_MAX: usize = 4_096;
 
 /// The maximum size of a user's rules.
 pub const RULES_BYTES_MAX: usize = 64 << 10;
-
-/// Why a rule was rejected. The messages match Redis's.
-#[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
-pub enum RuleError {
-    /// It names an unknown command or category.
-    #[error("Unknown command or category name in ACL")]
-    Unknown,
-    /// A syntax error.
-    #[error("Syntax error")]
-    Syntax,
-    /// All keys are allowed already.
-    #[error(
-        "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any \
-         effect. Try 'resetkeys' to start with an empty list of patterns"
-    )]
-    AllKeys,
-    /// All channels are allowed already.
-    #[error(
-        "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
-         effect. Try 'resetchannels' to start with an empty list of channels"
-    )]
-    AllChannels,
-    /// There is no such password to remove.
-    #[error("The password you are trying to remove from the user does not exist")]
-    NoPassword,
-    /// An invalid password hash.
-    #[error(
-        "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
-    )]
-    Hash,
-    /// A first-argument rule on a subcommand, such as `+client|id|x`.
-    #[error("Allowing first-arg of a subcommand is not supported")]
-    FirstArgument,
-    /// A number after `db=` is negative or too large.
-    #[error("The provided database ID is out of range")]
-    Database,
-    /// The password is too long.
-    #[error("a password has at most {PASSWORD_BYTES_MAX} bytes")]
-    Password,
-    /// A per-user limit is exceeded.
-    #[error("a user has at most {PASSWORDS_MAX} passwords and 64 KiB of rules")]
-    TooMany,
-}
 
 /// Why a command was denied.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]

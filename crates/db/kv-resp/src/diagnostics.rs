@@ -214,10 +214,11 @@ impl CommandLog {
     }
 
     /// The oldest entry that is not the recent maximum of its command. One slow command makes many
-    /// others wait, and their entries must not displace its own. A short log is a plain queue.
+    /// others wait, and their entries must not displace its own. A log that was made much
+    /// shorter or longer is a plain queue.
     fn dispensable(&self, now_seconds: u64) -> usize {
         let is_kept = |entry: &LoggedCommand| {
-            self.count_max >= DEFAULT_ENTRIES
+            (DEFAULT_ENTRIES..=8 * DEFAULT_ENTRIES).contains(&self.count_max)
                 && entry.at_seconds + KEPT_SECONDS > now_seconds
                 && !self.entries.iter().any(|it| {
                     it.command == entry.command && (it.amount, it.id) > (entry.amount, entry.id)

@@ -101,7 +101,10 @@ fn a_file_is_verified_first_and_overwrites_nothing_unasked() {
 
     let mut piped = dir.command(&format!("import - --merge {target}"));
     let said = expect_code(piped.stdin(fs::File::open(dir.path("5.rdb")).unwrap()), 0);
-    assert_eq!(said, "loaded 24 keys\n");
+    assert_eq!(
+        said,
+        "loaded 24 keys\nset standalone-databases to 3,4, so that their clients see a standalone server as before\n"
+    );
     assert_eq!(client.run("HGETALL hash:small"), "a 1 2 b");
     assert_eq!(client.run("GET mine"), "1");
 

@@ -73,6 +73,7 @@ mod shop;
 mod shop_sessions;
 mod stratum;
 mod surroundings;
+mod teams;
 mod three_machines;
 mod tls;
 mod tls_services;

@@ -14,14 +14,14 @@ use crate::market::{Lines, Process, free_address, kontiki};
 /// Items of the demo that have their own drawing.
 const DRAWN_ITEMS: u32 = 27;
 
-struct Market {
+pub(crate) struct Market {
     _process: Process,
     grpc: String,
     web: String,
 }
 
 impl Market {
-    fn start(mut command: Command) -> Self {
+    pub(crate) fn start(mut command: Command) -> Self {
         let (grpc, web) = (free_address(), free_address());
         command.args(["--listen", &grpc, "--web", &web]).stderr(Stdio::inherit());
         let mut process = Process(command.spawn().unwrap());
@@ -32,7 +32,7 @@ impl Market {
     }
 
     /// Runs a client command, which must succeed.
-    fn run(&self, dir: &Path, words: &[&str]) -> String {
+    pub(crate) fn run(&self, dir: &Path, words: &[&str]) -> String {
         let (code, text) = run(dir, &[words, &["--market", &self.grpc]].concat());
         assert_eq!(code, 0, "{words:?}: {text}");
         text
@@ -60,7 +60,7 @@ impl Market {
         format!("cookie: {}\r\n", Vec::from_iter(set).join("; "))
     }
 
-    fn sign_in(&self, path: &str, name: &str) -> u16 {
+    pub(crate) fn sign_in(&self, path: &str, name: &str) -> u16 {
         let form = format!("name={name}&password=play+money");
         http(&self.web, &format!("POST {path}"), "", &form).0
     }
@@ -156,11 +156,13 @@ fn a_market_moves_into_a_cluster_and_back_without_the_clusters_other_keys() {
     }
     let clustered = Market::start(kontiki(dir, &["serve", "--store", &endpoints]));
     assert_eq!(clustered.sign_in("/sign-up", "newcomer"), 303);
-    let store = |words: &[&str]| cluster::run(&[words, &["--endpoint", &endpoints]].concat());
     let mut redis = redis::Client::open(cluster.resp_url(0)).unwrap();
-    redis::cmd("SET").arg(&["market/code", "x", "EX", "3"]).exec(&mut redis).unwrap();
+    let code = kv::store::Names::Services.stored(b"market/code");
+    redis::cmd("SET").arg(&*code).arg(&["x", "EX", "3"]).exec(&mut redis).unwrap();
     clustered.run(dir, &["backup", "shop.backup"]);
-    cluster::wait_until("the code expires", || !store(&["get", "market/code"]).status.success());
+    cluster::wait_until("the code expires", || {
+        redis::cmd("EXISTS").arg(&*code).query(&mut redis) == Ok(false)
+    });
     let dump = cluster::run(&["backup", "dump", dir.join("shop.backup").to_str().unwrap()]);
     let dump = String::from_utf8(dump.stdout).unwrap();
     assert!(dump.contains("market/format") && !dump.contains("payroll"));

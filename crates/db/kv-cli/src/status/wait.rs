@@ -103,6 +103,17 @@ mod tests {
     }
 
     #[test]
+    fn entries_that_a_follower_has_stored_but_not_applied_are_its_lag() {
+        let lags = vec![FollowerLag { node_id: 3, entries: 0 }];
+        let led_groups = vec![LedGroup { group: 1, applied: 6_680, lags, ..LedGroup::default() }];
+        let leader = StatusResponse { node_id: 1, led_groups, ..Default::default() };
+        let applied_by_group = [(1, 1_030)].into();
+        let slow = StatusResponse { node_id: 3, applied_by_group, ..Default::default() };
+        let progress = Progress::of([&leader, &slow].into_iter());
+        assert_eq!((progress.lag_of(3), progress.has_reached(&progress)), (5_650, false));
+    }
+
+    #[test]
     fn a_follower_has_caught_up_once_it_has_what_every_group_had_applied_earlier() {
         let first = progress(&[(1, [1, 10, 0]), (2, [5, 900, 700]), (2, [4, 100, 0])]);
         assert_eq!((first.lag_of(3), first.lag_of(2)), (700, 0));

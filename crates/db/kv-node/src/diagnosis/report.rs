@@ -211,6 +211,20 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_was_cut_off_is_no_witness_of_that_time() {
+        let absent = Diagnosis { absences: vec![(940, 960)], ..report(1, 900, "a") };
+        let seen = |reports| {
+            let events = Diagnosis::merge(reports, 1_000, true).events.into_iter();
+            Vec::from_iter(events.map(|it| it.text).filter(|it| it.starts_with("seen")))
+        };
+        assert_eq!(
+            seen(vec![absent.clone(), report(2, 800, "a"), report(3, 700, "a")]),
+            ["seen by 2"]
+        );
+        assert_eq!(seen(vec![absent, report(2, 10, "a")]), ["seen by 1"], "no other node ran");
+    }
+
+    #[test]
     fn counts_add_up_and_each_event_appears_once() {
         let reports = || vec![report(1, 100, "a"), report(2, 900, "b")];
         let all = Diagnosis::merge(reports(), 1_000, true);

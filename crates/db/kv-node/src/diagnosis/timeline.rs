@@ -215,6 +215,19 @@ mod tests {
     }
 
     #[test]
+    fn a_node_is_absent_while_it_is_frozen_or_hears_no_majority() {
+        let mut timeline = Timeline::default();
+        for (now_ms, live) in
+            [(10_000, 3), (11_000, 2), (12_000, 1), (13_000, 1), (14_000, 3), (60_000, 3)]
+        {
+            let members = (1..=3).map(|id| (NodeId::new(id), id <= live)).collect();
+            timeline.observe(now_ms, Observation { members, ..Observation::default() });
+            assert_eq!(timeline.absences.is_empty(), now_ms < 12_000);
+        }
+        assert_eq!(timeline.absences, [(4_000, 67_000)]);
+    }
+
+    #[test]
     fn moves_are_summed_and_one_that_is_undone_at_once_is_listed() {
         let ([one, two], mut timeline) = ([1, 2].map(GroupId::new), Timeline::default());
         for (now_ms, split) in [(0, 100), (5_000, 90), (6_000, 85), (6_001, 90)] {

@@ -188,9 +188,7 @@ impl Connection {
             self.done += request.consumed();
             stats.count_call(command.index, database);
             // Read the clock once per run of the same command.
-            if let Some(other) = last.replace(command.index)
-                && other != command.index
-            {
+            if let Some(other) = last.replace(command.index).filter(|it| *it != command.index) {
                 let now = Instant::now();
                 stats.spend(other, now - since);
                 since = now;

@@ -44,6 +44,7 @@ mod resp_raw;
 mod resp_reads;
 mod resp_transcript;
 mod security;
+mod services;
 mod shard_backups;
 mod shard_batching;
 mod shard_controller;

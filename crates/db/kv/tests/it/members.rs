@@ -259,3 +259,35 @@ async fn a_learner_that_has_died_is_not_promoted() {
     assert!(refused.unwrap_err().to_string().contains("n2 is down"));
     write(&handle, "key", "value").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_has_joined_finds_its_cluster_after_all_addresses_have_changed() {
+    let mut cluster = TestCluster::started(1).await;
+    write(&cluster.handle(cluster.leader().await), "key", "before").await;
+    // The first address accepts connections and never answers, like a node that is itself joining.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let members = vec![silent.local_addr().unwrap().to_string(), cluster.address(n(1)).to_owned()];
+    let config = Config {
+        cluster: Cluster::Join { members },
+        learner: true,
+        ..joining(&cluster, n(2), n(1))
+    };
+    cluster.nodes.insert(n(2), started(config).await);
+    assert_eq!(read(&cluster.handle(n(2)), "key").await.as_deref(), Some("before"));
+    cluster.shut_down(n(2)).await;
+    cluster.shut_down(n(1)).await;
+
+    let address = free_address();
+    let first = Config { listen: address.clone(), ..cluster.config(n(1)) };
+    let members = vec![address];
+    let second = Config {
+        cluster: Cluster::Join { members },
+        learner: true,
+        ..joining(&cluster, n(2), n(1))
+    };
+    for config in [first, second] {
+        let (id, node) = (config.node_id, cluster.try_start_with(config).await.unwrap());
+        cluster.nodes.insert(id, node);
+    }
+    write(&cluster.handle(n(2)), "key", "after").await;
+}

@@ -258,3 +258,23 @@ async fn every_node_learns_of_the_flushes_that_ran_and_of_no_others() {
     };
     testkit::clock::eventually(testkit::DEADLINE, "the flushes", are_listed).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_slow_log_keeps_the_slowest_call_of_each_command() {
+    let site = Site::of(1).await;
+    let mut client = site.connect(n(1)).await;
+    client.retry("CONFIG SET slowlog-log-slower-than 0").await;
+    client.retry("SORT numbers").await;
+    for _ in 0..300 {
+        client.call("GET key").await;
+    }
+    assert_eq!(client.call("SLOWLOG LEN").await, "128");
+    assert!(client.call("SLOWLOG GET -1").await.contains("[SORT numbers]"));
+    let monitor = site.cluster.handle(n(1));
+    let found = monitor.monitor().diagnose(kv_node::api::diagnosis::Viewer::Trusted).await;
+    let calls = |name: &[u8]| {
+        let calls = found.slow_commands.iter().filter(|it| it.arguments[0] == name);
+        Vec::from_iter(calls.map(|it| it.user.as_str()))
+    };
+    assert_eq!([calls(b"SORT"), calls(b"GET")], [["default"]; 2]);
+}

@@ -203,3 +203,41 @@ async fn a_lost_group_disconnects_only_the_clients_that_wait_for_it() {
     assert_eq!(served.next().await, format!("[{kept} job]"));
     assert_eq!(subscriber.next().await, "[message news hello]");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broken_link_between_two_standbys_is_relayed_and_reported() {
+    let (mut cluster, mut switch) = (TestCluster::new(1), Switch::default());
+    cluster.tune = |config| config.raft = Config::default().raft;
+    cluster.start(n(1)).await;
+    cluster.leader().await;
+    let mut nodes = tokio::task::JoinSet::new();
+    for id in 2..=17 {
+        let mut config = Config { learner: id >= 16, ..joining(&cluster, n(id), n(1)) };
+        if config.learner {
+            let address = free_address();
+            switch.plug(&address, n(id), &config.listen).await;
+            config.advertise = Some(address);
+        }
+        nodes.spawn(started(config));
+    }
+    for node in nodes.join_all().await {
+        cluster.nodes.insert(node.handle().monitor().node_id(), node);
+    }
+    let publisher = cluster.handle(n(16));
+    let has_few_links = async || publisher.monitor().linked_nodes().len() == 5;
+    testkit::clock::eventually(testkit::DEADLINE, "links only to voters", has_few_links).await;
+    switch.break_links(&[[n(16), n(17)], [n(17), n(16)]]);
+
+    let site = Site::around(cluster);
+    let mut client = site.connect(n(16)).await;
+    // A subscriber that has missed a message is disconnected.
+    let deaf = waiting(&site, n(17), &["SUBSCRIBE news"]).await;
+    assert_eq!(client.call("PUBLISH news lost").await, "0");
+    assert!(rest(deaf).await.is_empty());
+    let mut subscriber = waiting(&site, n(17), &["SUBSCRIBE news"]).await;
+    assert_eq!(client.call("PUBLISH news hello").await, "1");
+    assert_eq!(subscriber.next().await, "[message news hello]");
+    let status = publisher.monitor().status();
+    let trouble = status.trouble().unwrap();
+    assert!(trouble.contains("from node 16 to node 17 is down"), "{trouble}");
+}
