@@ -208,17 +208,20 @@ async fn a_lost_group_disconnects_only_the_clients_that_wait_for_it() {
 async fn a_broken_link_between_two_standbys_is_relayed_and_reported() {
     let (mut cluster, mut switch) = (TestCluster::new(1), Switch::default());
     cluster.tune = |config| config.raft = Config::default().raft;
-    cluster.start(n(1)).await;
-    cluster.leader().await;
     let mut nodes = tokio::task::JoinSet::new();
-    for id in 2..=17 {
-        let mut config = Config { learner: id >= 16, ..joining(&cluster, n(id), n(1)) };
-        if config.learner {
-            let address = free_address();
-            switch.plug(&address, n(id), &config.listen).await;
-            config.advertise = Some(address);
-        }
-        nodes.spawn(started(config));
+    for id in 1..=17 {
+        let (config, address) = match id {
+            1 => (cluster.config(n(1)), cluster.address(n(1)).to_owned()),
+            _ => (joining(&cluster, n(id), n(1)), free_address()),
+        };
+        let listen = free_address();
+        switch.plug(&address, n(id), &listen).await;
+        nodes.spawn(started(Config {
+            listen,
+            advertise: Some(address),
+            learner: id >= 16,
+            ..config
+        }));
     }
     for node in nodes.join_all().await {
         cluster.nodes.insert(node.handle().monitor().node_id(), node);
