@@ -14,7 +14,7 @@ use cli_base::error::Hint;
 use cli_base::note;
 use cli_base::process::Signals;
 use indicatif::HumanBytes;
-use kv::store::{Location, Names, Store};
+use kv::store::{Location, Names, Service, Store};
 use kv_cli::backup::{CHUNKS_MAX, Checked, Place, Writer, check, chunks};
 use kv_core::{Reply, RestoreStep};
 use market_core::Entity as _;
@@ -153,7 +153,7 @@ async fn fill(store: &Store, place: Place, Checked { count, state, .. }: Checked
     }
     reading.await??;
     step(store, RestoreStep::End { count }).await?;
-    let (whole, store) = (store, store.of_service(&market::STATE).await?);
+    let (whole, store) = (store, store.of_service(&Service::MARKET).await?);
     let (moved, _) = whole.page(&Names::Services.stored(b"market/"), None).await?;
     ensure!(
         moved.is_empty() || store.names() == Names::Services,

@@ -9,7 +9,7 @@ use std::io::{self, Read};
 use bytes::Bytes;
 use engine::Excerpt;
 use kv::client::Backup;
-use kv::store::Names;
+use kv::store::{Names, Service};
 use market_core::picture::{GALLERIES, Gallery, Picture};
 use market_core::settings::Restored;
 use market_core::{Entity as _, decode};
@@ -144,7 +144,7 @@ impl Files {
         }
         PREFIXES.iter().any(|prefix| key.starts_with(prefix))
             && key != Restored::key(&()).as_str()
-            && key != crate::STATE.marker
+            && key != Service::MARKET.marker
     }
 }
 

@@ -56,7 +56,6 @@ pub use integrations::{IntegrationError, Integrations};
 pub use mail::{MailConfig, MailSecurity};
 pub use pictures::PictureStore;
 pub use provider::Provider;
-pub use records::STATE;
 pub use server::{Config, ServeError, Server, Web};
 pub use site::RESTORED_NOTICE;
 pub use stripe::StripeConfig;

@@ -4,43 +4,11 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use kv::client::{Client, Options};
-use kv::store::{Found, Location, Service, Store, StoreError};
+use kv::store::{Found, Location, Store, StoreError};
 use market_core::journal::{self, HOURS};
 use market_core::notice::{Inbox, Notice};
 use market_core::{Entity, Key, Loaded, Party, Refusal, decode};
 use tokio::task::JoinSet;
-
-/// The keys of a market: those of [`Key`], and its accounts.
-pub const STATE: Service = Service {
-    marker: "market/moved",
-    patterns: &[
-        "accounts/market/access/*",
-        "accounts/market/person/*",
-        "accounts/market/session/*",
-        "accounts/market/spent/*",
-        "market/catalogue",
-        "market/courier",
-        "market/currency",
-        "market/format",
-        "market/identity",
-        "market/restored",
-        "market/settings",
-        "market/snapshot",
-        "market/{[a-z]*.[0-6][0-9]}/*",
-        "market/{dispute}/*",
-        "market/{failed-refund}/*",
-        "market/{fan}/*",
-        "market/{hour}/*",
-        "market/{image.*}/*",
-        "market/{journal.*}/*",
-        "market/{legal}/*",
-        "market/{outbox}/*",
-        "market/{refund}/*",
-        "market/{reserved}/*",
-        "market/{session}/*",
-        "market/{unused-picture}/*",
-    ],
-};
 
 /// The limit on one caller's reads in flight.
 const READS: usize = 32;

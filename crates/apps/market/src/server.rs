@@ -213,7 +213,7 @@ impl Server {
                 None => None,
             };
             let (services, payments) = services(integrations, &mut config, web.as_ref())?;
-            let store = Store::open_for(&crate::STATE, &config.store).await?;
+            let store = Store::open_for(&kv::store::Service::MARKET, &config.store).await?;
 
             let name: Arc<str> = format!("{:012x}", config.seed & 0xffff_ffff_ffff).into();
             let (callback_queue, news) = mpsc::channel(NEWS_MAX);

@@ -37,16 +37,6 @@ pub(crate) struct Accounts {
     cluster: Option<(Location, OnceCell<Backend>)>,
 }
 
-const STATE: Service = Service {
-    marker: "accounts/mud/moved",
-    patterns: &[
-        "accounts/mud/access/*",
-        "accounts/mud/person/*",
-        "accounts/mud/session/*",
-        "accounts/mud/spent/*",
-    ],
-};
-
 #[derive(Debug)]
 struct Backend {
     store: Store,
@@ -55,7 +45,7 @@ struct Backend {
 
 impl Backend {
     async fn open(location: &Location) -> Result<Self, StoreError> {
-        let store = Store::open_for(&STATE, location).await?;
+        let store = Store::open_for(&Service::GAME, location).await?;
         let people =
             AccountStore::open(&store, KIND).expect("the kind is three lower-case letters");
         Ok(Self { store, people })

@@ -40,12 +40,6 @@ use crate::wire::v1::coordinator_server::CoordinatorServer;
 use driver::{Driver, End, Input};
 use leader::Leader;
 
-/// The coordinator's keys.
-const STATE: Service = Service {
-    marker: "mr/moved",
-    patterns: &["mr/job/*", "mr/leader", "mr/log/*", "mr/probe", "mr/spec/*"],
-};
-
 /// Coordinator configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct CoordinatorConfig {
@@ -137,7 +131,7 @@ async fn serve(
     scratch: &Path,
     leading: &Leading,
 ) -> Result<(), Error> {
-    let store = Store::open_for(&STATE, &config.store)
+    let store = Store::open_for(&Service::COORDINATOR, &config.store)
         .await
         .context("cannot open the coordinator's store")?;
     let result = match config.store {

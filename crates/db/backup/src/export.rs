@@ -30,6 +30,8 @@ pub struct Destination {
     pub layout: Option<ListpackLayout>,
     /// It gets only the keys of this database, and no libraries.
     pub database: Option<u8>,
+    /// It gets none of the strings whose stored key passes this test.
+    pub omits: Option<fn(&[u8]) -> bool>,
 }
 
 /// What a dump has.
@@ -58,7 +60,7 @@ pub fn export(
         return Err(io::Error::other("a backup is being restored"));
     }
     let time = snapshot.machine().time();
-    let Destination { is_valkey, layout, database } = destination;
+    let Destination { is_valkey, layout, database, omits } = destination;
     let writer = FileWriter::new(target, is_valkey, layout.unwrap_or_default());
     let mut dump = Dump { writer, knows_layout: layout.is_some(), exported: Exported::default() };
     if database.is_none() {
@@ -81,6 +83,7 @@ pub fn export(
                 Kind::Page => spool.add(key, meta, value)?,
                 kind if kind.is_hidden() || snapshot.machine().hides(key, meta) => {}
                 _ if split(key).0 == SERVICES || database.is_some_and(|it| it != split(key).0) => {}
+                Kind::String if omits.is_some_and(|omits| omits(key)) => {}
                 kind if is_whole(kind, value) => {
                     dump.write(&mut Single(time, meta, value), key, meta)?;
                 }

@@ -105,9 +105,9 @@ enum Action {
 pub(crate) async fn run(args: UserArgs) -> Result<ExitCode> {
     match args.action {
         Action::Add { name, rules, admin, new_password_file, client } => {
-            let permissions = match (admin, rules.is_empty()) {
+            let permissions = match (admin, rules.iter().all(|it| it.starts_with("db="))) {
                 (true, _) => words(&["allkeys", "allchannels", "+@all"]),
-                (false, true) => words(&USUAL),
+                (false, true) => [words(&USUAL), rules].concat(),
                 (false, false) => rules,
             };
             let added = add(&client, &name, permissions, new_password_file.as_ref()).await?;

@@ -291,6 +291,9 @@ impl Import {
             count => format!(", without {}", counted(count, "expired key")),
         };
         self.report.say(&format!("{verb} {}{expired}", counted(progress.keys, "key")));
+        if let (Some(Selection::One { source, .. }), 0) = (self.args.database, progress.keys) {
+            self.report.warn(&format!("warning: database {source} of the source has no keys"));
+        }
     }
 
     fn partial(&self, error: Error) -> Error {

@@ -22,6 +22,9 @@ use crate::selection::Selection;
 use crate::settings::get;
 use crate::target::Target;
 
+/// Exists in the spare database while it is filled.
+const MARKER_KEY: &str = "kontiki:restore:unfinished";
+
 /// The database to replace, and the way to its cluster.
 pub struct Replacement {
     /// Its number, in the dump and in the cluster.
@@ -71,13 +74,17 @@ impl Replacement {
             selection: Selection::All,
             shared: Arc::default(),
         };
-        let spare = choose_spare(&endpoint, database, self.spare).await.map_err(unchanged)?;
+        let spare =
+            choose_spare(&endpoint, (database, self.spare), &report).await.map_err(unchanged)?;
         endpoint.selection = Selection::One { source: database.into(), target: spare };
         let mut target = Target::connect(&endpoint, &Target::new_marker()?, &report).await?;
         let dump = Dump::new(dump, "the backup".to_owned(), &report);
         let load = async {
+            let mut spare = Client::new(&endpoint);
+            spare.call(0, Request::of("SET").arg(MARKER_KEY).number(database)).await?;
             dump.load((Expiry::At(now_ms()), endpoint.selection), Some(&mut target)).await?;
-            target.finish().await
+            target.finish().await?;
+            spare.call(0, Request::of("DEL").arg(MARKER_KEY)).await.map(drop)
         };
         let mut loaded = tokio::select! {
             loaded = Box::pin(load) => loaded,
@@ -102,7 +109,11 @@ impl Replacement {
     }
 }
 
-async fn choose_spare(endpoint: &Endpoint, database: u8, wanted: Option<u8>) -> Result<u8> {
+async fn choose_spare(
+    endpoint: &Endpoint,
+    (database, wanted): (u8, Option<u8>),
+    report: &Report,
+) -> Result<u8> {
     let mut client = Client::connect(endpoint).await?;
     let mut candidates = Vec::from_iter(wanted);
     if candidates.is_empty() {
@@ -116,9 +127,18 @@ async fn choose_spare(endpoint: &Endpoint, database: u8, wanted: Option<u8>) -> 
         if client.call(spare, Request::of("DBSIZE")).await? == Value::Integer(0) {
             return Ok(spare);
         }
+        if client.call(spare, Request::of("EXISTS").arg(MARKER_KEY)).await? == Value::Integer(1) {
+            report.warn(&format!("database {spare} has the keys of a restore that was killed: delete them with FLUSHDB"));
+        }
     }
-    Err(Error::new("the restore needs another database that is empty")
-        .with_hint("name one that no application uses in --spare"))
+    let cause = match wanted {
+        Some(spare) if spare == database => {
+            "--spare names the database that is restored".to_owned()
+        }
+        Some(spare) => format!("the spare database {spare} is not empty"),
+        None => "the restore needs another database that is empty".to_owned(),
+    };
+    Err(Error::new(cause).with_hint("name an empty one that no application uses in --spare"))
 }
 
 /// The databases to which users are confined, and which they may write at any moment.

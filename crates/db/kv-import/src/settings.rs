@@ -44,7 +44,9 @@ pub(crate) async fn keep_standalone(
         return Ok(());
     }
     match client.call(0, Request::of("CONFIG SET").arg(NAME).arg(after.to_string())).await {
-        Err(error) => report.lose(&format!("the setting {NAME} {after}: {error}")),
+        Err(error) => report.lose(&format!(
+            "the setting {NAME} {after}, which needs an administrator of all databases: {error}"
+        )),
         Ok(_) => report.say(&format!(
             "set {NAME} to {after}, so that their clients see a standalone server as before"
         )),

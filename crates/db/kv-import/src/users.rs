@@ -67,6 +67,8 @@ fn user(line: &Bytes, selection: Selection) -> Option<(Bytes, Vec<Bytes>)> {
         if let Selection::One { source, target } = selection {
             let has_source = words.iter().all(|word| allows(word, source));
             words.push(if has_source { format!("db={target}").into() } else { "resetdbs".into() });
+            // A user of database 0 has never needed it.
+            words.extend(has_source.then(|| "+select".into()));
             is_wanted |= has_source;
         }
         match at {
@@ -97,11 +99,11 @@ mod tests {
             let (_, rules) = user(&line.into(), Selection::One { source: 1, target: 7 })?;
             Some(String::from_utf8(rules.join(&b'|')).unwrap())
         };
-        assert_eq!(rules("user a on ~* +@all").unwrap(), "on|~*|+@all|db=7");
-        assert_eq!(rules("user a on db=0,1 +get").unwrap(), "on|db=0,1|+get|db=7");
+        assert_eq!(rules("user a on ~* +@all").unwrap(), "on|~*|+@all|db=7|+select");
+        assert_eq!(rules("user a on db=0,1 +get").unwrap(), "on|db=0,1|+get|db=7|+select");
         assert_eq!(
             rules("user a on db=10 +get (~x) alldbs +set) (resetdbs -@all)").unwrap(),
-            "on|db=10|+get|resetdbs|(~x) alldbs +set db=7)|(resetdbs -@all resetdbs)"
+            "on|db=10|+get|resetdbs|(~x) alldbs +set db=7 +select)|(resetdbs -@all resetdbs)"
         );
         assert_eq!(rules("user a on db=11 +@all"), None);
         assert_eq!(rules("user default on nopass ~* +@all"), None);

@@ -37,6 +37,7 @@ mod error;
 mod location;
 mod lock;
 mod remote;
+mod service;
 mod txn;
 
 use core::time::Duration;
@@ -47,12 +48,13 @@ use listen::Boxed;
 use tokio::time::{Instant, sleep};
 
 use crate::lock::{Lock, LockOptions};
+pub use area::Names;
 use area::Unmoved;
-pub use area::{Names, Service};
 use embedded::Embedded;
 pub use error::StoreError;
 pub use location::{Location, LocationError};
 use remote::Remote;
+pub use service::Service;
 pub use txn::{Answer, Done, Txn};
 
 /// How long [`Store::transact_once`] retries after an unknown outcome, and the pause between

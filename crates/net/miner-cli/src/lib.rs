@@ -39,10 +39,6 @@ const RECONNECT: Duration = Duration::from_mins(1);
 /// The store key of the server's private key.
 const IDENTITY: &[u8] = b"miner/identity";
 
-/// The pool's keys.
-const STATE: Service =
-    Service { marker: "miner/moved", patterns: &["miner/identity", "miner/job/*"] };
-
 /// Arguments of `kontiki miner`.
 #[derive(Args, Debug)]
 pub struct MinerArgs {
@@ -265,7 +261,7 @@ async fn server(args: ServerArgs) -> Result<ExitCode> {
     let store = match &args.data_dir {
         None => None,
         Some(location) => {
-            Some(Store::open_for(&STATE, location).await.context("cannot open the store")?)
+            Some(Store::open_for(&Service::POOL, location).await.context("cannot open the store")?)
         }
     };
     let mut lsp = args.lsp.config();

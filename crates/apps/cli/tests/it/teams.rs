@@ -273,6 +273,8 @@ fn a_shop_moves_its_state_when_the_cluster_enables_level_13() {
     assert_eq!(shop.sign_in("/sign-up", "anna"), 303);
     let (items, mut client) = (shop.run(dir, &["export"]), Session::of(&address));
     assert_eq!(client.run("EXISTS market/format"), ":1");
+    let refused = String::from_utf8(restore("demo.backup", &["--database", "0"]).stderr).unwrap();
+    assert!(refused.contains("has the state of a service"), "{refused}");
     assert!(client.run("ACL SETUSER web db=1").contains("level 13"));
     client.run("MSET market/prices x market/{eu}/rate x accounts/market/total x | RPUSH market/{fan}/list x");
 
@@ -282,6 +284,8 @@ fn a_shop_moves_its_state_when_the_cluster_enables_level_13() {
     let mut client = Session::of(&address);
     wait_until("the state has moved", || client.run("DBSIZE") == ":4");
     assert_eq!(shop.sign_in("/sign-in", "anna"), 303);
+    assert!(restore("demo.backup", &["--database", "0"]).status.success());
+    assert_eq!(client.run("DBSIZE"), ":0");
     assert_eq!(client.run("FLUSHALL | SET market/format planted"), "+OK");
     drop(shop);
     let shop = serve();
@@ -301,6 +305,32 @@ fn a_shop_moves_its_state_when_the_cluster_enables_level_13() {
     expect_code(&mut kontiki(dir, &["restore", whole, "--data-dir", "alone"]), 0);
     let alone = Market::start(kontiki(dir, &["serve", "--data-dir", "alone"]));
     assert_eq!(alone.run(dir, &["export"]), items);
+}
+
+#[test]
+fn restores_of_several_databases_at_once_keep_them_apart() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(directory.path(), 1);
+    let (mut client, endpoints) = (Session::of(&cluster.address(0, 0)), cluster.endpoints());
+    for database in 1..=4 {
+        let pairs = (0..1_000 * database).map(|nth| format!("{database}:{nth} x"));
+        client.run(&format!("SELECT {database} | MSET {}", Vec::from_iter(pairs).join(" ")));
+    }
+    let file = directory.path().join("all.backup");
+    let file = file.to_str().unwrap();
+    assert!(run(&["backup", file, "--endpoint", &endpoints]).status.success());
+    let sizes = client.run("INFO keyspace");
+    client.run("FLUSHALL");
+    std::thread::scope(|scope| {
+        for database in ["1", "2", "3", "4"] {
+            let words = ["restore", file, "--database", database, "--endpoint", &endpoints];
+            scope.spawn(move || {
+                let output = run(&words);
+                assert!(output.status.success(), "{output:?}");
+            });
+        }
+    });
+    assert_eq!(client.run("INFO keyspace"), sizes);
 }
 
 /// Valkey checks only the target of `MOVE` and `COPY`, so these run only in an allowed database.

@@ -63,7 +63,7 @@ pub(crate) async fn run(args: ExportArgs) -> Result<ExitCode> {
         Layout::New => ListpackLayout::New,
         Layout::Old => ListpackLayout::Old,
     });
-    let destination = Destination { is_valkey: valkey, layout, database: None };
+    let destination = Destination { is_valkey: valkey, layout, ..Destination::default() };
     let place = Place::new(&to)?;
     let place = spawn_blocking(move || place.check(force).map(|()| place)).await??;
     let mut source = client.connect()?.backup(stale).await.map_err(|it| not_begun(&it))?;

@@ -15,13 +15,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use kv_core::database::{SERVICES, prefix};
 use kv_proto::reason::OLD_NAMES;
-use stdx::glob::glob_match;
 use tokio::sync::{RwLock, RwLockReadGuard, watch};
 use tokio::time::sleep;
 use tonic::Code;
 
 use super::remote::{Remote, refused};
-use super::{StoreError, Txn};
+use super::{Service, StoreError, Txn};
 use crate::client::{Consistency, Listing, Value, ValueType};
 
 /// Keys that one transaction moves.
@@ -33,15 +32,6 @@ const POLL: Duration = Duration::from_secs(1);
 /// The wait before the first key moves. Nodes learn of a level up to a second apart, and the
 /// requests that they have admitted for other instances must end.
 const GRACE: Duration = Duration::from_secs(3);
-
-/// The keys of one of Kontiki's own services.
-#[derive(Debug)]
-pub struct Service {
-    /// The key that tells that the state has moved.
-    pub marker: &'static str,
-    /// Glob patterns that match all keys of the service, and as few others as possible.
-    pub patterns: &'static [&'static str],
-}
 
 /// Where a store's keys are.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -157,7 +147,7 @@ pub(super) async fn move_state(service: &Service, remote: &Remote) -> Result<(),
     let mut has_waited = false;
     while !has_marker(remote, marker.clone()).await? {
         let mut is_empty = true;
-        for start in starts(service) {
+        for start in service.prefixes() {
             let prefix = Bytes::from_static(start.as_bytes());
             let mut listing = Listing { prefix, limit: Some(PAGE_KEYS), ..Listing::default() };
             loop {
@@ -199,18 +189,8 @@ async fn has_marker(remote: &Remote, marker: Bytes) -> Result<bool, StoreError> 
     }
 }
 
-/// The prefixes to list: the start of each pattern, once.
-fn starts(service: &Service) -> Vec<&'static str> {
-    let start = |pattern: &&'static str| pattern.split(['*', '?', '[']).next();
-    let mut starts: Vec<_> = service.patterns.iter().filter_map(start).collect();
-    starts.sort_unstable();
-    starts.dedup_by(|longer, shorter| longer.starts_with(*shorter));
-    starts
-}
-
 fn owns(service: &Service, key: &[u8], value: &Value) -> bool {
-    value.value_type() == ValueType::String
-        && service.patterns.iter().any(|pattern| glob_match(pattern.as_bytes(), key))
+    value.value_type() == ValueType::String && service.has(key)
 }
 
 fn moving(marker: &[u8], found: &[(Bytes, Value)]) -> Txn {
@@ -228,15 +208,4 @@ fn moving(marker: &[u8], found: &[(Bytes, Value)]) -> Txn {
             ),
         }
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_prefix_that_another_one_covers_is_not_listed() {
-        let patterns = &["a/{x}/*", "a/one", "a/{*.[0-9]}/*", "b/?"];
-        assert_eq!(starts(&Service { marker: "a/moved", patterns }), ["a/one", "a/{", "b/"]);
-    }
 }
