@@ -333,47 +333,19 @@ fn restores_of_several_databases_at_once_keep_them_apart() {
     assert_eq!(client.run("INFO keyspace"), sizes);
 }
 
+const RULES: &str = "db=0|db=1|db=1,2|db=0,3,99|alldbs|resetdbs|+@all|+@all|-@write|-select|\
+    (db=2 ~* +get +select)|(db=0,1 ~a* +@all)|db=|db=-1";
+const REQUESTS: &str = "SELECT 0|SELECT 1|SELECT 2|SELECT 3|GET a|SET b x|DEL a b|DBSIZE|SCAN 0|\
+    RANDOMKEY|FLUSHDB|FLUSHALL|SWAPDB 1 2|SWAPDB 0 3|PING|WATCH a|TTL a|PUBLISH news x|MOVE a 2|\
+    COPY a b DB 1";
+
+fn pick(prng: &mut Prng, choices: &'static str) -> &'static str {
+    choices.split('|').nth(prng.index(choices.split('|').count())).unwrap()
+}
+
 /// Valkey checks only the target of `MOVE` and `COPY`, so these run only in an allowed database.
 #[test]
 fn rules_about_databases_refuse_what_valkey_refuses() {
-    const RULES: [&str; 14] = [
-        "db=0",
-        "db=1",
-        "db=1,2",
-        "db=0,3,99",
-        "alldbs",
-        "resetdbs",
-        "+@all",
-        "+@all",
-        "-@write",
-        "-select",
-        "(db=2 ~* +get +select)",
-        "(db=0,1 ~a* +@all)",
-        "db=",
-        "db=-1",
-    ];
-    const REQUESTS: [&str; 20] = [
-        "SELECT 0",
-        "SELECT 1",
-        "SELECT 2",
-        "SELECT 3",
-        "GET a",
-        "SET b x",
-        "DEL a b",
-        "DBSIZE",
-        "SCAN 0",
-        "RANDOMKEY",
-        "FLUSHDB",
-        "FLUSHALL",
-        "SWAPDB 1 2",
-        "SWAPDB 0 3",
-        "PING",
-        "WATCH a",
-        "TTL a",
-        "PUBLISH news x",
-        "MOVE a 2",
-        "COPY a b DB 1",
-    ];
     let Some(valkey) = peers::valkey() else {
         return;
     };
@@ -385,7 +357,7 @@ fn rules_about_databases_refuse_what_valkey_refuses() {
     for round in 0..300 {
         let name = format!("user{round}");
         let mut rules = vec!["ACL", "SETUSER", &name, "on", "nopass", "~*", "&*", "+@all"];
-        rules.extend((0..=prng.index(3)).map(|_| RULES[prng.index(RULES.len())]));
+        rules.extend((0..=prng.index(3)).map(|_| pick(&mut prng, RULES)));
         let [expected, got] = admins.each_mut().map(|it| testkit::show(&it.0.call(&rules)));
         assert_eq!(got, expected, "{rules:?}");
         if expected != "+OK" {
@@ -400,9 +372,9 @@ fn rules_about_databases_refuse_what_valkey_refuses() {
         let mut users = addresses.each_ref().map(|it| Session::of(it));
         users.iter_mut().for_each(|it| assert_eq!(it.run(&format!("AUTH {name} x")), "+OK"));
         for _ in 0..30 {
-            let request = REQUESTS[prng.index(REQUESTS.len())];
+            let request = pick(&mut prng, REQUESTS);
             let crosses = request.starts_with("MOVE") || request.starts_with("COPY");
-            if crosses && line.contains('(') || crosses && users[0].run("TYPE a").starts_with('-') {
+            if crosses && (line.contains('(') || users[0].run("TYPE a").starts_with('-')) {
                 continue;
             }
             let refusal =
