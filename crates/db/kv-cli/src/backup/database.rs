@@ -10,7 +10,7 @@ use backup::Reader;
 use backup::export::{Destination, ListpackLayout, export};
 use clap::{Args, value_parser};
 use cli_base::note;
-use kv::client::{Client, Listing};
+use kv::client::{Client, Listing, Value, ValueType};
 use kv::lock::{Lock, LockOptions};
 use kv::store::Service;
 use kv_import::replace::Replacement;
@@ -114,9 +114,11 @@ fn is_of_service(key: &[u8]) -> bool {
 /// The restore would delete the state of a service that is still in database 0.
 async fn require_moved_services(cluster: &Client) -> Result<()> {
     for prefix in Service::ALL.iter().flat_map(Service::prefixes) {
-        let listing = Listing { prefix: prefix.into(), keys_only: true, ..Listing::default() };
+        let listing = Listing { prefix: prefix.into(), ..Listing::default() };
         let page = cluster.list(&listing).await?;
-        if let Some((key, _)) = page.entries.iter().find(|(key, _)| is_of_service(key)) {
+        let is_string = |value: &Value| value.value_type() == ValueType::String;
+        let mut strings = page.entries.iter().filter(|(_, it)| it.as_ref().is_some_and(is_string));
+        if let Some((key, _)) = strings.find(|(key, _)| is_of_service(key)) {
             bail!(Hint::new(
                 format!("database 0 has the state of a service, such as {}", key.escape_ascii()),
                 "finish the upgrade to feature level 13 and start that service, which moves its \
