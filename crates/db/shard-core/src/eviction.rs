@@ -290,8 +290,9 @@ impl<H: EvictionHost> Evictor<H> {
         Ok(freed.len() as u64)
     }
 
-    /// Collects about `wanted` eligible keys, by scans of `step` keys at random places.
-    async fn sample(&mut self, step: u64, wanted: u64) -> Result<Vec<Candidate>, H::Error> {
+    /// Collects about `wanted` eligible keys, by scans at random places. They begin with `step`
+    /// keys, and grow while they find too few.
+    async fn sample(&mut self, mut step: u64, wanted: u64) -> Result<Vec<Candidate>, H::Error> {
         let (mut sample, mut bytes) = (BTreeMap::new(), 0);
         'full: for _ in 0..SAMPLE_ATTEMPTS_MAX {
             let mut groups = self.measure(step).await;
@@ -311,6 +312,7 @@ impl<H: EvictionHost> Evictor<H> {
                     break 'full;
                 }
             }
+            step = (2 * step).min(SAMPLE_KEYS_MAX);
         }
         Ok(sample.into_values().collect())
     }

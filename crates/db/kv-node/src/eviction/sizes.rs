@@ -97,20 +97,30 @@ fn measure(
 
 /// Cursors whose scans reach every key about equally often. Random numbers would not do: a hash
 /// tag can put most keys into one slot.
+///
+/// A scan ends with its range of the group's slots. The first keys of a range would be reached
+/// least often, so `step` further ranks stand for its start.
 fn random_cursors(view: &ReadView<'_>, step: u64) -> Result<[u64; CURSORS], EngineError> {
+    let (served, mut slots, mut padding) = (view.machine().slots(), Vec::new(), step);
+    for slot in 0..SLOT_COUNT {
+        if served.is_some_and(|it| !it.contains(slot)) {
+            padding = step;
+        } else if let count @ 1.. = view.count_in_slot(slot)? {
+            slots.push((slot, core::mem::take(&mut padding), count));
+        }
+    }
+    let total: u64 = slots.iter().map(|(_, padding, count)| padding + count).sum();
     let mut prng = Prng::from_seed(stdx::random_id());
-    let mut ranks =
-        [0; CURSORS].map(|_| prng.below(view.len().saturating_add(step)).saturating_sub(step));
+    let mut ranks = [0; CURSORS].map(|_| prng.below(total.max(1)));
     ranks.sort_unstable();
     let (mut cursors, mut next, mut before) = ([0; CURSORS], 0, 0);
-    for slot in 0..SLOT_COUNT {
-        let count = view.count_in_slot(slot)?;
-        while next < CURSORS && ranks[next] < before + count {
-            let order = (1 << CURSOR_ORDER_BITS) / count * (ranks[next] - before);
-            cursors[next] = cursor_of_slot(slot) + order;
+    for (slot, padding, count) in slots {
+        while next < CURSORS && ranks[next] < before + padding + count {
+            let rank = (ranks[next] - before).saturating_sub(padding);
+            cursors[next] = cursor_of_slot(slot) + (1 << CURSOR_ORDER_BITS) / count * rank;
             next += 1;
         }
-        before += count;
+        before += padding + count;
     }
     prng.shuffle(&mut cursors);
     Ok(cursors)
