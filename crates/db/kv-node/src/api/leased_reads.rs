@@ -22,6 +22,10 @@ pub struct LeasedReads<'a> {
     database: &'a Database,
     known: Arc<Known>,
     replicas: Vec<(Arc<Replica>, Option<Basis>)>,
+    /// Reads are declined unless they are in the group of the first one.
+    is_confined: bool,
+    /// The position of that group in `replicas`.
+    first: Option<usize>,
 }
 
 impl Database {
@@ -32,11 +36,18 @@ impl Database {
             database: self,
             known: self.node.shards.routing()?,
             replicas: Vec::new(),
+            is_confined: false,
+            first: None,
         })
     }
 }
 
 impl LeasedReads<'_> {
+    /// See [`crate::api::PipelineGuard::confine`].
+    pub(super) const fn confine(&mut self) {
+        self.is_confined = true;
+    }
+
     /// Prefetches the keys of the reads that follow: see [`ReadView::prefetch`].
     pub fn prefetch(&mut self, keys: &[KeyHash]) {
         let replicas = keys.iter().map(|key| self.position_of(key.slot()));
@@ -56,6 +67,9 @@ impl LeasedReads<'_> {
     pub fn read<T>(&mut self, key: &[u8], read: impl FnOnce(&ReadView<'_>) -> T) -> Option<T> {
         let (slot, database) = (hash_slot(key), self.database);
         let at = self.position_of(slot)?;
+        if self.is_confined && *self.first.get_or_insert(at) != at {
+            return None;
+        }
         let (replica, Some(basis)) = &self.replicas[at] else { return None };
         // One view at a time: holding those of several groups could deadlock with their writers.
         let view = replica.data.try_view()?;

@@ -257,11 +257,13 @@ enum Source<'a> {
 }
 
 impl PipelineGuard<'_> {
-    /// Whether all reads see one instant. Otherwise those of different keys may be reordered.
+    /// Declines the reads that are not in the group of the first one. Those of one group see its
+    /// log in order, whereas those of several groups may be reordered.
     #[inline]
-    #[must_use]
-    pub const fn is_atomic(&self) -> bool {
-        matches!(self.0, Source::Home { .. })
+    pub const fn confine(&mut self) {
+        if let Source::Groups(groups) = &mut self.0 {
+            groups.confine();
+        }
     }
 
     /// What to do with a read that this guard declines, or does not confirm.

@@ -73,14 +73,12 @@ impl Connection {
             self.done,
             &mut self.prefetched,
         ));
-        // Only `step` redirects, and reads from several views may be reordered.
-        let is_single =
-            !guard.is_atomic() && (frontend.redirects || frontend.order == Order::Strict);
-        let (done, written, mut is_first) = (self.done, self.output.mark(), true);
+        // Only `step` redirects, which it does by group.
+        if frontend.redirects || frontend.order == Order::Strict {
+            guard.confine();
+        }
+        let (done, written) = (self.done, self.output.mark());
         let stop = self.answer_reads(|spec, read, request, context, encoder| {
-            if is_single && !core::mem::take(&mut is_first) {
-                return None;
-            }
             let reads = || read_set(spec, request);
             guard.read(reads, |view| {
                 let records = &mut Timed::new(Applied(view), spec);
