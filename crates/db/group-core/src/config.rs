@@ -23,4 +23,6 @@ pub struct Config {
     pub log_keep: u64,
     /// Applied bytes between two possible compaction points.
     pub mark_bytes: u64,
+    /// A follower stores no further entries while it has this many bytes of them to apply.
+    pub unapplied_bytes_max: u64,
 }

@@ -24,7 +24,7 @@ use self::disk::DiskWatch;
 use self::propose::Queued;
 use self::publish::LastPublished;
 use self::read::PendingReads;
-use self::saturation::Saturation;
+use self::saturation::{Saturation, Unapplied};
 use self::zones::ZoneTransfer;
 use crate::batch_window::{BatchWindow, WindowTiming};
 use crate::config::Config;
@@ -72,6 +72,7 @@ pub struct Group<H: Host> {
     /// When the unfinished apply task began, if there is one.
     task_began: Option<Instant>,
     saturation: Option<Saturation>,
+    unapplied: Unapplied,
     disk_watch: DiskWatch,
     zone_transfer: ZoneTransfer,
     /// The planted bug, if the simulator has set one.
@@ -107,6 +108,7 @@ impl<H: Host> Group<H> {
             retention: Retention::new(applied),
             task_began: None,
             saturation: None,
+            unapplied: Unapplied::default(),
             disk_watch: DiskWatch::default(),
             zone_transfer: ZoneTransfer::default(),
             planted: crate::Planted::default(),

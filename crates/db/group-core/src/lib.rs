@@ -4,7 +4,7 @@
 //! the driver's loop:
 //!
 //! ```text
-//! raft.on_..                   messages, completions
+//! on_message, raft.on_..       messages, completions
 //! on_time, read, propose       timers and new requests
 //! flush
 //! until there is no more work {

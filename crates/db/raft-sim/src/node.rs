@@ -313,13 +313,12 @@ impl RaftNode {
 
     fn receive(&mut self, context: &NodeContext<'_>, from: NodeId, packet: Packet) {
         self.group.host.hear(from, packet.report);
-        let raft = &mut self.group.raft;
         if let Some(heartbeat) = packet.heartbeat() {
             self.on_heartbeat(context, from, &heartbeat);
         } else if let Some(message) = packet.read_lease() {
-            raft.on_read_lease_message(context.now, from, message);
+            self.group.raft.on_read_lease_message(context.now, from, message);
         } else {
-            raft.on_message(context.now, from, packet.decode());
+            self.group.on_message(context.now, from, packet.decode());
         }
     }
 

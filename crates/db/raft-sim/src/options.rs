@@ -37,6 +37,7 @@ pub(crate) const GROUP: group_core::Config = group_core::Config {
     preference_patience: Duration::from_secs(10),
     log_keep: 0,
     mark_bytes: 0,
+    unapplied_bytes_max: 256 << 20,
 };
 
 /// All parameters of a run besides its seed. They are drawn from it; targeted tests override them.

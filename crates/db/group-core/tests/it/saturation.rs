@@ -1,6 +1,6 @@
 //! State machines whose disks don't keep up.
 
-use group_core::ExecuteError;
+use group_core::{Config, ExecuteError};
 use kv_core::Reply;
 
 use crate::trio::{CONFIG, MS, Trio};
@@ -55,6 +55,26 @@ fn a_follower_applies_later_and_counts_for_the_majority_meanwhile() {
     assert_eq!(trio.groups[0].host.writes[1], (2, Ok(vec![Reply::Integer(2)])));
     assert_eq!(trio.groups[1].raft.applied(), applied);
     assert!(trio.groups[0].raft.progress()[0].unfit);
+
+    trio.groups[1].host.is_saturated = false;
+    trio.until(|trio| trio.groups[1].raft.applied() == trio.groups[0].raft.applied());
+}
+
+#[test]
+fn a_follower_that_applies_nothing_stops_storing_entries_and_catches_up_later() {
+    let mut trio = Trio::new(Config { unapplied_bytes_max: 500, ..CONFIG });
+    trio.groups[1].host.is_saturated = true;
+    let term = trio.groups[0].raft.term();
+    for writer in 0..100 {
+        trio.submit(0, writer, 1);
+        (0..50).for_each(|_| trio.pass(MS));
+    }
+    assert!(trio.groups[0].host.writes.iter().all(|(_, outcome)| outcome.is_ok()));
+    let (leader, follower) = (&trio.groups[0].raft, &trio.groups[1].raft);
+    let unapplied = follower.last_index().distance_from(follower.applied());
+    assert!((1..25).contains(&unapplied), "{unapplied} entries");
+    assert!(leader.progress()[0].lag >= 75, "the leader sees the lag");
+    assert_eq!((follower.term(), follower.leader()), (term, Some(leader.id())));
 
     trio.groups[1].host.is_saturated = false;
     trio.until(|trio| trio.groups[1].raft.applied() == trio.groups[0].raft.applied());

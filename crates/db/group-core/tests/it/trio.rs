@@ -26,6 +26,7 @@ pub(crate) const CONFIG: Config = Config {
     preference_patience: Duration::from_secs(1),
     log_keep: 0,
     mark_bytes: 0,
+    unapplied_bytes_max: 1 << 20,
 };
 
 #[derive(Default)]
@@ -302,7 +303,7 @@ impl Trio {
         while let Some(envelope) = self.groups[at].raft.poll_transmit() {
             let to = (0..3).find(|to| id(*to) == envelope.to);
             if let Some(to) = to.filter(|to| self.away.is_none_or(|it| it != at && it != *to)) {
-                self.groups[to].raft.on_message(now, id(at), envelope.message);
+                self.groups[to].on_message(now, id(at), envelope.message);
                 busy = true;
             }
         }

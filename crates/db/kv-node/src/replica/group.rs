@@ -252,6 +252,7 @@ pub(crate) fn on_replica(raft: Raft, replica: Arc<Replica>) -> Group {
         preference_patience: node.preference_patience,
         log_keep: node.log_keep.get(),
         mark_bytes: MARK_BYTES,
+        unapplied_bytes_max: node.checkpoint_log.get(),
     };
     let (engine, io_pool) = (Arc::clone(&replica.engine), Arc::clone(&replica.node.io_pool));
     let sweeper = Sweeper::new(engine, io_pool, node.threads.io);

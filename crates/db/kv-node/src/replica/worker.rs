@@ -255,7 +255,7 @@ impl Worker {
             }
             for (id, message) in received.messages {
                 if let Some(group) = self.groups.wake(id) {
-                    group.raft.on_message(now, received.from, message);
+                    group.on_message(now, received.from, message);
                 }
             }
             for (id, message) in received.read_leases {
