@@ -4,6 +4,7 @@
 //! use, its error replies, and the changes of the cluster that it has seen. The node that an operator
 //! asks collects these from its peers, and searches for large keys.
 
+pub(crate) mod executions;
 pub(crate) mod hot_keys;
 pub(crate) mod observer;
 pub(crate) mod report;

@@ -151,6 +151,7 @@ impl Monitor {
             errors: recorder.errors(),
             events,
             flushes: flushes.map(|it| it.1).collect(),
+            executions: recorder.executions.lock().clone().into(),
             ..Diagnosis::default()
         }
     }

@@ -7,9 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::executions::Execution;
+
 /// The most rows of each list.
 pub(crate) const ROWS_MAX: usize = 32;
 const EVENTS_MAX: usize = 100;
+
+/// The longest executions that become events. They must not hide the others.
+const EXECUTIONS_MAX: usize = 8;
 
 /// The state of one node, or of the whole cluster. Keys are qualified by their database.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -37,6 +42,7 @@ pub struct Diagnosis {
     /// The periods in which a node was frozen or cut off, so that it may blame the wrong nodes.
     pub(crate) absences: Vec<(u64, u64)>,
     pub(crate) flushes: Vec<Flush>,
+    pub(crate) executions: Vec<Execution>,
     /// Keys that were hot at some time, which makes them likely to be large.
     pub(crate) used_keys: Vec<Vec<u8>>,
 }
@@ -148,6 +154,7 @@ impl Diagnosis {
             all.slow_commands.extend(report.slow_commands);
             all.used_keys.extend(report.used_keys);
             flushes.extend(report.flushes);
+            all.executions.extend(report.executions);
             report.errors.into_iter().for_each(|it| all.add_errors(it));
             for hot in report.hot_keys {
                 *rates.entry(hot.key).or_default() += hot.per_minute;
@@ -165,6 +172,10 @@ impl Diagnosis {
                 if shows_clients { format!("{command} by {user} from {client}") } else { command };
             all.events.push(Event { at_ms, text });
         }
+        all.executions.sort_by_key(|it| Reverse(it.micros));
+        let mut entries = BTreeSet::new();
+        let longest = all.executions.iter().filter(|it| entries.insert(it.entry));
+        all.events.extend(longest.take(EXECUTIONS_MAX).map(Execution::event));
         all.nodes.sort_by_key(|it| it.id);
         all.hot_keys.sort_by_key(|it| Reverse(it.per_minute));
         all.slow_commands.sort_by_key(|it| Reverse(it.micros));

@@ -8,8 +8,9 @@ use kv_core::{Batch, SlotSet};
 use parking_lot::Mutex;
 use stdx::GroupId;
 
+use super::executions::Execution;
 use super::hot_keys::HotKeys;
-use super::report::{ErrorCount, Flush};
+use super::report::{ErrorCount, Flush, ROWS_MAX};
 use super::timeline::Timeline;
 use crate::clock;
 use crate::visitors::Frontend;
@@ -37,6 +38,8 @@ pub struct Recorder {
     errors: Mutex<Vec<ErrorCount>>,
     /// Those of all nodes, in the order of their arrival, each with its number in that order.
     flushes: Mutex<VecDeque<(u64, Flush)>>,
+    /// The latest long ones.
+    pub(crate) executions: Mutex<VecDeque<Execution>>,
     pub(crate) timeline: Mutex<Timeline>,
     pub(crate) cpu_percent: Mutex<Option<u64>>,
 }
@@ -128,6 +131,14 @@ impl Recorder {
     /// Forgets a frontend's error replies.
     pub fn reset_errors(&self, frontend: Frontend) {
         self.errors.lock().retain(|it| it.protocol != frontend.name());
+    }
+
+    pub(crate) fn add_execution(&self, execution: Execution) {
+        let mut executions = self.executions.lock();
+        if executions.len() == ROWS_MAX {
+            executions.pop_front();
+        }
+        executions.push_back(execution);
     }
 
     pub(crate) fn add_flush(&self, flush: Flush) {

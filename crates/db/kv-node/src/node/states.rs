@@ -1,6 +1,7 @@
 //! Keeps the states of the upper layers up to date with what the replicas apply.
 
 use core::sync::atomic::AtomicU32;
+use core::time::Duration;
 use std::sync::Arc;
 
 use kv_core::{Effects, SystemRecords};
@@ -10,6 +11,7 @@ use crate::accounts::permissions::Permissions;
 use crate::api::Handle;
 use crate::archive::handle::ArchiveHandle;
 use crate::archive::state::ArchiveState;
+use crate::diagnosis::executions::Execution;
 use crate::diagnosis::state::Recorder;
 use crate::ids::HOME_GROUP;
 use crate::push::handle::Bus;
@@ -71,6 +73,13 @@ impl Observer for States {
         if let Some(copy) = self.shards.metadata.applied(&records) {
             self.permissions.applied(&copy);
         }
+    }
+
+    fn long_entry(&self, replica: &Replica, index: LogIndex, payload: &[u8], took: Duration) {
+        // The time of the entry, because a restart applies old ones again.
+        let (entry, time) = ((replica.group, index), replica.time.published());
+        let at_ms = time.date_of(time.now_ms());
+        self.recorder.add_execution(Execution::new(entry, payload, took, at_ms));
     }
 
     fn event_bits(&self) -> Arc<AtomicU32> {

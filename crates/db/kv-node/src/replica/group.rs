@@ -27,6 +27,9 @@ use crate::transport::submission::{LocalOutcome, Responder};
 /// Applied bytes between two possible compaction points.
 const MARK_BYTES: u64 = 1 << 20;
 
+/// An entry that takes this long to execute is reported.
+const LONG_ENTRY_MIN: Duration = Duration::from_millis(250);
+
 /// The longest turn for a sweep. The time of an idle group does not advance until its next turn.
 const SWEEP_TURN_MAX: Duration = Duration::from_millis(20);
 
@@ -302,11 +305,16 @@ pub(super) fn apply_entry(
         Payload::Data(data) => data,
         Payload::Noop | Payload::Membership(_) => &[],
     };
+    let began = clock::now();
     replica.engine.apply(entry.index, entry.term, payload, replies).map_err(|error| {
         replica.node.damaged.fetch_or(error.is_damage(), Ordering::AcqRel);
         describe(&error)
     })?;
     replica.publish_applied();
+    let took = clock::now().since(began);
+    if took >= LONG_ENTRY_MIN {
+        replica.node.observer.long_entry(replica, entry.index, payload, took);
+    }
     Ok(())
 }
 

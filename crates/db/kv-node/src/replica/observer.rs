@@ -1,6 +1,7 @@
 //! What the replicas tell the layers above them, and what they ask of those.
 
 use core::sync::atomic::AtomicU32;
+use core::time::Duration;
 use std::sync::Arc;
 
 use kv_core::Effects;
@@ -15,6 +16,9 @@ pub(crate) trait Observer: Send + Sync {
 
     /// The system records of the home group or of group 0 may have changed.
     fn system_applied(&self, replica: &Replica);
+
+    /// An entry has taken long to execute.
+    fn long_entry(&self, replica: &Replica, index: LogIndex, payload: &[u8], took: Duration);
 
     /// Selects the keyspace events that the engines record.
     fn event_bits(&self) -> Arc<AtomicU32>;
