@@ -121,13 +121,11 @@ async fn welcome(node: &NodeHandle) -> Result<bool, ShardError> {
 pub(super) fn ready(node: &NodeHandle) -> BTreeSet<NodeId> {
     let progress = node.home.replica.published.snapshot().progress;
     let (now, silence) = (clock::now(), node.config().raft.election_timeout_max);
-    // A quiesced leader exchanges no messages with its followers.
-    let quiet = match node.home.replica.published.leadership().is_quiesced {
-        true => node.transport().live_nodes(),
-        false => BTreeSet::new(),
-    };
-    let others = progress.iter().filter(|it| !it.unfit);
-    let others = others.filter(|it| now.since(it.last_heard) <= silence || quiet.contains(&it.id));
+    // A new leader counts all followers as just heard, and a quiesced one hears none.
+    let live = node.transport().live_nodes();
+    let is_quiesced = node.home.replica.published.leadership().is_quiesced;
+    let others = progress.iter().filter(|it| !it.unfit && live.contains(&it.id));
+    let others = others.filter(|it| is_quiesced || now.since(it.last_heard) <= silence);
     let own = node.id();
     others.map(|it| it.id).chain([own]).collect()
 }
