@@ -8,6 +8,9 @@
 //! with SIZED    | min groups u32, max groups u32, a group's capacity: requests/s u64, bytes u64
 //! with EMPTY    | new nodes that await replicas, and drained nodes
 //! with TARGETS  | groups u32, each: group u64, the replicas that it should have u32
+//! with LOSSES   | recoveries u32, each: group u64, successor u64, migration u64, replicas u32,
+//!               |   done u8, emptied slots, survivors u32, each: node u64, stopped u8, term u64,
+//!               |   index u64 | banned directories u32, each: node u64, directory u64
 //! nodes         | count u32, each u64
 //! ```
 //!
@@ -20,10 +23,11 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, BytesMut};
 use kv_core::{DecodeError, SLOT_COUNT, SlotSet};
-use stdx::{GroupId, NodeId};
+use stdx::{GroupId, LogIndex, NodeId, Term};
 
 use crate::configuration::{Configuration, Group, SlotMigration};
 use crate::owners::Owners;
+use crate::recovery::{LogEnd, Recovery};
 use crate::sizing::Sizing;
 
 const VERSION: u8 = 1;
@@ -46,14 +50,12 @@ const EMPTY: u8 = 16;
 /// Version flag: groups are below their target replica count.
 const TARGETS: u8 = 32;
 
+/// Version flag: groups were abandoned, or directories banned. It needs feature level 13.
+const LOSSES: u8 = 64;
+
 impl Configuration {
     /// Appends the binary form.
-    ///
-    /// # Panics
-    ///
-    /// When there are 2^32 groups.
     pub fn encode(&self, buf: &mut BytesMut) {
-        let count = |length: usize| u32::try_from(length).expect("far below 2^32");
         let passes = self.handovers.iter().any(|it| it.passes);
         let mut groups = self.groups.values();
         let is_changed = groups.any(|it| it.founders != it.nodes || !it.before.is_empty());
@@ -63,7 +65,8 @@ impl Configuration {
             + u8::from(self.by_load) * BY_LOAD
             + u8::from(self.sizing.is_some()) * SIZED
             + u8::from(has_empty) * EMPTY
-            + u8::from(!self.replica_targets.is_empty()) * TARGETS;
+            + u8::from(!self.replica_targets.is_empty()) * TARGETS
+            + u8::from(!(self.recoveries.is_empty() && self.banned.is_empty())) * LOSSES;
         buf.put_u8(VERSION + more);
         buf.put_u64_le(self.number);
         buf.put_u64_le(self.last_handover);
@@ -115,6 +118,33 @@ impl Configuration {
                 buf.put_u32_le(count(*replicas));
             }
         }
+        if more & LOSSES != 0 {
+            self.encode_losses(buf);
+        }
+    }
+
+    fn encode_losses(&self, buf: &mut BytesMut) {
+        buf.put_u32_le(count(self.recoveries.len()));
+        for (id, recovery) in &self.recoveries {
+            buf.put_u64_le(id.get());
+            buf.put_u64_le(recovery.successor.get());
+            buf.put_u64_le(recovery.migration);
+            buf.put_u32_le(count(recovery.replicas));
+            buf.put_u8(u8::from(recovery.is_done));
+            recovery.emptied.encode(buf);
+            buf.put_u32_le(count(recovery.survivors.len()));
+            for (node, end) in &recovery.survivors {
+                buf.put_u64_le(node.get());
+                buf.put_u8(u8::from(end.is_some()));
+                buf.put_u64_le(end.unwrap_or_default().term.get());
+                buf.put_u64_le(end.unwrap_or_default().index.get());
+            }
+        }
+        buf.put_u32_le(count(self.banned.len()));
+        for (node, directory) in &self.banned {
+            buf.put_u64_le(node.get());
+            buf.put_u64_le(*directory);
+        }
     }
 
     /// Decodes the output of [`Self::encode`], which must be the whole input.
@@ -125,7 +155,7 @@ impl Configuration {
     pub fn decode(mut input: &[u8]) -> Result<Self, DecodeError> {
         let input = &mut input;
         let version = input.try_get_u8().map_err(truncated)?;
-        if !(VERSION..VERSION + 2 * TARGETS).contains(&version) {
+        if !(VERSION..VERSION + 2 * LOSSES).contains(&version) {
             return Err(DecodeError::Unknown {
                 what: "version of a configuration",
                 value: u64::from(version),
@@ -162,6 +192,10 @@ impl Configuration {
             _ => (take_nodes(input)?, take_nodes(input)?),
         };
         let replica_targets = take_targets(input, more)?;
+        let (recoveries, banned) = match more & LOSSES {
+            0 => Default::default(),
+            _ => (take_list(input, take_recovery)?, take_list(input, take_directory)?),
+        };
         if !input.is_empty() {
             return Err(DecodeError::Trailing { count: input.len() });
         }
@@ -174,6 +208,8 @@ impl Configuration {
             sizing,
             newcomers: newcomers.into_iter().collect(),
             drained: drained.into_iter().collect(),
+            recoveries,
+            banned,
             replica_targets,
             unfit: [].into(),
             wanted: all_of(wanted)?,
@@ -212,12 +248,32 @@ fn take_targets(input: &mut &[u8], more: u8) -> Result<BTreeMap<GroupId, usize>,
     if more & TARGETS == 0 {
         return Ok(BTreeMap::new());
     }
-    let count = input.try_get_u32_le().map_err(truncated)?;
-    let targets = (0..count).map(|_| {
+    take_list(input, |input| {
         let id = GroupId::new(take(input)?);
         Ok((id, input.try_get_u32_le().map_err(truncated)? as usize))
-    });
-    targets.collect()
+    })
+}
+
+fn take_recovery(input: &mut &[u8]) -> Result<(GroupId, Recovery), DecodeError> {
+    let id = GroupId::new(take(input)?);
+    let recovery = Recovery {
+        successor: GroupId::new(take(input)?),
+        migration: take(input)?,
+        replicas: input.try_get_u32_le().map_err(truncated)? as usize,
+        is_done: input.try_get_u8().map_err(truncated)? != 0,
+        emptied: SlotSet::decode(input)?,
+        survivors: take_list(input, |input| {
+            let node = NodeId::new(take(input)?);
+            let has_stopped = input.try_get_u8().map_err(truncated)? != 0;
+            let end = LogEnd { term: Term::new(take(input)?), index: LogIndex::new(take(input)?) };
+            Ok((node, has_stopped.then_some(end)))
+        })?,
+    };
+    Ok((id, recovery))
+}
+
+fn take_directory(input: &mut &[u8]) -> Result<(NodeId, u64), DecodeError> {
+    Ok((NodeId::new(take(input)?), take(input)?))
 }
 
 fn take_sizing(input: &mut &[u8]) -> Result<Sizing, DecodeError> {
@@ -232,9 +288,18 @@ fn take_sizing(input: &mut &[u8]) -> Result<Sizing, DecodeError> {
 }
 
 fn take_nodes(input: &mut &[u8]) -> Result<Vec<NodeId>, DecodeError> {
-    let count = input.try_get_u32_le().map_err(truncated)?;
-    let nodes = (0..count).map(|_| take(input).map(NodeId::new));
-    nodes.collect()
+    take_list(input, |input| take(input).map(NodeId::new))
+}
+
+fn take_list<T, C: FromIterator<T>>(
+    input: &mut &[u8],
+    take_one: impl Fn(&mut &[u8]) -> Result<T, DecodeError>,
+) -> Result<C, DecodeError> {
+    (0..input.try_get_u32_le().map_err(truncated)?).map(|_| take_one(input)).collect()
+}
+
+fn count(length: usize) -> u32 {
+    u32::try_from(length).expect("far below 2^32")
 }
 
 fn take(input: &mut &[u8]) -> Result<u64, DecodeError> {

@@ -10,6 +10,7 @@ use stdx::{GroupId, NodeId};
 use crate::balance::balanced;
 use crate::error::ChangeError;
 use crate::owners::Owners;
+use crate::recovery::Recovery;
 use crate::sizing::Sizing;
 
 /// The group that stores the configurations. It has a replica on every node, owns no slots, and
@@ -42,6 +43,11 @@ pub struct Group {
 impl Group {
     fn new(nodes: Vec<NodeId>) -> Self {
         Self { founders: nodes.clone(), nodes, takes_part: true, before: Vec::new() }
+    }
+
+    /// A group without replicas, which keeps its number from being used.
+    pub(crate) const fn ended() -> Self {
+        Self { nodes: Vec::new(), takes_part: false, founders: Vec::new(), before: Vec::new() }
     }
 
     /// The nodes of the current and the previous placement.
@@ -107,6 +113,10 @@ pub struct Configuration {
     pub newcomers: BTreeSet<NodeId>,
     /// Members that get a replica only if an administrator places one there.
     pub drained: BTreeSet<NodeId>,
+    /// The groups that were abandoned because they had lost their majority.
+    pub recoveries: BTreeMap<GroupId, Recovery>,
+    /// The data directories that were declared lost, each with its node. No node talks to them.
+    pub banned: BTreeSet<(NodeId, u64)>,
     /// The replica counts of groups that have fewer for lack of nodes.
     pub(crate) replica_targets: BTreeMap<GroupId, usize>,
     /// Empty, except during [`Self::avoiding`].
@@ -131,6 +141,8 @@ impl Configuration {
             sizing: None,
             newcomers: BTreeSet::new(),
             drained: BTreeSet::new(),
+            recoveries: BTreeMap::new(),
+            banned: BTreeSet::new(),
             replica_targets: BTreeMap::new(),
             unfit: BTreeSet::new(),
             wanted: owners.clone(),
@@ -204,8 +216,14 @@ impl Configuration {
         };
         (self.number, self.by_load) == (other.number, other.by_load)
             && (&self.wanted, &self.sizing) == (&other.wanted, &other.sizing)
-            && self.drained == other.drained
+            && (&self.drained, &self.banned) == (&other.drained, &other.banned)
             && chosen(self) == chosen(other)
+    }
+
+    /// Whether a group is known, and has no replicas.
+    #[must_use]
+    pub fn has_ended(&self, group: GroupId) -> bool {
+        group != HOME && self.groups.get(&group).is_some_and(|it| it.nodes.is_empty())
     }
 
     /// Whether every slot is owned by its assigned group.
@@ -255,9 +273,7 @@ impl Configuration {
             if needs_nodes(self, *id) {
                 return Err(ChangeError::Needed { node, group: *id });
             }
-            for nodes in [&mut group.nodes, &mut group.founders, &mut group.before] {
-                nodes.clear();
-            }
+            *group = Group::ended();
             is_changed = true;
         }
         // The node may return with an empty disk. Two such founders would elect each other and form
@@ -379,7 +395,7 @@ impl Configuration {
     pub fn placed(&self, group: GroupId, nodes: &[NodeId]) -> Option<Self> {
         let mut next = self.clone();
         let known = next.groups.get_mut(&group)?;
-        if known.before.is_empty() || known.nodes != nodes {
+        if known.before.is_empty() || known.nodes != nodes || self.is_recovering(group) {
             return None;
         }
         known.before.clear();
@@ -434,16 +450,16 @@ impl Configuration {
     }
 
     /// Starts migrating at most `count_max` slots of `from` to one of their assigned groups, and
-    /// aborts any earlier migration from there. `None` if no slot must move, or a migration is
+    /// aborts any earlier migration from there. `None` if no slot can move, or a migration is
     /// passing.
     #[must_use]
     pub fn begin_handover(&self, from: GroupId, count_max: usize) -> Option<(Self, SlotMigration)> {
-        if self.is_settled() || self.passing(from).is_some() {
+        if self.is_settled() || self.passing(from).is_some() || self.is_recovering(from) {
             return None;
         }
         let moves = || {
             let moves = self.held.differences(&self.wanted);
-            moves.filter(|(_, source, _)| *source == from)
+            moves.filter(|(_, source, target)| *source == from && !self.is_recovering(*target))
         };
         let others: BTreeSet<_> = moves().map(|(.., target)| target).collect();
         // Targets take turns, so that one that is down does not block the others.
@@ -484,9 +500,16 @@ impl Configuration {
         Some(next)
     }
 
-    /// Records that the target owns the slots. `None` if the migration was aborted or has ended.
+    /// Records that the target owns the slots. `None` if the migration was aborted or has ended, or
+    /// if the target is abandoned: its heir may lack the slots, so the source must keep them.
     #[must_use]
     pub fn end_handover(&self, id: u64) -> Option<Self> {
+        let migration = self.handovers.iter().find(|it| it.id == id)?;
+        (!self.is_recovering(migration.to)).then(|| self.transfer_slots(id))?
+    }
+
+    /// The same, whatever the target.
+    pub(crate) fn transfer_slots(&self, id: u64) -> Option<Self> {
         let mut next = self.clone();
         let ended = take_migration(&mut next.handovers, id)?;
         next.held.set(ended.slots.iter().map(|slot| (slot, ended.to)));
@@ -517,7 +540,7 @@ impl Configuration {
         let passing = self.handovers.iter().filter(|it| it.passes);
         passing.fold(None, |expected, it| {
             let before = expected.as_ref().unwrap_or(self);
-            before.end_handover(it.id)
+            before.transfer_slots(it.id)
         })
     }
 
@@ -567,11 +590,12 @@ fn check_active(groups: &BTreeMap<GroupId, Group>, group: GroupId) -> Result<(),
     takes_part.then_some(()).ok_or(ChangeError::Unknown { group })
 }
 
-/// Whether a group owns slots, is assigned some, or takes part in a migration.
+/// Whether a group owns slots, is assigned some, or takes part in a migration or a recovery.
 pub(crate) fn needs_nodes(present: &Configuration, id: GroupId) -> bool {
     let takes_part = present.groups.get(&id).is_some_and(|it| it.takes_part);
     let mut handovers = present.handovers.iter();
     takes_part
+        || present.is_recovering(id)
         || handovers.any(|it| it.from == id || it.to == id)
         || present.held.groups().any(|it| it == id)
 }

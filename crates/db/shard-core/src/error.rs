@@ -44,8 +44,8 @@ pub enum ChangeError {
         "group 1 is on all nodes: `kontiki member` adds and removes them, and with more than 16 it has no slots"
     )]
     Everywhere,
-    /// The group ended when one of its nodes was removed.
-    #[error("group {} was dissolved when one of its nodes was removed: choose another number", group.get())]
+    /// The group ended when one of its nodes was removed, or by a recovery.
+    #[error("group {} was dissolved when one of its nodes was removed or lost: choose another number", group.get())]
     Ended {
         /// The group.
         group: GroupId,
@@ -111,6 +111,25 @@ pub enum ChangeError {
         requests: u64,
         /// Bytes of data.
         bytes: u64,
+    },
+    /// A replica of a group without a majority is neither reachable nor declared lost.
+    #[error(
+        "node {0} has a replica of group {1}, and does not answer: start it, because it may hold \
+         writes that the others lack, or add it to --lost",
+        node.get(),
+        group.get()
+    )]
+    Silent {
+        /// The node.
+        node: NodeId,
+        /// The group.
+        group: GroupId,
+    },
+    /// A group without a majority has only a part of a backup.
+    #[error("group {} was lost while a backup was being restored: restore it again, into a new cluster", group.get())]
+    Restoring {
+        /// The group.
+        group: GroupId,
     },
     /// The last active group cannot leave.
     #[error("group {} is the last one: no other group can take its slots", group.get())]

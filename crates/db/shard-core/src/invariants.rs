@@ -30,6 +30,14 @@ impl Configuration {
             assert!(group.nodes.is_sorted_by(|a, b| a < b), "a group's nodes ascend");
             assert!(!group.nodes.is_empty() || !needs_nodes(self, *id), "a group in use has nodes");
         }
+        for (id, recovery) in &self.recoveries {
+            let mut migrations = self.handovers.iter().filter(|it| it.from == *id || it.to == *id);
+            assert!(migrations.all(|it| it.passes), "an abandoned group copies nothing");
+            assert_eq!(needs_nodes(self, *id), !recovery.is_done, "a recovered group has ended");
+            let is_reserved = self.groups[&recovery.successor].nodes.is_empty();
+            assert!(recovery.is_done || is_reserved, "a successor starts after the recovery");
+            assert!(!recovery.survivors.is_empty(), "a recovery has a node for its heir");
+        }
         assert!(self.unfit.is_empty(), "nodes are unfit only during a change");
     }
 }

@@ -11,6 +11,9 @@
 //! ([`Configuration::fill`]). Slots can move to less loaded groups ([`Configuration::relieve`]),
 //! and the number of groups can follow the load ([`Configuration::resize`]).
 //!
+//! A group that has lost its majority is [abandoned](Configuration::abandon), and a new one
+//! [succeeds](succeed) it from the best surviving replica.
+//!
 //! [`route`] runs a client's batch wherever its keys are; [`run_across`] runs a cross-shard command
 //! atomically.
 //!
@@ -37,6 +40,7 @@ mod owners;
 mod places;
 mod progress;
 mod records;
+mod recovery;
 mod relief;
 mod router;
 mod sizing;
@@ -56,6 +60,7 @@ pub use load::Loads;
 pub use migration::{DROPPED_MAX, MigrationHost, Outcome, hand_over};
 pub use places::NodeZones;
 pub use progress::{MigrationCounters, Progress};
+pub use recovery::{Heir, LogEnd, Loss, Recovery, ReplicaReport, ReplicaReports, succeed};
 pub use relief::Relief;
 pub use router::{
     Order, Router, anchor, is_shareable, ordered_groups, route, route_after_sharing, route_shared,

@@ -133,7 +133,7 @@ pub async fn hand_over<H: MigrationHost>(
             other => reason = other.err(),
         }
     }
-    match migration.is_taken().await? {
+    match is_taken(handover, |batch| host.run(handover.to, batch)).await? {
         None => Ok(Outcome::Open),
         Some(true) => {
             host.configure(|it| it.end_handover(id)).await?;
@@ -285,33 +285,36 @@ impl<H: MigrationHost> Migration<'_, H> {
         }
         Ok(Some(keys.len()))
     }
-
-    /// Whether the target took the slots. If not, it never will. `None` if it cannot tell.
-    async fn is_taken(&self) -> Result<Option<bool>, H::Error> {
-        let SlotMigration { slots, to, .. } = self.handover;
-        let count_max = DROPPED_MAX;
-        loop {
-            match self.step(*to, ShiftStep::Drop { count_max }).await? {
-                Reply::Integer(_) => {}
-                Reply::Ok => break,
-                _ => return Ok(None),
-            }
-        }
-        let mut batch = Batch::new();
-        // No transaction has this id, so the reply shows only whether the group serves the slot.
-        batch.push(&Command::Part(Box::new(Part {
-            id: PROBE_ID,
-            step: PartStep::Forget { slot: slots.iter().next().unwrap_or(0) },
-        })));
-        let replies = self.host.run(*to, batch).await?;
-        Ok(match replies[..] {
-            [Reply::Ok] => Some(true),
-            [Reply::Error(ReplyError::Elsewhere)] => Some(false),
-            _ => None,
-        })
-    }
 }
 
-fn push(batch: &mut Batch, id: u64, step: ShiftStep<'_>) {
+/// Whether the target of a passing migration took the slots. If not, it never will. `None` if it
+/// cannot tell. `run` runs commands in the target.
+pub(crate) async fn is_taken<E, F: Future<Output = Result<Vec<Reply>, E>>>(
+    migration: &SlotMigration,
+    run: impl Fn(Batch) -> F,
+) -> Result<Option<bool>, E> {
+    loop {
+        let mut batch = Batch::new();
+        push(&mut batch, migration.id, ShiftStep::Drop { count_max: DROPPED_MAX });
+        match run(batch).await?.pop() {
+            Some(Reply::Integer(_)) => {}
+            Some(Reply::Ok) => break,
+            _ => return Ok(None),
+        }
+    }
+    let mut batch = Batch::new();
+    // No transaction has this id, so the reply shows only whether the group serves the slot.
+    batch.push(&Command::Part(Box::new(Part {
+        id: PROBE_ID,
+        step: PartStep::Forget { slot: migration.slots.iter().next().unwrap_or(0) },
+    })));
+    Ok(match run(batch).await?[..] {
+        [Reply::Ok] => Some(true),
+        [Reply::Error(ReplyError::Elsewhere)] => Some(false),
+        _ => None,
+    })
+}
+
+pub(crate) fn push(batch: &mut Batch, id: u64, step: ShiftStep<'_>) {
     batch.push(&Command::Shift(Box::new(Shift { id, step })));
 }

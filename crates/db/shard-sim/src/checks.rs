@@ -13,8 +13,8 @@ const STATES_MAX: u64 = 2_000_000;
 impl World {
     /// No slot is served by two groups.
     pub(crate) fn check_owners(&mut self) {
-        let mut served = SlotSet::default();
-        for (id, group) in &self.groups {
+        let (mut served, mut violation) = (SlotSet::default(), None);
+        for (id, group) in self.live_groups() {
             let all = SlotSet::all();
             let slots = match group.led().machine.slots() {
                 Some(slots) => slots,
@@ -24,15 +24,16 @@ impl World {
             };
             if !served.is_disjoint(slots) {
                 let twice: SlotSet = slots.iter().filter(|it| served.contains(*it)).collect();
-                self.violation = Some(format!("{id} serves {twice}, and so does another group"));
+                violation = Some(format!("{id} serves {twice}, and so does another group"));
             }
             served.add(slots);
         }
+        self.violation = violation.or_else(|| self.violation.take());
     }
 
     /// Whether all clients, migrations and transactions have finished.
     pub(crate) fn is_settled(&self) -> bool {
-        let mut groups = self.groups.values();
+        let mut groups = self.live_groups().map(|(_, group)| group);
         self.busy == 0
             && self.latest().is_at_rest()
             && groups.all(|group| {
@@ -62,16 +63,17 @@ impl World {
             })
             .collect();
         format!(
-            "{} clients wait, {} slots are to move, {:?}, {shifts:?}, {parts:?}",
+            "{} clients wait, {} slots are to move, {:?}, {shifts:?}, {parts:?}, {:?}",
             self.busy,
             latest.unsettled().len(),
-            latest.handovers
+            latest.handovers,
+            latest.recoveries
         )
     }
 
     /// Every slot has its assigned owner, and every key its acknowledged value.
     pub(crate) fn check_end(&mut self) -> Result<(), String> {
-        let ids: Vec<_> = self.groups.keys().copied().collect();
+        let ids: Vec<_> = self.live_groups().map(|(id, _)| *id).collect();
         for id in ids {
             if !self.group(id).agrees() {
                 return Err(format!("the replicas of {id} differ"));

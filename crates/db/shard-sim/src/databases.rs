@@ -15,7 +15,7 @@ use crate::clients::{name, once};
 use crate::coordinator::retry_until_reply;
 use crate::queues::containers::batch_of;
 use crate::runs::{TRANSACTION_FAULT_DURATION, without_counters};
-use crate::{Planted, Shared, lock, rest};
+use crate::{Planted, ShardScenario, Shared, lock, rest};
 
 const DATABASES: [u8; 3] = [0, 1, 2];
 
@@ -38,15 +38,20 @@ type History = Arc<Mutex<Vec<State>>>;
 /// The first violated invariant.
 pub fn run_databases(seed: u64, planted: Option<Planted>) -> Result<usize, String> {
     let mut story = without_counters(seed, planted);
+    add_clients(&mut story);
+    story.run(TRANSACTION_FAULT_DURATION)?;
+    story.end()?;
+    Ok(lock(&story.shared()).groups.values().map(|it| it.remap_depth_max).max().unwrap_or(0))
+}
+
+/// Adds the writer and a reader.
+pub(crate) fn add_clients(story: &mut ShardScenario) {
     let (world, history) = (story.shared(), Arc::new(Mutex::new(vec![State::default()])));
     lock(&world).rollout = Rollout::NEWEST;
     lock(&world).staged_chunks = Some(0);
     for writes in [true, false] {
         story.add_client(|world| client(world, Arc::clone(&history), writes));
     }
-    story.run(TRANSACTION_FAULT_DURATION)?;
-    story.end()?;
-    Ok(lock(&world).groups.values().map(|it| it.remap_depth_max).max().unwrap_or(0))
 }
 
 async fn client(world: Shared, history: History, writes: bool) {

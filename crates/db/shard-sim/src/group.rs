@@ -152,6 +152,13 @@ impl Replica {
         Snapshot { machine, records: self.table.encode(Planted::default()), applied: self.applied }
     }
 
+    /// Its state, as the beginning of a new log.
+    pub(crate) fn copy(&self) -> Self {
+        let mut copy = Self::default();
+        copy.install(&Snapshot { applied: 0, ..self.snapshot() });
+        copy
+    }
+
     /// Replaces the whole state, as the storage engine does.
     fn install(&mut self, snapshot: &Snapshot) {
         let machine = StateMachine::decode(&snapshot.machine);
@@ -218,6 +225,8 @@ pub(crate) struct Group {
     pub(crate) reseeds: bool,
     /// The most flushes and swaps that have overlapped.
     pub(crate) remap_depth_max: usize,
+    /// The survivor, if the other replicas are lost. It never leads again.
+    pub(crate) stopped: Option<usize>,
 }
 
 impl Group {
@@ -232,7 +241,25 @@ impl Group {
             reservations: Queue::default(),
             reseeds: false,
             remap_depth_max: 0,
+            stopped: None,
         }
+    }
+
+    /// A group that begins with the state of another one.
+    pub(crate) fn from_copy(copy: &Replica) -> Self {
+        Self { replicas: core::array::from_fn(|_| copy.copy()), ..Self::new() }
+    }
+
+    /// The length of its log.
+    pub(crate) const fn entries(&self) -> usize {
+        self.log.len()
+    }
+
+    /// The state of a replica that has only this many entries.
+    pub(crate) fn state_after(&self, entries: usize) -> Replica {
+        let mut replica = Replica::default();
+        self.log[..entries].iter().for_each(|entry| replica.apply(entry, None));
+        replica
     }
 
     /// The leader, if any.
@@ -280,7 +307,9 @@ impl Group {
 
     /// Makes a replica the leader, if it has a quorum. It first applies all committed entries.
     pub(crate) fn lead(&mut self, replica: usize) -> bool {
-        let can_lead = self.is_quorate() && self.replicas[replica].reach.is_in_touch();
+        let can_lead = self.is_quorate()
+            && self.replicas[replica].reach.is_in_touch()
+            && self.stopped != Some(replica);
         if can_lead {
             self.replay(replica);
             (self.front, self.leads) = (replica, true);

@@ -37,7 +37,7 @@ struct Node {
 
 /// Migrates slots and resolves interrupted migrations while the server leads its group. A deposed
 /// leader notices only after its current round.
-pub(crate) async fn tend(world: Shared, server: Server) {
+pub(crate) async fn maintain(world: Shared, server: Server) {
     let leader = Node { world: Arc::clone(&world), server };
     loop {
         turn().await;
@@ -45,7 +45,7 @@ pub(crate) async fn tend(world: Shared, server: Server) {
             continue;
         }
         let cached = leader.cached_version();
-        if let Ok(true) = leader.tend_once().await {
+        if let Ok(true) = leader.lead_once().await {
             continue;
         }
         // There is no work, or an outcome is unknown: check again later.
@@ -74,7 +74,7 @@ impl Node {
     }
 
     /// Runs one round. Returns whether more work may be left.
-    async fn tend_once(&self) -> Result<bool, Lost> {
+    async fn lead_once(&self) -> Result<bool, Lost> {
         let group = self.server.group;
         if group != HOME && self.look(|it| it.machine.slots().is_none()) {
             self.shift(0, ShiftStep::Found).await?;

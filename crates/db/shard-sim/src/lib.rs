@@ -24,6 +24,7 @@
 //! | `run_eviction` | remove and restore deadlines while a `volatile-` policy evicts |
 //! | `run_staged` | stage their transactions, scripts and copies over several entries |
 //! | `run_large` | move money in a cluster of hundreds of nodes, whose groups run Raft |
+//! | `run_recovery` | do some of the above, while groups lose their majority and are recovered |
 //! | `run_watches` | watch missing keys, which come and go or stay missing |
 //!
 //! A [`ShardScenario`] runs a scripted scenario: `tests/SCENARIOS.md` has a list.
@@ -47,6 +48,7 @@ mod multi_puts;
 mod narration;
 mod pipelines;
 mod queues;
+mod recovery;
 mod reservations;
 mod runs;
 mod sandbox;
@@ -74,6 +76,7 @@ pub use group::{REPLICAS, Reach, Server};
 pub use large::{LargeCluster, run_large};
 pub use model::RoutingBug;
 pub use queues::{QueueBug, QueueSummary, run_queues};
+pub use recovery::{RecoverySummary, run_recovery};
 pub use runs::run_watches;
 pub use runs::{run, run_bank, run_keyspace, run_model, run_multi_puts, run_pipelines};
 pub use scale::Scale;
@@ -120,6 +123,10 @@ pub enum Planted {
     CommitUnrecorded,
     /// A leader starts a migration without counting its id as issued.
     IdReused,
+    /// An heir does not replay the last entries of its log.
+    LogTailDropped,
+    /// An heir keeps the slots that its group had given away.
+    StaleSlotsKept,
 }
 
 /// The counters of a run.

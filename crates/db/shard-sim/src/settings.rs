@@ -31,7 +31,7 @@ pub struct Settings {
     /// Administrators that keep changing the configuration.
     pub administrators: usize,
     /// The mean time between spontaneous leader changes.
-    pub reign: Option<Duration>,
+    pub leader_changes: Option<Duration>,
     /// The mean time between crashes or partitions of a server.
     pub trouble: Option<Duration>,
     /// A planted bug.
@@ -54,7 +54,7 @@ impl Settings {
         tellers: 0,
         request: Duration::ZERO,
         administrators: 0,
-        reign: None,
+        leader_changes: None,
         trouble: None,
         planted: None,
     };
@@ -70,7 +70,7 @@ impl Settings {
             tellers: 0,
             request: Duration::ZERO,
             administrators: 1,
-            reign: Some(Duration::from_millis(120)),
+            leader_changes: Some(Duration::from_millis(120)),
             trouble: Some(Duration::from_millis(250)),
             planted,
         }

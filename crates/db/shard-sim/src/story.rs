@@ -20,7 +20,7 @@ use crate::change::{administrate, command};
 use crate::clients::{ask, count, name, once, share};
 use crate::coordinator::Router;
 use crate::group::{Reach, Server};
-use crate::leader::tend;
+use crate::leader::maintain;
 use crate::narration;
 use crate::settings::Settings;
 use crate::world::{World, nodes, servers_of};
@@ -172,10 +172,10 @@ impl ShardScenario {
             started.collect::<Vec<_>>()
         };
         for (server, starts) in started {
-            let tends = tend(Arc::clone(&self.world), server);
+            let maintains = maintain(Arc::clone(&self.world), server);
             let ends = end_abandoned(Arc::clone(&self.world), server);
             self.spawn(Owner::Server(server, starts), async {
-                join(tends, ends).await;
+                join(maintains, ends).await;
             });
         }
         if self.tasks.is_empty() {

@@ -35,6 +35,9 @@ impl sim::Scenario for Swarm {
             let runs = runs.and_then(|all| crate::backups::run_backups(seed).map(|_| all));
             let runs = runs.and_then(|all| crate::run_databases(seed, None).map(|_| all));
             let runs = runs.and_then(|all| run_eviction(seed, false).map(|_| all));
+            let mut recoveries = crate::RecoverySummary::default();
+            let runs =
+                runs.and_then(|all| crate::run_recovery(seed, None, &mut recoveries).map(|()| all));
             match runs.and_then(|all| run_staged(seed, None).map(|_| all)) {
                 Ok(all) => all.into_iter().for_each(|summary| sum += summary),
                 Err(detail) => failures.push(failure(seed, detail)),

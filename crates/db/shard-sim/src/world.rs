@@ -18,6 +18,7 @@ use stdx::{GroupId, Instant, NodeId, Prng};
 use crate::Summary;
 use crate::controls::Controls;
 use crate::group::{Group, REPLICAS, Reach, Server};
+use crate::recovery::LostGroup;
 use crate::settings::{Network, Settings};
 
 /// The group that initially owns all slots.
@@ -54,6 +55,10 @@ pub(crate) struct World {
     late: Vec<(GroupId, Batch)>,
     /// The times at which failed servers recover.
     recoveries: Vec<(Instant, Server)>,
+    /// The groups that have lost their majority for good.
+    pub(crate) losses: BTreeMap<GroupId, LostGroup>,
+    /// Servers that stay down, whatever else happens to them.
+    pub(crate) away: BTreeSet<Server>,
     /// Servers that have started, but whose background tasks have not.
     pub(crate) started: Vec<Server>,
     /// Background work; each future becomes a task.
@@ -99,6 +104,8 @@ impl World {
             draft: None,
             late: Vec::new(),
             recoveries: Vec::new(),
+            losses: BTreeMap::new(),
+            away: BTreeSet::new(),
             started: servers,
             background: Vec::new(),
             ending: BTreeSet::new(),
@@ -117,6 +124,22 @@ impl World {
         }
     }
 
+    /// Adds a group whose servers are away.
+    pub(crate) fn add_group(&mut self, id: GroupId) {
+        self.groups.insert(id, Group::new());
+        self.settings.groups = self.settings.groups.max(id.get());
+        for server in servers_of(id) {
+            self.cached.insert(server, Arc::clone(&self.latest));
+            self.away.insert(server);
+            self.set_reach(server, Reach::Down);
+        }
+    }
+
+    /// The groups that have not lost their majority for good.
+    pub(crate) fn live_groups(&self) -> impl Iterator<Item = (&GroupId, &Group)> {
+        self.groups.iter().filter(|(id, _)| !self.losses.contains_key(id))
+    }
+
     /// Advances time, and injects faults.
     pub(crate) fn pass(&mut self, turn: Duration) {
         self.now = self.now.after(turn);
@@ -124,7 +147,7 @@ impl World {
         self.hear(server);
         // The mean interval between two picks of the same group.
         let between = turn * u32::try_from(self.groups.len()).expect("there are few groups");
-        let is_over = self.happens(between, self.settings.reign);
+        let is_over = self.happens(between, self.settings.leader_changes);
         let now = self.now;
         let group = self.group(server.group);
         if (is_over || group.elects(now)) && group.lead(server.replica) {
@@ -174,7 +197,8 @@ impl World {
 
     /// Sets a server's connectivity.
     pub(crate) fn set_reach(&mut self, server: Server, reach: Reach) {
-        let now = self.now;
+        let (now, reach) =
+            (self.now, if self.away.contains(&server) { Reach::Down } else { reach });
         let (starts, before) = (self.replica(server).starts, self.replica(server).reach);
         self.group(server.group).set_reach(now, server.replica, reach);
         self.record_reach(server, before, reach);
@@ -190,8 +214,12 @@ impl World {
     /// Stops all faults and spontaneous leader changes.
     pub(crate) fn calm_down(&mut self) {
         self.is_calm = true;
-        self.settings =
-            Settings { network: Network::Reliable, reign: None, trouble: None, ..self.settings };
+        self.settings = Settings {
+            network: Network::Reliable,
+            leader_changes: None,
+            trouble: None,
+            ..self.settings
+        };
         self.recoveries.clear();
         self.deliver_delayed();
         let ids: Vec<_> = self.groups.keys().copied().collect();
@@ -241,6 +269,7 @@ impl World {
     /// Whether a server is up and connected to a group. Requests may still be lost.
     pub(crate) fn reaches(&self, server: Server, group: GroupId) -> bool {
         match self.groups[&server.group].replicas[server.replica].reach {
+            _ if !self.losses.is_empty() && self.is_banned(server, group) => false,
             Reach::All => !self.controls.is_cut(server.group, group),
             Reach::NotController => group != CONTROLLER,
             Reach::Nobody | Reach::Down => false,
@@ -349,7 +378,7 @@ impl World {
     /// A group's clock. The clocks of two groups are unrelated.
     pub(crate) fn clock_ms(&self, id: GroupId) -> u64 {
         let ahead_ms = self.controls.clocks_ahead_ms.get(&id).unwrap_or(&0);
-        self.now.as_nanos() / 1_000_000 + 1 + 1_000_000 * id.get() + ahead_ms
+        self.now.as_nanos() / 1_000_000 + 1 + 1_000_000 * self.origin(id).get() + ahead_ms
     }
 
     /// The date, which all groups agree on if they have a calendar.

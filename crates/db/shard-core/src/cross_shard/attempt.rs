@@ -316,7 +316,14 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
     async fn finish(&self, decision: Decision) -> Result<Vec<Reply>, C::Error> {
         let asked = self.shares.iter().map(|(group, share)| async move {
             let batch = self.finishing(share, decision);
-            ask_until(self.coordinator, |_| *group, &batch, |_| true).await
+            // The part of a group that has ended, or its saved reply, has gone with its slot.
+            let asked = |attempt| match self.coordinator.known() {
+                Some(known) if known.configuration.has_ended(*group) => {
+                    self.coordinator.holder(share.slot(), attempt)
+                }
+                _ => *group,
+            };
+            ask_until(self.coordinator, asked, &batch, |_| true).await
         });
         let finished = join_all(asked.collect()).await.into_iter();
         finished.map(|it| Ok(it.ok_or(C::UNKNOWN)?.0)).collect()

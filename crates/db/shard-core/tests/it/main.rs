@@ -15,6 +15,7 @@ mod metadata;
 mod moving;
 mod places;
 mod progress;
+mod recovery;
 mod replacement;
 mod router;
 mod shared;

@@ -18,7 +18,7 @@ use super::replica::{Group, Store, use_disk};
 pub(super) const HOME: GroupId = GroupId::new(1);
 
 /// The interval at which a leader looks for work: voters, announcements and abandoned transactions.
-const TEND_PERIOD: Duration = Duration::from_millis(250);
+const MAINTENANCE_PERIOD: Duration = Duration::from_millis(250);
 
 /// The number of a request whose reply is not awaited.
 const UNAWAITED: u64 = 0;
@@ -51,7 +51,7 @@ pub(super) struct Node {
     /// When each link to another node than a neighbour was last used.
     other_links: BTreeMap<NodeId, Instant>,
     heartbeat_due: Instant,
-    tend_due: Instant,
+    maintenance_due: Instant,
     due: Instant,
     pub(super) inbox: Vec<(NodeId, Packet)>,
     pub(super) outbox: Vec<(NodeId, Packet)>,
@@ -84,7 +84,7 @@ impl Node {
             liveness: Liveness::default(),
             other_links: BTreeMap::new(),
             heartbeat_due: now,
-            tend_due: now,
+            maintenance_due: now,
             due: now,
             inbox: Vec::new(),
             outbox: Vec::new(),
@@ -135,10 +135,10 @@ impl Node {
             self.receive(now, from, packet);
         }
         self.send_heartbeats(now);
-        if now >= self.tend_due {
-            self.tend_due = now.after(TEND_PERIOD);
-            self.tend_voters(now);
-            self.tend_groups(now, abandoned);
+        if now >= self.maintenance_due {
+            self.maintenance_due = now.after(MAINTENANCE_PERIOD);
+            self.maintain_voters(now);
+            self.maintain_groups(now, abandoned);
         }
         let is_due = |(_, due): &(_, &Option<Instant>)| due.is_some_and(|it| it <= now);
         self.awake.extend(self.timers.iter().filter(is_due).map(|(id, _)| *id));
@@ -147,7 +147,7 @@ impl Node {
             self.step(now, id, &mut recipients);
         }
         self.sent += recipients.len() as u64;
-        let timers = [self.heartbeats.poll_timeout(), self.heartbeat_due, self.tend_due];
+        let timers = [self.heartbeats.poll_timeout(), self.heartbeat_due, self.maintenance_due];
         self.due = self.timers.values().flatten().copied().chain(timers).min().unwrap_or(now);
     }
 
@@ -217,7 +217,7 @@ impl Node {
     }
 
     /// Changes the voters of the home group, and lets group 0 follow it.
-    fn tend_voters(&mut self, now: Instant) {
+    fn maintain_voters(&mut self, now: Instant) {
         let (home, controller) = (&self.groups[&HOME], &self.groups[&CONTROLLER]);
         let (leader, cluster) = (home.raft.leader(), home.raft.membership());
         let of_home = home.is_leader().then(|| {
@@ -244,7 +244,7 @@ impl Node {
     }
 
     /// Announces this node's leaderships, and finds abandoned transactions.
-    fn tend_groups(&mut self, now: Instant, abandoned: &mut Vec<Abandoned>) {
+    fn maintain_groups(&mut self, now: Instant, abandoned: &mut Vec<Abandoned>) {
         let led = self.groups.values().filter(|it| is_data(it.id) && it.is_leader());
         let held_ms = u64::try_from(HELD_MAX.as_millis()).expect("it is short");
         let since_ms = (now.as_nanos() / 1_000_000).saturating_sub(held_ms);

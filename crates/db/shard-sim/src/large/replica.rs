@@ -31,6 +31,7 @@ const CONFIG: group_core::Config = group_core::Config {
     preference_patience: Duration::from_secs(10),
     log_keep: 64 << 20,
     mark_bytes: 1 << 20,
+    unapplied_bytes_max: u64::MAX,
 };
 const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(2);
 

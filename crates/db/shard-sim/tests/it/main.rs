@@ -14,6 +14,7 @@ mod groups;
 mod large;
 mod model;
 mod queues;
+mod recovery;
 mod routing;
 mod staging;
 mod watches;
