@@ -194,10 +194,6 @@ fn run_database(command: DatabaseCommand, log: &LogArgs) -> Result<ExitCode> {
             code
         }
         DatabaseCommand::Cert(args) => cert::run(args),
-        DatabaseCommand::Recover(survivors) => {
-            log::start(log, None)?;
-            recover::run(&survivors)
-        }
         other => {
             log::start(log, None)?;
             runtime()?.block_on(client(other))
@@ -221,6 +217,7 @@ async fn client(command: DatabaseCommand) -> Result<ExitCode> {
         DatabaseCommand::Top(args) => status::top::run(args).await,
         DatabaseCommand::Backup(args) => backup::run(args).await,
         DatabaseCommand::Restore(args) => backup::restore::run(args).await,
+        DatabaseCommand::Recover(args) => recover::run(&args).await,
         DatabaseCommand::Verify(args) => verify::run(args).await,
         DatabaseCommand::Import(args) => import::run(args).await,
         DatabaseCommand::Export(args) => backup::export::run(args).await,
@@ -231,7 +228,6 @@ async fn client(command: DatabaseCommand) -> Result<ExitCode> {
         DatabaseCommand::Up(_)
         | DatabaseCommand::Serve(_)
         | DatabaseCommand::Cert(_)
-        | DatabaseCommand::Recover(_)
         | DatabaseCommand::Config(_) => {
             unreachable!("these are handled before")
         }

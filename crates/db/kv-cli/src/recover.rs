@@ -1,5 +1,7 @@
-//! `kontiki recover`: builds a new cluster from the surviving directories after a permanent loss of
+//! `kontiki recover` with directories: builds a new cluster from them after a permanent loss of
 //! quorum.
+
+mod online;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,46 +17,49 @@ use kv_node::survivor::{Lost, Revived, Survivor, SurvivorError};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use stdx::NodeId;
 
+use crate::client::ClientArgs;
 use crate::counted::counted;
 use crate::date::Date;
 use crate::error::Hint;
 use crate::up::SHAPE_FILE;
 
-/// Build a new cluster from the surviving nodes after a permanent loss of quorum.
+/// Recover from the permanent loss of a majority.
 ///
-/// Name the directories of all nodes that have survived, also of those on other machines: one that
-/// is left out may hold acknowledged writes that the others lack.
+/// As long as a majority may come back, wait for it: then nothing is lost. Writes that only the lost
+/// nodes had are gone, and this command reports what may be missing.
 ///
-/// The directory with the longest log is copied, and the copy becomes a single-node cluster. Writes
-/// that only the lost nodes had are gone: this command reports what may be missing. The old
-/// directories are kept. All nodes must be stopped.
+/// Without directories, it recovers the groups of a running sharded cluster that have lost their
+/// majority, while the other groups serve. Each continues as a new group, from its best surviving
+/// replica, and the lost nodes are banned. If it is interrupted, run it again.
 ///
-/// In a sharded cluster, each group is taken from the directory with its longest log, and the new
-/// cluster has all data in one group.
-///
-/// As long as a majority may come back, wait for it: then nothing is lost.
+/// If the cluster itself has no leader, stop all nodes, and name the directories of all that have
+/// survived, also of those on other machines: one that is left out may hold acknowledged writes that
+/// the others lack. Each group is copied from the directory with its longest log, into a single-node
+/// cluster with one group. The old directories are kept.
 #[derive(Args, Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 #[command(after_help = "Examples:
+  kontiki recover --lost 7,12
   kontiki recover /var/lib/kontiki /mnt/node-4 --in-place --lost 1,2,5
   kontiki recover /data/node-3 --into /data/new --lost 1,2
 
-Then move the directories of the other survivors aside, and start all nodes with their usual
-settings. They join the recovered node by themselves.")]
+After a recovery from directories, move those of the other survivors aside, and start all nodes
+with their usual settings. They join the recovered node by themselves.")]
 pub(crate) struct RecoverArgs {
     /// Data directories of the surviving nodes, or the directory of a `kontiki up`
-    #[arg(required = true, value_name = "DIR")]
+    #[arg(value_name = "DIR", requires = "target", required_unless_present = "lost")]
     from: Vec<PathBuf>,
     /// The data directory to create for the new cluster's node
-    #[arg(long, value_name = "DIR", required_unless_present = "in_place")]
+    #[arg(long, value_name = "DIR", group = "target", requires = "from")]
     into: Option<PathBuf>,
     /// Put the new cluster in place of the first DIR, and keep that as DIR.before-recovery
-    #[arg(long, conflicts_with = "into")]
+    #[arg(long, group = "target", requires = "from")]
     in_place: bool,
     /// The id of the new cluster's node [default: that of the first DIR with --in-place, or else
     /// of the directory that is copied]
-    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "ID", requires = "from", value_parser = clap::value_parser!(u64).range(1..))]
     node_id: Option<u64>,
-    /// The members whose data is lost for good. Every other member's directory must be named
+    /// The members whose data is lost for good. With directories, every other member's must be named
     #[arg(long, value_name = "ID,..", value_parser = parse_ids)]
     lost: Option<BTreeSet<u64>>,
     /// Afterwards, rename each further DIR to DIR.before-recovery, so that its node starts empty
@@ -64,9 +69,21 @@ pub(crate) struct RecoverArgs {
     /// missing
     #[arg(long)]
     force: bool,
+    /// Without directories: only report what a recovery would keep
+    #[arg(long, conflicts_with = "from")]
+    dry_run: bool,
+    #[command(flatten)]
+    client: ClientArgs,
 }
 
-pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
+pub(crate) async fn run(args: &RecoverArgs) -> Result<ExitCode> {
+    match &args.lost {
+        Some(lost) if args.from.is_empty() => online::run(args, lost).await,
+        _ => run_offline(args),
+    }
+}
+
+fn run_offline(args: &RecoverArgs) -> Result<ExitCode> {
     let mut survivors = Vec::new();
     for dir in args.from.iter().flat_map(|dir| nodes_in(dir)) {
         survivors.push(Survivor::open(&dir).map_err(explain)?);
@@ -265,8 +282,8 @@ fn check(survivors: &[Survivor], force: bool) -> Result<()> {
         Hint::new(
             format!("{voters} of {members} nodes are here: that is a majority"),
             "start them as they are, and nothing is lost; replace the others one by one (`kontiki \
-             member replace ID`). --force creates a new cluster anyway, which is necessary if one \
-             of several groups has lost all its replicas"
+             member replace ID`). If one of several groups has lost all its replicas, then run \
+             `kontiki recover --lost IDS`. --force creates a new cluster anyway"
         )
     );
     Ok(())

@@ -403,7 +403,7 @@ async fn watch(client: &Client, next: &Configuration) -> Result<Configuration> {
     }
 }
 
-fn set(ranges: &[SlotRange]) -> SlotSet {
+pub(crate) fn set(ranges: &[SlotRange]) -> SlotSet {
     let slots = ranges.iter().flat_map(|range| range.first..=range.last);
     slots.filter_map(|slot| u16::try_from(slot).ok()).collect()
 }
@@ -450,7 +450,9 @@ pub(crate) struct ShownGroup {
 
 impl Shown {
     pub(crate) fn new(configuration: &Configuration) -> Self {
-        let groups = configuration.groups.iter().map(|group| ShownGroup {
+        // A group that has ended has no replicas.
+        let groups = configuration.groups.iter().filter(|it| it.id == 1 || !it.nodes.is_empty());
+        let groups = groups.map(|group| ShownGroup {
             id: group.id,
             nodes: group.nodes.clone(),
             before: group.before.clone(),

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use accounts::commands::ADMINISTRATION;
 use kv_core::SlotSet;
 use kv_node::api::Handle;
-use kv_node::api::shards::{Departure, ShardError};
+use kv_node::api::shards::{Departure, LostGroup, RecoveryMode, ShardError};
 use kv_proto::shard::v1 as pb;
 use pb::change_request::Change;
-use shard_core::{CONTROLLER, ChangeError, Configuration, NodeZones, Sizing};
-use stdx::{GroupId, NodeId};
+use shard_core::{CONTROLLER, ChangeError, Configuration, NodeZones, Recovery, Sizing};
+use stdx::{GroupId, LogIndex, NodeId};
 use tonic::{Request, Response, Status};
 
 use super::deadline::within;
@@ -63,6 +63,26 @@ impl pb::shards_server::Shards for ShardsService {
             changed
                 .map(|configuration| describe(&self.handle, &configuration))
                 .map_err(|error| refused(&error, &self.handle))
+        })
+        .await
+    }
+
+    async fn recover(
+        &self,
+        request: Request<pb::RecoverRequest>,
+    ) -> Result<Response<pb::RecoverResponse>, Status> {
+        let (metadata, _, body) = request.into_parts();
+        within(&metadata, async {
+            allow(&self.handle, ADMINISTRATION)?;
+            let mode = match (body.dry_run, body.force) {
+                (true, _) => RecoveryMode::DryRun,
+                (false, false) => RecoveryMode::Complete,
+                (false, true) => RecoveryMode::Forced,
+            };
+            let lost = body.lost.iter().copied().map(NodeId::new).collect();
+            let groups = self.handle.admin().recover(&lost, mode).await;
+            let groups = groups.map_err(|error| refused(&error, &self.handle))?;
+            Ok(pb::RecoverResponse { groups: groups.iter().map(describe_loss).collect() })
         })
         .await
     }
@@ -142,9 +162,12 @@ pub(super) fn refused(error: &ShardError, handle: &Handle) -> Status {
         ShardError::Change(ChangeError::Range { .. } | ChangeError::Full { .. }) => {
             Status::invalid_argument(error.to_string())
         }
-        ShardError::Change(_) | ShardError::Stranger(_) => {
-            Status::failed_precondition(error.to_string())
-        }
+        ShardError::Change(_)
+        | ShardError::Stranger(_)
+        | ShardError::NotLost(_)
+        | ShardError::NoMajority
+        | ShardError::Missing(_)
+        | ShardError::LevelTooLow => Status::failed_precondition(error.to_string()),
     }
 }
 
@@ -156,13 +179,42 @@ fn controller(handle: &Handle) -> Option<pb::Controller> {
     })
 }
 
+fn describe_ranges(ranges: &[(u16, u16)]) -> Vec<pb::SlotRange> {
+    let range =
+        |&(first, last): &(u16, u16)| pb::SlotRange { first: first.into(), last: last.into() };
+    ranges.iter().map(range).collect()
+}
+
+fn describe_loss(LostGroup { loss, archived }: &LostGroup) -> pb::LostGroup {
+    let (survivor, report) = loss.best.clone().unwrap_or_default();
+    pb::LostGroup {
+        group: loss.group.get(),
+        slots: describe_ranges(&loss.slots.ranges()),
+        missing: describe_ranges(&loss.missing.ranges()),
+        survivor: survivor.get(),
+        revision: report.end.index.get(),
+        date_ms: report.date_ms,
+        archived: archived.map_or(0, LogIndex::get),
+        abandoned: loss.is_abandoned,
+    }
+}
+
+fn describe_recovery((group, recovery): (&GroupId, &Recovery)) -> pb::Recovery {
+    let (heir, end) = recovery.heir().unwrap_or_default();
+    let awaited = recovery.survivors.iter().filter(|(_, end)| end.is_none());
+    pb::Recovery {
+        group: group.get(),
+        successor: recovery.successor.get(),
+        awaited: awaited.map(|(node, _)| node.get()).collect(),
+        heir: heir.get(),
+        revision: end.index.get(),
+        emptied: describe_ranges(&recovery.emptied.ranges()),
+        done: recovery.is_done,
+    }
+}
+
 fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration {
-    let ranges = |slots: Option<&Vec<(u16, u16)>>| {
-        let ranges = slots.into_iter().flatten().copied();
-        ranges
-            .map(|(first, last)| pb::SlotRange { first: first.into(), last: last.into() })
-            .collect()
-    };
+    let ranges = |slots: Option<&Vec<_>>| describe_ranges(slots.map_or(&[], Vec::as_slice));
     let (held, wanted) = (configuration.held_ranges(), configuration.wanted_ranges());
     let (monitor, live) = (handle.monitor(), handle.monitor().live_nodes());
     let leader_of = |group| monitor.leader_of(group).filter(|it| live.contains(it));
@@ -199,6 +251,7 @@ fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration
         departures: departures.collect(),
         groups: groups.collect(),
         by_load: configuration.by_load,
+        recoveries: configuration.recoveries.iter().map(describe_recovery).collect(),
         newcomers: configuration.newcomers.iter().map(|it| it.get()).collect(),
         drained: configuration.drained.iter().map(|it| it.get()).collect(),
         sizing: configuration.sizing.map(|sizing| pb::Sizing {

@@ -24,6 +24,7 @@ mod pipeline;
 mod problems;
 pub mod push;
 mod reads;
+mod recovery;
 mod reply_stream;
 mod reserve;
 mod resources;
@@ -204,7 +205,9 @@ pub mod shards {
     pub use shard_core::is_shareable;
 
     pub use crate::api::group_health::{DegradedGroup, Health};
+    pub use crate::api::recovery::LostGroup;
     pub use crate::shards::follow::{FollowError, Following, Places};
+    pub use crate::shards::recovery::RecoveryMode;
     pub use crate::shards::topology::{Place, Topology};
     pub use crate::shards::{
         CONTROLLER, ChangeError, Configuration, Departure, Order, Progress, ShardError, Sizing,

@@ -21,9 +21,9 @@ pub enum StartError {
         /// The directory.
         dir: PathBuf,
     },
-    /// The node has founded a cluster, although it is a member of another one.
+    /// The directory was declared lost, or its node has founded a second cluster by mistake.
     #[error("{reason}")]
-    FoundedByMistake {
+    Retired {
         /// What has happened, and what to do.
         reason: Box<str>,
     },

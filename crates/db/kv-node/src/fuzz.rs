@@ -122,7 +122,9 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
             take_chunk(&mut body)?;
             decode(Kind::Hello, body)?;
         }
-        Kind::Probe | Kind::Archive | Kind::Claim | Kind::Control => decode(Kind::Hello, body)?,
+        Kind::Probe | Kind::Archive | Kind::Claim | Kind::Control | Kind::Survey => {
+            decode(Kind::Hello, body)?;
+        }
         Kind::Relay | Kind::Read => {
             take_u64(&mut body)?;
             decode(Kind::Hello, body)?;

@@ -22,6 +22,7 @@
 //! | [`members`], [`rules`], [`leaders`] | a group's replicas, lease policy, zones and leader |
 //! | [`requests`], [`load`] | request counts per slot, and balancing by load |
 //! | [`barrier`], [`supply`], [`restore`] | a consistent backup of all groups, and its restore |
+//! | [`recovery`] | replace a group that has lost its majority |
 //! | [`follow`] | watches across groups |
 //! | [`topology`] | the layout that cluster clients are shown |
 //!
@@ -52,6 +53,7 @@ mod migration_source;
 mod parts;
 pub(crate) mod progress;
 mod queues;
+pub(crate) mod recovery;
 mod requests;
 mod restore;
 pub(crate) mod resync;

@@ -8,6 +8,7 @@
 mod copy;
 mod error;
 mod groups;
+pub(crate) mod online;
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +19,7 @@ use bytes::BytesMut;
 use engine::{Engine as _, EngineError, FjallEngine, SnapshotSource};
 use group_core::voters::is_large;
 use kv_core::system::{PENDING_SPAN, SHARDS};
-use kv_core::{Batch, Command, SlotSet, SystemChange, begin_payload};
+use kv_core::{Batch, Command, Reply, SlotSet, SystemChange, begin_payload};
 use raft::{LogBase, Membership, Payload};
 use shard_core::CONTROLLER;
 use stdx::{GroupId, LogIndex, NodeId, Term};
@@ -442,13 +443,26 @@ fn stage(
 fn postpone_span(dir: &Path, zones: u8) -> Result<LogIndex, SurvivorError> {
     let failed = |source| SurvivorError::Engine { dir: dir.to_path_buf(), source };
     let engine = open_engine(dir, HOME_GROUP).map_err(failed)?;
-    let (zones, mut batch, mut payload) = ([zones], Batch::new(), BytesMut::new());
+    let (zones, mut batch) = ([zones], Batch::new());
     let writes = vec![(PENDING_SPAN, Some(&zones[..]))];
     batch.push(&Command::System(Box::new(SystemChange { expected: Vec::new(), writes })));
-    begin_payload(&mut payload, engine.view().now_ms());
-    payload.extend_from_slice(batch.bytes());
-    engine.apply(engine.applied().next(), engine.applied_term(), &payload, None).map_err(failed)?;
+    run_batch(&engine, 0, &batch)?;
     engine.persist().map_err(failed)
+}
+
+/// Applies commands as if they were the next entry, this long after the last one.
+pub(crate) fn run_batch(
+    engine: &FjallEngine,
+    delay_ms: u64,
+    commands: &Batch,
+) -> Result<Vec<Reply>, SurvivorError> {
+    let (mut payload, mut replies) = (BytesMut::new(), Vec::new());
+    begin_payload(&mut payload, engine.view().now_ms() + delay_ms);
+    payload.extend_from_slice(commands.bytes());
+    let (index, term) = (engine.applied().next(), engine.applied_term());
+    let applied = engine.apply(index, term, &payload, Some(&mut replies));
+    applied.map_err(|source| SurvivorError::Apply { index, source })?;
+    Ok(replies)
 }
 
 fn last(found: &Recovered) -> (Term, LogIndex) {

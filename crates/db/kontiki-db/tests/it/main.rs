@@ -1,4 +1,4 @@
-//! Real processes: archives, their faults, restores from them, exports and imports.
+//! Real processes: archives, their faults, restores from them, recoveries, exports and imports.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -9,6 +9,7 @@ mod cluster;
 mod export;
 mod import;
 mod manual;
+mod recovery;
 mod released;
 mod status;
 mod stop_wait;

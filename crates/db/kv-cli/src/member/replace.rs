@@ -45,7 +45,7 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
     if let Some(lost) = status.degraded_groups.iter().find(|it| !it.available) {
         bail!(Hint::new(
             format!("group {} has no majority, so its members cannot change", lost.group),
-            "start its other nodes; if they are lost too, see `kontiki recover --help`"
+            "start its other nodes; if they are lost too, name them all: `kontiki recover --lost IDS`"
         ));
     }
     let member = status.members.iter().find(|member| member.node_id == id);

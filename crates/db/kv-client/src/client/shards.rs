@@ -29,4 +29,13 @@ impl Client {
         })
         .await
     }
+
+    /// Begins the recovery of the groups that have lost their majority, as `kontiki recover` does.
+    #[doc(hidden)]
+    pub async fn recover(&self, request: pb::RecoverRequest) -> Outcome<pb::RecoverResponse> {
+        self.attempt_write(request, Repeat::Always, |channel, request| async move {
+            ShardsClient::new(channel).recover(request).await
+        })
+        .await
+    }
 }

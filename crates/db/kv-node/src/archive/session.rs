@@ -285,7 +285,7 @@ async fn entries(
     if caught_up(archive, group, to).await?.published.snapshot().first_index > from {
         return Ok(Bytes::new());
     }
-    let log = archive.state.log().ok_or_else(|| ArchiveError::new("it has stopped"))?;
+    let log = archive.node.shared().log().ok_or_else(|| ArchiveError::new("it has stopped"))?;
     let read = spawn_blocking(move || {
         let entries = match log.entries(group, from, to, REPLY_BYTES) {
             Err(ReadError::Compacted { .. }) => Vec::new(),

@@ -3,14 +3,12 @@
 use core::cmp::Ordering;
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use shard_core::CONTROLLER;
 use stdx::{ByteSize, GroupId, LogIndex};
-use wal::LogReader;
 
 use crate::archive::on_demand::OnDemand;
 use crate::archive::request::{Cut, Progress};
@@ -25,8 +23,6 @@ const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct ArchiveState {
-    /// Weak, so that the log's files close when the node stops.
-    log: OnceLock<Weak<dyn LogReader>>,
     /// `None` if this node has no archive.
     known: Mutex<Option<Known>>,
     /// The cuts that are not stored yet, oldest first, with the bytes that this node had applied.
@@ -50,14 +46,6 @@ struct Known {
 }
 
 impl ArchiveState {
-    pub(crate) fn set_log(&self, log: &Arc<dyn LogReader>) {
-        self.log.get_or_init(|| Arc::downgrade(log));
-    }
-
-    pub(super) fn log(&self) -> Option<Arc<dyn LogReader>> {
-        self.log.get()?.upgrade()
-    }
-
     pub(super) fn enable(&self, backlog_max: ByteSize) {
         let restorable = (Instant::now(), Duration::ZERO);
         let known = Known { backlog_max, progress: None, applied_bytes: 0, restorable };
@@ -131,6 +119,11 @@ impl ArchiveState {
 
     pub(super) fn last_point(&self) -> Option<Bytes> {
         Some(self.known.lock().as_ref()?.progress.as_ref()?.point.clone())
+    }
+
+    /// A group's entry at the latest restore point.
+    pub(crate) fn archived(&self, group: GroupId) -> Option<LogIndex> {
+        self.known.lock().as_ref()?.progress.as_ref()?.indexes.get(&group).copied()
     }
 
     /// The entry after which a group's log is retained. `None` once the backlog has reached its

@@ -3,9 +3,7 @@
 
 use core::time::Duration;
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Weak;
-use std::{fs, io};
 
 use stdx::{LogIndex, NodeId};
 use tokio::task::{JoinSet, spawn_blocking};
@@ -17,8 +15,8 @@ use crate::disk::{self, origin};
 use crate::error::{StartError, describe};
 use crate::membership::join::ask_in_turn;
 use crate::node::runner::Runner;
-use crate::replica::failure::fail;
 use crate::replica::handle::ReplicaHandle;
+use crate::replica::retired::{MISTAKE, retire};
 use crate::replica::shared::Shared;
 use crate::shards::handle::NodeHandle;
 use crate::transport::enrolment::describe_lost_data;
@@ -34,9 +32,6 @@ const QUIET_PERIOD: Duration = Duration::from_secs(3);
 /// A node that other machines can reach founds no cluster for this long after its start. If it was
 /// emptied, its former peers dial it within that time.
 pub(super) const FOUNDING_DELAY: Duration = Duration::from_secs(2);
-
-/// The file that keeps a cluster from running that was founded by mistake. It has the reason.
-const MISTAKE: &str = "MISTAKE";
 
 /// Asks the peers and follows the decisions, until the log has an entry. Returns the node's
 /// identity, which has changed if it joined.
@@ -229,19 +224,7 @@ pub(super) fn give_way(node: &Shared, from: NodeId, has_same_name: bool) {
         dir.display(),
         dir.join(MISTAKE).display()
     );
-    if let Err(error) = files::replace(&dir.join(MISTAKE), reason.as_bytes()) {
-        tracing::error!("cannot write {}: {error}", dir.join(MISTAKE).display());
-    }
-    fail(node, &reason);
-}
-
-/// Refuses a directory whose cluster [has given way](give_way).
-pub(super) fn check_not_mistaken(dir: &Path) -> Result<(), StartError> {
-    match fs::read_to_string(dir.join(MISTAKE)) {
-        Ok(reason) => Err(StartError::FoundedByMistake { reason: reason.into() }),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(source) => Err(StartError::Io { action: "read", path: dir.join(MISTAKE), source }),
-    }
+    retire(node, MISTAKE, &reason);
 }
 
 /// Makes a copied directory the original, once all of the node's groups have caught up.

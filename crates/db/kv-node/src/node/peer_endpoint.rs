@@ -24,10 +24,11 @@ use crate::replica::inbox::Refusal;
 use crate::replica::listings::has_listing;
 use crate::replica::staged_throttle::throttle;
 use crate::replica::state::Replica;
-use crate::replica::{failure, full_disk};
+use crate::replica::{failure, full_disk, retired};
 use crate::shards::controller_sync::replace;
 use crate::shards::follow::remote::answer_follow;
 use crate::shards::handle::NodeHandle;
+use crate::shards::recovery::survey::answer_survey;
 use crate::shards::router::Router;
 use crate::shards::supply::remote::answer_fetch;
 use crate::streamed::{answer_claim, answer_read};
@@ -206,6 +207,15 @@ impl Owner for PeerEndpoint {
         super::enrol::give_way(&self.replica.node, from, has_same_name);
     }
 
+    fn is_banned(&self, node: NodeId, store: u64) -> bool {
+        let known = self.handle().and_then(|it| it.node().shards.known());
+        known.is_some_and(|it| it.configuration.banned.contains(&(node, store)))
+    }
+
+    fn on_ban(&self) {
+        retired::obey_ban(&self.replica.node);
+    }
+
     fn is_ending(&self) -> bool {
         self.replica.node.stop.borrow().is_some()
     }
@@ -229,6 +239,7 @@ impl Owner for PeerEndpoint {
                     answer_archiver(&handle.admin().archive, body, (reader, writer)).await
                 }
                 (Kind::Verify, body) => answer_verify(node, body, (reader, writer)).await,
+                (Kind::Survey, body) => answer_survey(node, body, (reader, writer)).await,
                 (_, body) => answer_follow(node, body, &mut reader, writer).await,
             }
         })

@@ -25,7 +25,7 @@ use crate::ids::HOME_GROUP;
 use crate::levels::negotiation::Levels;
 use crate::levels::{FULL_STOP, Feature};
 use crate::membership::join::{JOIN_PAUSE, ask_in_turn};
-use crate::node::enrol::{FOUNDING_DELAY, check_not_mistaken};
+use crate::node::enrol::FOUNDING_DELAY;
 use crate::node::peer_endpoint::PeerEndpoint;
 use crate::node::repair::{self, identity_of};
 use crate::node::runner::{Queues, Runner, Running};
@@ -40,6 +40,7 @@ use crate::replica::handle::ReplicaHandle;
 use crate::replica::hosting::assemble;
 use crate::replica::log_writer::{LogQueue, LogWriter, Room};
 use crate::replica::recovery::{Recovery, recover};
+use crate::replica::retired;
 use crate::replica::shared::Shared;
 use crate::replica::snapshot::{self, SnapshotThread};
 use crate::replica::worker::{self, Worker};
@@ -54,7 +55,7 @@ pub(crate) fn start(config: Valid<Config>) -> Boxed<'static, Result<Node, StartE
     Box::pin(async move {
         let data = DataDir::open(&config.data_dir)?;
         abandon::finish(&data)?;
-        check_not_mistaken(data.path())?;
+        retired::check(data.path())?;
         let known = check_identity(&config, &data)?;
         let founds_alone = known.is_none() && matches!(config.cluster, Cluster::Single);
         let listener = open_listener(&config)?;
@@ -106,7 +107,7 @@ pub(crate) fn start(config: Valid<Config>) -> Boxed<'static, Result<Node, StartE
         if founds_alone && is_reachable {
             // No frontend serves before this returns.
             sleep(delay).await;
-            check_not_mistaken(&data_dir)?;
+            retired::check(&data_dir)?;
         }
         Ok(node)
     })
@@ -464,7 +465,7 @@ fn start_threads(
         checkpointer: Arc::new(Checkpointer::new(step.max(1))),
     };
     let reader = log.reader();
-    handle.admin().archive.state.set_log(&reader);
+    shared.set_log(&reader);
     // From here on there are reference cycles, which the runner breaks at shutdown.
     for group in &groups {
         group.host.tell_system();

@@ -67,6 +67,11 @@ pub(crate) fn fail(shared: &Shared, reason: &str) {
         }
         std::process::abort();
     }
+    halt(shared, reason);
+}
+
+/// Stops the node at once, and leaves it to its owner to report the reason.
+pub(crate) fn halt(shared: &Shared, reason: &str) {
     shared.halted.store(true, Ordering::Release);
     shared.failed.send_replace(Some(reason.into()));
     shared.inbox.close();

@@ -6,6 +6,7 @@
 //! groups/N/engine      as the home group's `engine`
 //! groups/N/snapshots   as the home group's `snapshots`
 //! groups/N/LEFT        if the node left the group: see `leaving.rs`
+//! groups/N/INHERITED   becomes `GROUP` when a recovery starts the group from the engine beside it
 //! ```
 //!
 //! All groups share one log.
@@ -14,17 +15,22 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use raft::Raft;
+use engine::Engine;
+use raft::{LogBase, Membership, Raft, Restored};
 use shard_core::CONTROLLER;
 use stdx::{GroupId, NodeId};
+use tokio::sync::oneshot;
 
 use crate::clock;
 use crate::disk::group_dir;
 use crate::error::StartError;
 use crate::replica::group::{Group, on_replica};
+use crate::replica::inbox::Control;
 use crate::replica::left::{self, Memory};
 use crate::replica::publish::{Published, Snapshot};
-use crate::replica::recovery::{Recovered, make_snapshots_dir, open_engine, restore};
+use crate::replica::recovery::{
+    Recovered, make_snapshots_dir, open_engine, open_engine_aside, restore,
+};
 use crate::replica::shared::Shared;
 use crate::replica::state::Replica;
 use crate::replica::status::Role;
@@ -34,6 +40,8 @@ const VERSION_LINE: &str = "kontiki-group 1";
 /// The version line of group 0. It locks out releases that would read stale configurations from the
 /// home group.
 const CONTROLLER_VERSION_LINE: &str = "kontiki-group 2";
+
+const INHERITED: &str = "INHERITED";
 
 /// The directories of groups, whether or not the node is still a member.
 fn directories(data_dir: &Path) -> Result<Vec<(GroupId, PathBuf)>, StartError> {
@@ -83,6 +91,18 @@ pub(crate) fn is_hosted(dir: &Path) -> bool {
     dir.join("GROUP").exists()
 }
 
+/// Whether a directory has a complete copy of an abandoned group, whose successor has not started.
+pub(crate) fn is_inherited(dir: &Path) -> bool {
+    dir.join(INHERITED).exists()
+}
+
+/// Records that the engine in a directory is such a copy.
+pub(crate) fn mark_inherited(dir: &Path, own: NodeId) -> Result<(), StartError> {
+    let (path, text) = (dir.join(INHERITED), format!("{VERSION_LINE}\nvoters {}\n", own.get()));
+    let written = files::replace(&path, text.as_bytes());
+    written.map_err(|source| StartError::Io { action: "write", path, source })
+}
+
 fn parse(file: &Path, text: &str) -> Result<Vec<NodeId>, StartError> {
     let malformed = |line, what| StartError::Malformed { file: file.to_path_buf(), line, what };
     let mut lines = text.lines();
@@ -129,6 +149,29 @@ pub(crate) fn begin(
     files::replace(&dir.join("GROUP"), text.as_bytes()).map_err(failed)?;
     let recovered = Recovered { group, engine, restored, memory };
     Ok(assemble(shared, recovered))
+}
+
+/// Starts a successor from its copy, with this node as its only voter. Blocks on the disk.
+pub(crate) fn inherit(shared: &Arc<Shared>, group: GroupId) -> Result<Group, StartError> {
+    let dir = group_dir(&shared.config.data_dir, group);
+    let failed =
+        |source| StartError::Io { action: "start the group in", path: dir.clone(), source };
+    make_snapshots_dir(&dir)?;
+    let copy = open_engine_aside(&shared.config, &dir.join("engine"), group)?;
+    copy.warm_up_in_background();
+    let engine: Arc<dyn Engine> = copy;
+    let (index, term) = (engine.applied(), engine.applied_term());
+    let membership = Arc::new(Membership::of_voters([shared.identity.node]));
+    let base = LogBase { index, term, membership };
+    let (answer, is_durable) = oneshot::channel();
+    shared.inbox.control(Control::BeginLog(group, base.clone(), answer));
+    is_durable.blocking_recv().map_err(|error| failed(io::Error::other(error)))?;
+    let file = dir.join("GROUP");
+    let renamed = fs::rename(dir.join(INHERITED), &file);
+    renamed.and_then(|()| files::sync_names_around(&file)).map_err(failed)?;
+    let (last_index, applied, committed) = (index, index, index);
+    let restored = Restored { base, last_index, applied, committed, ..Restored::default() };
+    Ok(assemble(shared, Recovered { group, engine, restored, memory: Memory::default() }))
 }
 
 /// Builds a group from its recovered state.

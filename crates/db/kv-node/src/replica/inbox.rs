@@ -13,7 +13,7 @@ use std::sync::Arc;
 use group_core::{ApplyTask, GATHERED_BYTES_MAX};
 use parking_lot::{Mutex, MutexGuard};
 use raft::{
-    ChunkRead, Durable, Fetched, Membership, MembershipChange, SnapshotFailure, SnapshotId,
+    ChunkRead, Durable, Fetched, LogBase, Membership, MembershipChange, SnapshotFailure, SnapshotId,
 };
 use stdx::{GroupId, LogIndex, NodeId, Term};
 use tokio::sync::oneshot;
@@ -110,7 +110,9 @@ pub(crate) enum Control {
     },
     /// Adds a group.
     Host(Box<Group>),
-    /// The group has moved to other nodes.
+    /// Begins the log of a group that is about to be added; answered once that is durable.
+    BeginLog(GroupId, LogBase, oneshot::Sender<()>),
+    /// The group has moved to other nodes, or was abandoned.
     Leaving(GroupId, Step),
     /// Calls this function on the Raft thread and on the log thread.
     Run(fn()),
@@ -327,6 +329,8 @@ pub(crate) enum Step {
     Resume,
     /// Removes a suspended replica from the log; answered once that is durable.
     Forget(oneshot::Sender<()>),
+    /// Drops a suspended replica, and keeps its log; answered once all of that is durable.
+    Keep(oneshot::Sender<()>),
 }
 
 #[cfg(test)]

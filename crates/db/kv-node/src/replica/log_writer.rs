@@ -40,6 +40,10 @@ pub(crate) enum Job {
     Run(fn()),
     /// Removes a group that this node has left from the log; answered once that is done.
     Forget(GroupId, oneshot::Sender<()>),
+    /// Makes a group's log begin after this base.
+    Begin(GroupId, LogBase),
+    /// Answered once the earlier writes are durable.
+    Sync(oneshot::Sender<()>),
 }
 
 #[derive(Debug, Default)]
@@ -135,6 +139,10 @@ impl Write {
         }
     }
 
+    fn of_base(group: GroupId, base: &LogBase) -> Self {
+        Self { group, vote: None, base: Some(encode_base(base)), entries: Vec::new() }
+    }
+
     fn append(&self) -> Append<'_> {
         Append {
             group: self.group,
@@ -190,7 +198,7 @@ impl LogWriter {
     /// Runs the jobs. Returns false if the thread must stop before they are done.
     fn work(&mut self, jobs: &mut Vec<Job>) -> Result<bool, WalError> {
         let mut persists = Vec::with_capacity(jobs.len());
-        let mut commits = Vec::new();
+        let (mut commits, mut writes, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
         for job in jobs.drain(..) {
             match job {
                 Job::ShowCommit(group, index) => commits.push((group, index)),
@@ -199,10 +207,11 @@ impl LogWriter {
                 Job::SaveRoom => self.room.is_short = true,
                 Job::Run(task) => task(),
                 Job::Forget(group, answer) => self.left.push((group, answer)),
+                Job::Begin(group, base) => writes.push(Write::of_base(group, &base)),
+                Job::Sync(answer) => waiting.push(answer),
             }
         }
-        let writes: Vec<Write> =
-            persists.iter().map(|(group, persist)| Write::new(*group, persist)).collect();
+        writes.extend(persists.iter().map(|(group, persist)| Write::new(*group, persist)));
         let appends: Vec<Append<'_>> = writes.iter().map(Write::append).collect();
         if !appends.is_empty() && !self.append(&appends)? {
             return Ok(false);
@@ -210,11 +219,12 @@ impl LogWriter {
         for (group, index) in commits {
             self.on_disk(|log| log.show_commit(group, index))?;
         }
-        if appends.is_empty() && self.cuts.is_empty() && self.left.is_empty() {
+        if appends.is_empty() && self.cuts.is_empty() && self.left.is_empty() && waiting.is_empty()
+        {
             return Ok(true);
         }
         self.cut()?;
-        let forgotten = self.forget()?;
+        waiting.append(&mut self.forget()?);
         let began = Instant::now();
         self.on_disk(Log::sync_data)?;
         let metrics = &self.shared.metrics;
@@ -224,7 +234,7 @@ impl LogWriter {
             u32::try_from(writes.iter().map(|w| w.entries.len()).sum::<usize>())
                 .unwrap_or(u32::MAX),
         ));
-        for answer in forgotten {
+        for answer in waiting {
             // The requester may be gone if the node is shutting down.
             let _is_received = answer.send(());
         }

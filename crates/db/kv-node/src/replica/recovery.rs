@@ -17,7 +17,7 @@ use crate::ids::HOME_GROUP;
 use crate::log_entry::{KIND_MEMBERSHIP, decode_entry, encode_base};
 use crate::log_lines::LogLines;
 use crate::replica::left::{self, Memory};
-use crate::replica::{hosting, lost, snapshot};
+use crate::replica::{hosting, lost, snapshot, stopped};
 use crate::transport::Identity;
 
 /// The number of attempts to reopen a storage engine that was just closed, and the pause between
@@ -28,6 +28,9 @@ const REOPEN_PAUSE: Duration = Duration::from_millis(10);
 /// Records that a start reads before the node serves, in all groups together: a quarter of a second.
 /// The engines of the others warm up in the background.
 const EAGER_BYTES_MAX: ByteSize = ByteSize::mib(32);
+
+/// An engine without a running replica gets this fraction of the memory for records.
+const ASIDE_MEMORY_DIVISOR: u64 = 8;
 
 /// Opening an engine mostly waits for syncs, so a node with many groups opens them on several threads.
 const GROUPS_PER_THREAD: usize = 8;
@@ -68,7 +71,10 @@ pub(crate) fn recover(
     check_none_is_missing(data.path(), groups.keys())?;
     let mut hosted = vec![(HOME_GROUP, voters.to_vec())];
     let mut others = hosting::on_disk(data.path())?;
-    others.retain(|(group, _)| !lost::is_lost(&group_dir(data.path(), *group)));
+    others.retain(|(group, _)| {
+        let dir = group_dir(data.path(), *group);
+        !lost::is_lost(&dir) && !stopped::is_stopped(&dir)
+    });
     hosted.extend(others);
     let ids: Vec<_> = hosted.iter().map(|(group, _)| *group).collect();
     let engines = start_engines(config, data.path(), &ids)?;
@@ -128,7 +134,8 @@ fn check_none_is_missing<'g>(
 ) -> Result<(), StartError> {
     for &group in logged.filter(|group| **group != HOME_GROUP) {
         let dir = group_dir(data_dir, group);
-        if !hosting::is_hosted(&dir) && !left::is_left(&dir) && !lost::is_lost(&dir) {
+        let states = [hosting::is_hosted, hosting::is_inherited, left::is_left, lost::is_lost];
+        if !states.iter().any(|is_in| is_in(&dir)) {
             let reason = "it or its GROUP file is missing, although the log has records of this \
                           group; put it back, or replace the node (`kontiki member replace`)";
             return Err(StartError::Io {
@@ -263,6 +270,16 @@ pub(crate) fn open_engine(
 ) -> Result<Arc<dyn Engine>, StartError> {
     let all = ByteSize::bytes(u64::MAX);
     Ok(open_engine_lazily(config, dir, group, config.engine_memory, all)?)
+}
+
+/// Opens an engine beside those of the running replicas, which have the node's memory.
+pub(crate) fn open_engine_aside(
+    config: &Config,
+    dir: &Path,
+    group: GroupId,
+) -> Result<Arc<FjallEngine>, StartError> {
+    let memory = ByteSize::bytes(config.engine_memory.get() / ASIDE_MEMORY_DIVISOR);
+    open_engine_lazily(config, dir, group, memory, EAGER_BYTES_MAX.min(memory))
 }
 
 /// Opens an engine with this `memory` budget, until the checkpointer assigns its share.

@@ -2,12 +2,13 @@
 
 use core::sync::atomic::{AtomicBool, AtomicU64};
 use core::time::Duration;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use group_core::transfer_time;
 use kv_core::Batch;
 use stdx::Instant;
 use tokio::sync::watch;
+use wal::LogReader;
 
 use crate::config::{Config, Valid};
 use crate::features::Features;
@@ -38,6 +39,8 @@ pub(crate) struct Shared {
     pub(super) sweeps_until: parking_lot::Mutex<Instant>,
     /// All local replicas, until the node stops.
     pub(crate) replicas: Replicas,
+    /// Weak, so that the log's files close when the node stops.
+    log: OnceLock<Weak<dyn LogReader>>,
     /// The zones whose nodes hold read leases.
     pub(super) roster: Roster,
     /// The layers above.
@@ -89,6 +92,7 @@ impl Shared {
             enrolment,
             features,
             replicas: Replicas::default(),
+            log: OnceLock::new(),
             observer,
             large_operations: LargeOperations::default(),
             metrics: Metrics::new(),
@@ -105,6 +109,15 @@ impl Shared {
             stopped: watch::Sender::new(false),
             alive: watch::Sender::new(()),
         }
+    }
+
+    pub(crate) fn set_log(&self, log: &Arc<dyn LogReader>) {
+        self.log.get_or_init(|| Arc::downgrade(log));
+    }
+
+    /// The reader of all groups' log, until the node stops.
+    pub(crate) fn log(&self) -> Option<Arc<dyn LogReader>> {
+        self.log.get()?.upgrade()
     }
 
     /// How long to wait for the outcome of a forwarded batch, which crosses the network twice.

@@ -393,6 +393,9 @@ impl Worker {
                 self.groups.insert(*group);
                 self.has_other_neighbours = true;
             }
+            Control::BeginLog(id, base, answer) => {
+                self.writes.extend([Job::Begin(id, base), Job::Sync(answer)]);
+            }
             Control::Leaving(id, step) => self.leave(id, step),
             Control::Run(task) => {
                 task();

@@ -1,6 +1,6 @@
 //! Errors of configuration changes.
 
-use kv_core::ReplyError;
+use kv_core::{ReplyError, SlotSet};
 use shard_core::ChangeError;
 use stdx::NodeId;
 use thiserror::Error;
@@ -32,6 +32,23 @@ pub enum ShardError {
     /// ones.
     #[error("configuration {0} does not exist, or is no longer retained")]
     Forgotten(u64),
+    /// A node that was declared lost is connected to the cluster.
+    #[error("node {} is running, and has its data: stop it, or do not name it as lost", .0.get())]
+    NotLost(NodeId),
+    /// The nodes that were declared lost are needed for a majority of the cluster's voters.
+    #[error(
+        "the cluster has no majority without these nodes, so it cannot recover single groups: \
+         stop all nodes, and name the survivors' directories"
+    )]
+    NoMajority,
+    /// No survivor has some slots.
+    #[error("no surviving replica has the keys of slots {0}")]
+    Missing(Box<SlotSet>),
+    /// The cluster does not use the formats of a recovery yet.
+    #[error(
+        "the recovery of single groups needs feature level 13: stop all nodes, and name their directories"
+    )]
+    LevelTooLow,
     /// The state machine refused.
     #[error("this cluster's groups can't be changed: {0}")]
     Refused(ReplyError),

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use stdx::{GroupId, NodeId};
 use tokio::task::spawn_blocking;
 
+use crate::disk::group_dir;
 use crate::error::StartError;
-use crate::replica::hosting::begin;
+use crate::replica::hosting::{begin, inherit, is_inherited};
 use crate::replica::inbox::Control;
 use crate::shards::controller::Controller;
 
@@ -18,8 +19,13 @@ impl Controller {
             return Ok(());
         }
         let shared = Arc::clone(&self.node().home.replica.node);
-        let begun = spawn_blocking(move || begin(&shared, group, &voters)).await;
-        let begun = begun.unwrap_or_else(|error| match error.try_into_panic() {
+        let begun = spawn_blocking(move || {
+            match is_inherited(&group_dir(&shared.config.data_dir, group)) {
+                true => inherit(&shared, group),
+                false => begin(&shared, group, &voters),
+            }
+        });
+        let begun = begun.await.unwrap_or_else(|error| match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
             Err(_) => unreachable!("the task is never aborted"),
         })?;

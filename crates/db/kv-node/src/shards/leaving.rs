@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use crate::disk::group_dir;
 use crate::error::describe;
 use crate::replica::inbox::{Control, Step};
-use crate::replica::left::{clean_up, give_up};
+use crate::replica::left::{Memory, clean_up, give_up};
 use crate::shards::controller::Controller;
 
 /// The pause before retrying a query to group 0 or a write to disk.
@@ -33,10 +33,8 @@ impl Controller {
         if !shared.replicas.retire(group, true) {
             return;
         }
-        let (answer, rests) = oneshot::channel();
-        shared.inbox.control(Control::Leaving(group, Step::Rest(answer)));
-        // An error means that the node is stopping. It detects its removal again after a restart.
-        let Ok(memory) = rests.await else { return };
+        // A node that is stopping detects its removal again after a restart.
+        let Some(memory) = self.suspend(group).await else { return };
         let known = loop {
             match self.certain_shards().await {
                 Ok(known) => break known,
@@ -60,21 +58,8 @@ impl Controller {
             }
             sleep(RETRY_PAUSE).await;
         }
-        let (answer, is_forgotten) = oneshot::channel();
-        shared.inbox.control(Control::Leaving(group, Step::Forget(answer)));
-        let replica = shared.replicas.remove(group);
-        if let Some(replica) = &replica {
-            replica.waiters.close();
-        }
-        if is_forgotten.await.is_err() {
+        if self.close(group, Step::Forget).await.is_none() {
             return;
-        }
-        if let Some(replica) = replica {
-            let mut used = replica.used.subscribe();
-            // This may close an engine, which is slow.
-            drop(spawn_blocking(move || drop(replica)));
-            // An error means that the last user has dropped the replica.
-            while used.changed().await.is_ok() {}
         }
         match spawn_blocking(move || clean_up(&dir)).await {
             Ok(Ok(())) => tracing::info!("{own} has left {group}"),
@@ -85,5 +70,36 @@ impl Controller {
             }
             Err(error) => tracing::warn!("{own} has left {group}: {}", describe(&error)),
         }
+    }
+
+    /// Suspends a retired replica. `None` if the node is stopping.
+    pub(super) async fn suspend(&self, group: GroupId) -> Option<Memory> {
+        let (answer, rests) = oneshot::channel();
+        self.node().shared().inbox.control(Control::Leaving(group, Step::Rest(answer)));
+        rests.await.ok()
+    }
+
+    /// Ends a suspended replica with this step, and waits until its engine is closed. `None` if the
+    /// node is stopping.
+    pub(super) async fn close(
+        &self,
+        group: GroupId,
+        step: fn(oneshot::Sender<()>) -> Step,
+    ) -> Option<()> {
+        let (shared, (answer, is_done)) = (self.node().shared(), oneshot::channel());
+        shared.inbox.control(Control::Leaving(group, step(answer)));
+        let replica = shared.replicas.remove(group);
+        if let Some(replica) = &replica {
+            replica.waiters.close();
+        }
+        is_done.await.ok()?;
+        if let Some(replica) = replica {
+            let mut used = replica.used.subscribe();
+            // This may close an engine, which is slow.
+            drop(spawn_blocking(move || drop(replica)));
+            // An error means that the last user has dropped the replica.
+            while used.changed().await.is_ok() {}
+        }
+        Some(())
     }
 }

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::SLOT_COUNT;
 use kv_core::shards::ShiftStep;
-use shard_core::{Leader as _, lead};
+use listen::Boxed;
+use shard_core::{Configuration, Leader as _, lead};
 use stdx::GroupId;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -21,6 +22,7 @@ use super::rules::{adopt_rules, adopt_rules_to_serve};
 use crate::error::describe;
 use crate::ids::HOME_GROUP;
 use crate::replica::handle::ReplicaHandle;
+use crate::replica::retired::obey_ban;
 use crate::replica::watches::tell_watches;
 use crate::shards::backoff::PERIOD;
 use crate::shards::controller::Controller;
@@ -52,43 +54,44 @@ pub(crate) async fn maintain_groups(node: NodeHandle) {
             syncing.spawn(node.supervise("the controller", sync_controller(node.clone())));
         }
         if let Some(known) = node.shards.known() {
-            let own = node.id();
-            for (id, group) in &known.configuration.groups {
-                // Every node belongs to the home group.
-                if leaving.contains(id) {
+            let (own, configuration) = (node.id(), &known.configuration);
+            if configuration.banned.contains(&(own, node.shared().identity.store)) {
+                return obey_ban(node.shared());
+            }
+            for (&id, group) in &configuration.groups {
+                // The heir has its copy open until its part in the recovery is over.
+                let mut recoveries = configuration.recoveries.iter();
+                let is_copied =
+                    recoveries.any(|(it, of)| of.successor == id && leaving.contains(it));
+                if leaving.contains(&id) || is_copied {
                     continue;
                 }
-                if *id != HOME_GROUP && !maintained.contains_key(id) && controller.has_lost(*id) {
-                    let (controller, id) = (controller.clone(), *id);
-                    leaving.insert(id);
-                    left.spawn(node.supervise("a resync", async move {
-                        controller.renew(id).await;
-                        id
-                    }));
-                    continue;
-                }
-                if *id != HOME_GROUP && !group.hosts().any(|node| node == own) {
-                    maintained.remove(id);
-                    if node.of_group(*id).is_some() {
-                        let (controller, id) = (controller.clone(), *id);
-                        leaving.insert(id);
-                        left.spawn(node.supervise("leaving a group", async move {
-                            controller.leave(id).await;
-                            id
-                        }));
-                    }
-                    continue;
-                }
-                if maintained.contains_key(id) {
-                    continue;
-                }
-                match controller.host(*id, group.first_members(own).to_vec()).await {
-                    Ok(()) => maintained.extend(tasks_of(&node, *id).map(|tasks| (*id, tasks))),
-                    Err(error) => {
-                        tracing::error!("{own} can't host a replica of {id}: {}", describe(&error));
-                        has_failed = true;
-                    }
-                }
+                let (controller, is_maintained) =
+                    (controller.clone(), maintained.contains_key(&id));
+                let ending: Boxed<'_, ()> =
+                    match duty(&controller, configuration, id, is_maintained) {
+                        Duty::Survive => Box::pin(controller.survive(id)),
+                        Duty::Resync => Box::pin(controller.renew(id)),
+                        Duty::Leave => Box::pin(controller.leave(id)),
+                        Duty::Keep => continue,
+                        Duty::Host => {
+                            match controller.host(id, group.first_members(own).to_vec()).await {
+                                Ok(()) => maintained.extend(tasks_of(&node, id).map(|it| (id, it))),
+                                Err(error) => {
+                                    let error = describe(&error);
+                                    tracing::error!("{own} can't host a replica of {id}: {error}");
+                                    has_failed = true;
+                                }
+                            }
+                            continue;
+                        }
+                    };
+                maintained.remove(&id);
+                leaving.insert(id);
+                left.spawn(node.supervise("the end of a replica", async move {
+                    ending.await;
+                    id
+                }));
             }
         }
         tokio::select! {
@@ -102,6 +105,42 @@ pub(crate) async fn maintain_groups(node: NodeHandle) {
                 leaving.remove(&group);
             }
         }
+    }
+}
+
+/// What a node must do about a group.
+enum Duty {
+    Keep,
+    Host,
+    Leave,
+    Resync,
+    /// It takes part in the group's recovery.
+    Survive,
+}
+
+fn duty(
+    controller: &Controller,
+    configuration: &Configuration,
+    id: GroupId,
+    is_maintained: bool,
+) -> Duty {
+    let (node, recovery) = (controller.node(), configuration.recoveries.get(&id));
+    // Every node belongs to the home group.
+    let is_placed = id == HOME_GROUP || configuration.groups[&id].hosts().any(|it| it == node.id());
+    let has_stopped = !is_maintained && controller.has_stopped(id);
+    if recovery.is_some_and(|it| has_stopped || it.awaits(node.id())) {
+        Duty::Survive
+    } else if has_stopped || configuration.is_recovering(id) {
+        // After a restart, the configuration may be older than the mark.
+        Duty::Keep
+    } else if id != HOME_GROUP && !is_maintained && controller.has_lost(id) {
+        Duty::Resync
+    } else if !is_placed && node.of_group(id).is_some() {
+        Duty::Leave
+    } else if is_placed && !is_maintained {
+        Duty::Host
+    } else {
+        Duty::Keep
     }
 }
 

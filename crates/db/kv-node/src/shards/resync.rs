@@ -19,7 +19,7 @@ use crate::error::describe;
 use crate::replica::hosting;
 use crate::replica::inbox::{Control, Step};
 use crate::replica::left::{self, Memory};
-use crate::replica::lost::{RETURNS, is_lost};
+use crate::replica::lost::{self, RETURNS, is_lost};
 use crate::shards::ShardError;
 use crate::shards::controller::Controller;
 
@@ -53,6 +53,8 @@ enum RenewError {
     Waiting,
     #[error("the node is shutting down")]
     Ending,
+    #[error("the group is abandoned")]
+    Abandoned,
 }
 
 impl Controller {
@@ -71,7 +73,7 @@ impl Controller {
         loop {
             match self.renew_once(group, &mut progress).await {
                 Ok(()) => return tracing::info!("{own} resyncs {group} from its peers"),
-                Err(RenewError::Ending) => return,
+                Err(RenewError::Ending | RenewError::Abandoned) => return,
                 Err(error) => tracing::debug!("{group}: {}", describe(&error)),
             }
             sleep(POLL_INTERVAL).await;
@@ -81,9 +83,12 @@ impl Controller {
     async fn renew_once(&self, group: GroupId, progress: &mut Progress) -> Result<(), RenewError> {
         let own = self.node().id();
         let dir = group_dir(&self.node().config().data_dir, group);
-        let file = dir.join("LOST");
+        let file = dir.join(lost::FILE);
         let returns = fs::read_to_string(&file)? == RETURNS;
         let configuration = self.shards(None).await?;
+        if configuration.recoveries.get(&group).is_some_and(|it| it.awaits(own)) {
+            return Err(RenewError::Abandoned);
+        }
         let known = configuration.groups.get(&group);
         // The controller may place the group here again before this node has seen its removal.
         let is_removed = |it: &Group| {

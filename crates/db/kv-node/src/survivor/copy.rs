@@ -33,6 +33,11 @@ pub(super) fn replaceable(dir: &Path) -> Result<PathBuf, SurvivorError> {
     Ok(real)
 }
 
+/// Creates a directory durably.
+pub(super) fn make_dir(dir: &Path) -> Result<(), SurvivorError> {
+    files::make_dir(dir).map_err(failed("make", dir))
+}
+
 /// Removes a directory, if it exists.
 pub(super) fn remove(dir: &Path) -> Result<(), SurvivorError> {
     match fs::remove_dir_all(dir) {

@@ -7,18 +7,16 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use bytes::BytesMut;
 use engine::{Engine as _, FjallEngine, ReadView, Union};
 use kv_core::shards::{Shift, ShiftStep};
-use kv_core::{Batch, Command, Reply, SlotSet, StateMachine, begin_payload};
+use kv_core::{Batch, Command, Reply, SlotSet, StateMachine};
 use stdx::{GroupId, LogIndex, NodeId, Term};
 use wal::CorruptError;
 
-use super::apply;
-use super::copy;
-use super::open_damaged;
-use super::open_engine;
-use super::{Found, Lost, Revived, Survivor, SurvivorError};
+use super::copy::{self, make_dir};
+use super::{
+    Found, Lost, Revived, Survivor, SurvivorError, apply, open_damaged, open_engine, run_batch,
+};
 use crate::disk::{DataDir, group_dir};
 use crate::ids::HOME_GROUP;
 use crate::replica::snapshot::pending_installation;
@@ -144,14 +142,6 @@ fn take(survivor: &Survivor, dir: &Path, groups: &[GroupId]) -> Result<Taken, Su
     Ok(taken)
 }
 
-fn make_dir(dir: &Path) -> Result<(), SurvivorError> {
-    files::make_dir(dir).map_err(|source| SurvivorError::Io {
-        action: "make",
-        path: dir.to_path_buf(),
-        source,
-    })
-}
-
 fn open(dir: &Path, group: GroupId) -> Result<FjallEngine, SurvivorError> {
     open_engine(dir, group)
         .map_err(|source| SurvivorError::Engine { dir: dir.to_path_buf(), source })
@@ -165,19 +155,12 @@ fn run(engine: &FjallEngine, command: &Command<'_>) -> Result<Reply, SurvivorErr
 /// The same, some time after the last entry.
 fn run_after(
     engine: &FjallEngine,
-    span_ms: u64,
+    delay_ms: u64,
     command: &Command<'_>,
 ) -> Result<Reply, SurvivorError> {
     let mut batch = Batch::new();
     batch.push(command);
-    let mut payload = BytesMut::new();
-    begin_payload(&mut payload, engine.view().now_ms() + span_ms);
-    payload.extend_from_slice(batch.bytes());
-    let (index, term) = (engine.applied().next(), engine.applied_term());
-    let mut replies = Vec::new();
-    let applied = engine.apply(index, term, &payload, Some(&mut replies));
-    applied.map_err(|source| SurvivorError::Apply { index, source })?;
-    Ok(replies.pop().unwrap_or(Reply::Nil))
+    Ok(run_batch(engine, delay_ms, &batch)?.pop().unwrap_or(Reply::Nil))
 }
 
 /// For each group, the slots for which it has the latest state.

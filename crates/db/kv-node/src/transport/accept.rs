@@ -150,6 +150,7 @@ async fn converse(
             | Kind::Control
             | Kind::Read
             | Kind::Verify
+            | Kind::Survey
             | Kind::Archive
             | Kind::Claim
     ) {

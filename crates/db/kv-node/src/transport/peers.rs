@@ -36,7 +36,9 @@ use crate::transport::link::{Link, WantedLink};
 use crate::transport::mesh::{Mesh, RollCall};
 use crate::transport::received::Received;
 use crate::transport::routes::Routes;
-use crate::transport::standing::{Identities, LOST_DATA, describe_fence, take_cluster_id};
+use crate::transport::standing::{
+    Identities, LOST_DATA, describe_ban, describe_fence, take_cluster_id,
+};
 use crate::transport::stores::Stores;
 use crate::transport::submission::Submission;
 use crate::transport::witnesses::{Contact, Witnesses, is_of_election};
@@ -87,6 +89,10 @@ pub(crate) trait Owner: Send + Sync {
     fn fail(&self, reason: &str);
     /// A member of another cluster, with this one's name or not, takes this node for its peer.
     fn on_claim(&self, from: NodeId, has_same_name: bool);
+    /// Whether a recovery has declared this data directory of a node lost.
+    fn is_banned(&self, node: NodeId, store: u64) -> bool;
+    /// A peer says so of this node's directory.
+    fn on_ban(&self);
     /// Whether the node is shutting down, perhaps together with all others.
     fn is_ending(&self) -> bool;
     /// Serves a dedicated connection, on which a peer asks for a group's snapshot or changes.
@@ -414,6 +420,10 @@ impl Transport {
     /// Records the result of an attempt to connect to a peer.
     pub(super) fn contacted(&self, peer: NodeId, error: Option<&FrameError>) {
         let lost_data = format!("{} {LOST_DATA}", self.inner.identity.node);
+        let Identity { node, store, .. } = self.inner.identity;
+        if matches!(error, Some(FrameError::Refused(text)) if **text == describe_ban(node, store)) {
+            self.owner().on_ban();
+        }
         let contact = match error {
             None => Contact::Accepted,
             Some(FrameError::Refused(text)) if text.starts_with(&lost_data) => Contact::LostData,
@@ -472,6 +482,11 @@ impl Transport {
     /// That directory id.
     pub(crate) fn store_of(&self, node: NodeId) -> Option<u64> {
         self.inner.stores.lock().of(node)
+    }
+
+    /// The data directory with which a member has taken part, even if it is fenced now.
+    pub(crate) fn directory_of(&self, node: NodeId) -> Option<u64> {
+        self.inner.stores.lock().directory_of(node)
     }
 
     /// Ends all connections.

@@ -74,6 +74,11 @@ pub(super) fn describe_fence(node: NodeId) -> String {
     )
 }
 
+/// Why a banned directory is refused. Its node looks for this text.
+pub(super) fn describe_ban(node: NodeId, store: u64) -> String {
+    format!("`kontiki recover` has declared the directory {store:016x} of {node} lost")
+}
+
 /// The ids by which a node recognizes its cluster and its peers' data directories.
 pub(super) struct Identities<'a> {
     pub(super) identity: Identity,

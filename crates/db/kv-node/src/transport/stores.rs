@@ -204,6 +204,12 @@ impl Stores {
         self.known.get(&node).copied()
     }
 
+    /// The same, but for a fenced member the id that it had before.
+    pub(crate) fn directory_of(&self, node: NodeId) -> Option<u64> {
+        let fenced = || self.removed.iter().rfind(|(it, _)| *it == node).map(|(_, store)| *store);
+        if self.is_fenced(node) { fenced() } else { self.of(node) }
+    }
+
     pub(crate) fn save(&self) -> io::Result<()> {
         write(&self.file, self.known.clone())?;
         if self.removed.is_empty() {

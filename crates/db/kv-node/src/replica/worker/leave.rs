@@ -30,11 +30,14 @@ impl Worker {
                     self.groups.insert(group);
                 }
             }
-            Step::Forget(answer) => {
-                self.resting.retain(|group| group.id != id);
-                self.snapshots.push(snapshot::Job::Leave(id));
-                self.writes.push(Job::Forget(id, answer));
-            }
+            Step::Forget(answer) => self.drop_group(id, Job::Forget(id, answer)),
+            Step::Keep(answer) => self.drop_group(id, Job::Sync(answer)),
         }
+    }
+
+    fn drop_group(&mut self, id: GroupId, last_write: Job) {
+        self.resting.retain(|group| group.id != id);
+        self.snapshots.push(snapshot::Job::Leave(id));
+        self.writes.push(last_write);
     }
 }

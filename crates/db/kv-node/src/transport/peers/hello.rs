@@ -9,7 +9,7 @@ use crate::transport::Identity;
 use crate::transport::frame::{
     FrameError, ItemBuilder, Kind, put_clocks, put_levels, put_proofs, take_u64,
 };
-use crate::transport::standing::peek_cluster_id;
+use crate::transport::standing::{describe_ban, peek_cluster_id};
 
 impl Transport {
     /// The first item on a connection to `to`.
@@ -65,6 +65,8 @@ impl Transport {
             Some(format!("wrong node: {from} wants to talk to {to}, but this is {own}"))
         } else if expected.is_some_and(|expected| expected != from) || from == own {
             Some(format!("wrong node: expected {}, but {from} answered", expected.unwrap_or(own)))
+        } else if self.owner().is_banned(from, store) {
+            Some(describe_ban(from, store))
         } else {
             let id = peek_cluster_id(body.clone())?;
             // A peer with data may refuse this node's reply, unless it has sent one itself.
