@@ -17,6 +17,8 @@ const TEST: &str = "chaos::every_answer_can_be_explained_whatever_breaks";
 /// The test for more than [`SMALL_NODES_MAX`] nodes. It needs no namespaces.
 const LARGE_TEST: &str =
     "chaos::large::a_cluster_grows_beyond_sixteen_nodes_and_survives_the_loss_of_a_zone";
+const LOST_DISKS_TEST: &str =
+    "chaos::lost_disks::two_groups_are_recovered_from_two_lost_disks_while_the_others_serve";
 const SMALL_NODES_MAX: u16 = 16;
 /// The `unshare` flags that isolate the test, so that its mounts, links and processes are removed
 /// however it ends.
@@ -37,6 +39,7 @@ const EPISODES: [&str; 10] = [
 const TITLE: &str = "Fault injection";
 const TITLE_OF_GROUPS: &str = "Fault injection during slot migration";
 const TITLE_OF_LARGE: &str = "Fault injection into a large cluster";
+const TITLE_OF_LOST_DISKS: &str = "Recovery from two lost disks";
 const TITLE_OF_READ_LEASES: &str = "Fault injection with read leases";
 
 /// Arguments of `cargo xtask chaos`.
@@ -54,6 +57,9 @@ pub(crate) struct ChaosArgs {
     /// With more than one, slots move between the groups all the time, and a member is drained before it is replaced.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
     groups: u16,
+    /// Instead, lose two disks of more than 16 nodes, and recover the two groups that lose their majority.
+    #[arg(long)]
+    lost_disks: bool,
     /// The lease policy; the cluster's default if omitted.
     #[arg(long, value_parser = ["promised", "off", "wait-out", "log", "everywhere"])]
     lease: Option<String>,
@@ -85,6 +91,7 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
         !is_large || args.groups >= 8,
         "more than {SMALL_NODES_MAX} nodes need --groups 8 or more"
     );
+    ensure!(is_large || !args.lost_disks, "--lost-disks needs more than {SMALL_NODES_MAX} nodes");
     let binary = match &args.binary {
         Some(binary) => Some(fs::canonicalize(binary).context("--binary")?),
         None => is_large.then(optimized_binary).transpose()?,
@@ -122,7 +129,8 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     env.extend(args.lease.as_deref().map(|it| ("KONTIKI_CHAOS_LEASE", it)));
     env.extend(binary.as_deref().map(|it| ("KONTIKI_CHAOS_BINARY", it)));
     env.extend((!episodes.is_empty()).then_some(("KONTIKI_CHAOS_EPISODES", episodes.as_str())));
-    let name = if is_large { LARGE_TEST } else { TEST };
+    let large_test = if args.lost_disks { LOST_DISKS_TEST } else { LARGE_TEST };
+    let name = if is_large { large_test } else { TEST };
     let run = [&test[..], &["--", name, "--exact", "--nocapture"]].concat();
     let result = if alone {
         env.push(("KONTIKI_CHAOS_ALONE", "1"));
@@ -154,6 +162,16 @@ fn save(args: &ChaosArgs, directory: &Path, alone: bool) -> Result<()> {
     let seconds = (args.minutes * 60.0).round();
     let summary = directory.join("summary.md");
     let summary = fs::read_to_string(&summary).with_context(|| summary.display().to_string())?;
+    if args.lost_disks {
+        let section = format!(
+            "## {TITLE_OF_LOST_DISKS}\n\n\
+            Two of {nodes} nodes lost their disks under load, and two of {groups} groups their \
+            majority. {summary}\n\
+            Command: `cargo xtask chaos --nodes {nodes} --groups {groups} --lost-disks`. {}\n",
+            report::circumstances()
+        );
+        return report::save_section(TITLE_OF_LOST_DISKS, &section, TITLE);
+    }
     if *nodes > SMALL_NODES_MAX {
         let section = format!(
             "## {TITLE_OF_LARGE}\n\n\

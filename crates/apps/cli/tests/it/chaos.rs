@@ -17,6 +17,7 @@ mod frontends;
 mod history;
 mod holders;
 mod large;
+mod lost_disks;
 mod machines;
 mod mover;
 mod pipelines;

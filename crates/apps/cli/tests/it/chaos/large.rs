@@ -79,16 +79,16 @@ async fn a_cluster_grows_beyond_sixteen_nodes_and_survives_the_loss_of_a_zone() 
     std::fs::write(directory.join("summary.md"), summary + "\n").unwrap();
 }
 
-struct Site {
-    cluster: Cluster,
+pub(super) struct Site {
+    pub(super) cluster: Cluster,
     admin: Client,
     /// The time limit of a step, which grows with the cluster.
-    limit: Duration,
+    pub(super) limit: Duration,
 }
 
 impl Site {
     /// Three nodes with three groups.
-    fn found(directory: &Path, count: u16) -> Self {
+    pub(super) fn found(directory: &Path, count: u16) -> Self {
         let cluster = Cluster::unstarted(directory, FOUNDERS, count, &[]);
         let admin = client_of((0..ZONES).map(|at| cluster.grpc(at)));
         let mut site = Self { cluster, admin, limit: DEADLINE * u32::from(count / 8) };
@@ -100,14 +100,16 @@ impl Site {
     /// Starts those of these nodes that do not run, all at once.
     fn start(&mut self, nodes: impl Iterator<Item = usize>) {
         let nodes = Vec::from_iter(nodes.filter(|at| !self.cluster.runs(*at)));
-        for at in &nodes {
-            let args = [format!("--zone=zone-{}", at % ZONES), "--cluster-view=leaders".to_owned()];
-            self.cluster.start_node_with(*at, &args);
-        }
+        nodes.iter().for_each(|at| Self::start_node(&mut self.cluster, *at));
         block_in_place(|| nodes.into_iter().for_each(|at| self.cluster.wait_ready(at)));
     }
 
-    async fn grow(&mut self, groups: u64) -> String {
+    pub(super) fn start_node(cluster: &mut Cluster, at: usize) {
+        let args = [format!("--zone=zone-{}", at % ZONES), "--cluster-view=leaders".to_owned()];
+        cluster.start_node_with(at, &args);
+    }
+
+    pub(super) async fn grow(&mut self, groups: u64) -> String {
         let (began, count) = (Instant::now(), self.cluster.len());
         self.start(0..count);
         self.until_voters(ZONES).await;
@@ -234,7 +236,7 @@ impl Site {
 
     /// Waits until group 1 is empty, nothing moves and all groups have leaders. Returns the groups
     /// with slots.
-    async fn until_at_rest(&self) -> Vec<Group> {
+    pub(super) async fn until_at_rest(&self) -> Vec<Group> {
         let mut groups = Vec::new();
         eventually(self.limit, "the slots and replicas are in place", async || {
             let Outcome::Committed(shards) = self.admin.shards(None).await else { return false };
@@ -248,7 +250,7 @@ impl Site {
     }
 }
 
-fn key_of(group: &Group) -> String {
+pub(super) fn key_of(group: &Group) -> String {
     let is_owned = |key: &String| {
         let slot = u32::from(hash_slot(key.as_bytes()));
         group.slots.iter().any(|it| (it.first..=it.last).contains(&slot))
