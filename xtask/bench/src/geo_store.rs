@@ -1,8 +1,10 @@
 //! The geo store: inside its process, through gRPC streams beside Redis, three regions under
 //! load, and one region beside Valkey.
 
+mod loads;
 mod scale;
 mod sweep;
+mod system;
 
 use std::fs;
 use std::path::Path;
@@ -14,6 +16,7 @@ use xtask::sh;
 use crate::actors::measure;
 use crate::process::{Server, wait_until};
 use crate::report::{Row, Table, median};
+use crate::rows::Rows;
 use crate::{BenchArgs, build_peer};
 
 const PORT: u16 = 23_200;
@@ -33,10 +36,15 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
     let directory = crate::directory()?.join("geo-store");
     fs::create_dir_all(&directory)?;
     let mut tables = Vec::new();
-    if !args.beside_valkey {
-        tables.push(native(args, &directory)?);
+    if args.rows.is_empty() {
+        if !args.beside_valkey {
+            tables.push(native(args, &directory)?);
+        }
+        tables.push(scale::run(args, &directory)?);
     }
-    tables.push(scale::run(args, &directory)?);
+    if args.wants(Rows::Commands) && !args.beside_valkey {
+        tables.push(sweep::run(args, &directory)?);
+    }
     Ok(tables)
 }
 

@@ -126,7 +126,8 @@ pub(crate) struct BenchArgs {
     /// For `kv --rows large`: the memory budget.
     #[arg(long, default_value_t = 1_024)]
     memory_mib: u64,
-    /// For `kv`, `shard` and `geo`: only these rows. Only complete sections are written.
+    /// For `kv`, `shard`, `geo` and `geo-store`: only these rows. Only complete sections are
+    /// written.
     #[arg(long, value_enum, value_delimiter = ',')]
     rows: Vec<rows::Rows>,
     /// For `kv`: only these systems.
@@ -156,13 +157,13 @@ pub(crate) struct BenchArgs {
     /// For `geo --rows leases`: only these lease policies.
     #[arg(long, value_enum, value_delimiter = ',')]
     policy: Vec<geo::Policy>,
-    /// For `geo-store`: only the comparison with Valkey.
-    #[arg(long)]
+    /// For `geo-store`: only memory, restart and throughput beside Valkey.
+    #[arg(long, conflicts_with = "rows")]
     beside_valkey: bool,
     /// For `mud`: the number of players.
     #[arg(long, default_value_t = 5_000)]
     players: u64,
-    /// The duration of each load of `kv` (3; `large` 30), `mud` (20) and `shard` (40).
+    /// The duration of each load of `kv` (3; `large` 30), `geo-store` (2), `mud` (20) and `shard` (40).
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: Option<u64>,
     /// For `mud`: without Evennia. For `mapreduce`: without Spark and mrjob, which are slow.

@@ -1,4 +1,4 @@
-//! The parts of `kv`, `shard` and `geo` that `--rows` selects.
+//! The parts of `kv`, `shard`, `geo` and `geo-store` that `--rows` selects.
 
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
@@ -45,6 +45,8 @@ pub(crate) enum Rows {
     Leases,
     /// `geo`: reads at followers with read leases, and their cost to writes.
     Readers,
+    /// `geo-store`: the CPU time of every family of Redis commands, beside Valkey.
+    Commands,
 }
 
 impl Rows {
@@ -65,6 +67,7 @@ impl Rows {
             | Self::Memory => Bench::Kv,
             Self::Migration | Self::Idle | Self::Simulated => Bench::Shard,
             Self::Leases | Self::Readers => Bench::Geo,
+            Self::Commands => Bench::GeoStore,
         }
     }
 }

@@ -2,33 +2,29 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, BufRead as _, Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use xtask::sh;
 
-use super::sweep::{COUNT, FILL, LOADS, MEAN_RATIO_MAX};
+use super::system::{START_TIMEOUT, System, valkey_version};
 use crate::measure::{RedisLoad, Tools};
 use crate::process::{Server, cpu_time, resident_bytes, wait_until_idle};
 use crate::report::{Row, Table, median, number};
 use crate::systems::{clean, free_ports};
-use crate::{BenchArgs, build_kontiki, version_of};
+use crate::{BenchArgs, build_kontiki};
 
-const VALKEY: &str = "valkey-server";
 const VALUE_BYTES: u32 = 100;
-const LARGE_VALUE_BYTES: usize = 32 << 10;
 /// Keys in one pipeline while a server is filled or verified.
 const BATCH_KEYS: u64 = 1_000;
 /// A prime, so that its multiples visit every key once, in a scattered order.
 const STRIDE: u64 = 611_953;
 /// The pause before memory is measured, for checkpoints and AOF rewrites to end.
 const REST: Duration = Duration::from_secs(10);
-const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// The commands of session stores and rate limiters, by name. Each list runs on a new server.
 const APPLICATIONS: [&[(&str, &str)]; 4] = [
     &[("SET", "SET key:__rand_int__ VALUE")],
@@ -40,13 +36,6 @@ const APPLICATIONS: [&[(&str, &str)]; 4] = [
 const CPU_RATIO_MAX: f64 = 1.3;
 /// The headline is a rate, because the summary takes a larger ratio for a better one.
 const HEADLINE: &str = "mean of SET, SET EX, INCR and HSET, operations per CPU second";
-
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-enum System {
-    /// With this many actors.
-    Kontiki(u8),
-    Valkey,
-}
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Figure {
@@ -83,9 +72,6 @@ pub(super) fn run(args: &BenchArgs, directory: &Path) -> Result<Table> {
             bench.load(system, false, false)?;
         }
         bench.applications()?;
-        for system in bench.systems.clone() {
-            bench.sweep(system)?;
-        }
     }
     for system in [4, 16, 64].map(System::Kontiki) {
         let server = bench.start_with_keys(system, true, bench.keys)?;
@@ -97,7 +83,7 @@ pub(super) fn run(args: &BenchArgs, directory: &Path) -> Result<Table> {
         name: "geo-store-valkey",
         title: "The geo store beside Valkey",
         method: bench.method(),
-        rows: bench.rows().into_iter().chain(bench.sweep_rows()).collect(),
+        rows: bench.rows(),
         command: format!("cargo xtask bench geo-store --beside-valkey --rounds {rounds}"),
     })
 }
@@ -121,17 +107,11 @@ impl Bench {
             sh::have("redis-benchmark", &["--version"]),
             "redis-benchmark is not installed: it is in Debian's redis-tools"
         );
-        let mut systems = vec![System::Kontiki(1)];
-        if sh::have(VALKEY, &["--version"]) {
-            systems.push(System::Valkey);
-        } else {
-            eprintln!("skip: {VALKEY} is not in PATH");
-        }
         let kontiki = build_kontiki()?;
         Ok(Self {
             tools: Tools::new(kontiki.clone()),
             kontiki,
-            systems,
+            systems: System::installed(),
             directory: directory.join("data"),
             port: free_ports()?,
             keys: if args.quick { 100_000 } else { 1_000_000 },
@@ -157,39 +137,7 @@ impl Bench {
         is_durable: bool,
         is_ready: impl Fn() -> io::Result<()>,
     ) -> Result<Server> {
-        let mut command;
-        if let System::Kontiki(actors) = system {
-            command = Command::new(&self.kontiki);
-            command
-                .args(["geo", "serve", "--actors", &actors.to_string()])
-                .args(["--port", &(self.port + 1).to_string()])
-                .args(["--resp-listen", &format!("127.0.0.1:{}", self.port)]);
-            if is_durable {
-                command.arg("--data-dir").arg(self.directory.join("geo"));
-            } else {
-                command.arg("--in-memory");
-            }
-        } else {
-            command = Command::new(VALKEY);
-            command
-                .args(["--port", &self.port.to_string(), "--bind", "127.0.0.1"])
-                .args(["--save", "", "--appendfsync", "always"])
-                .args(["--appendonly", if is_durable { "yes" } else { "no" }])
-                .arg("--dir")
-                .arg(&self.directory);
-        }
-        let log = self.directory.with_extension("log");
-        let mut server = Server::start(&mut command, &log)?;
-        let started = Instant::now();
-        while let Err(error) = is_ready() {
-            ensure!(
-                !server.has_ended()? && started.elapsed() < START_TIMEOUT,
-                "{system:?} is not ready ({error}): see {}",
-                log.display()
-            );
-            thread::sleep(Duration::from_millis(5));
-        }
-        Ok(server)
+        system.start(&self.kontiki, (&self.directory, self.port), is_durable, is_ready)
     }
 
     fn start_with_keys(&self, system: System, is_durable: bool, keys: u64) -> Result<Server> {
@@ -263,28 +211,6 @@ impl Bench {
         Ok(())
     }
 
-    /// Runs all loads of the sweep on one server.
-    fn sweep(&mut self, system: System) -> Result<()> {
-        let server = self.start_with_keys(system, true, 1)?;
-        for (line, count) in FILL {
-            fill(self.port, &with_values(line), count)?;
-        }
-        for it in LOADS {
-            let requests = (self.keys / it.divisor).max(16);
-            let load = RedisLoad {
-                command: it.name,
-                // No connection sends more than its share of a few requests.
-                clients: if requests < 1_000 { 1 } else { 50 },
-                pipeline: 16,
-                requests,
-                keys: COUNT,
-                value_bytes: VALUE_BYTES,
-            };
-            self.measure(system, &server, &load, it.line)?;
-        }
-        Ok(())
-    }
-
     fn measure(
         &mut self,
         system: System,
@@ -294,30 +220,14 @@ impl Bench {
     ) -> Result<()> {
         let pids = server.pids();
         let before = cpu_time(&pids);
-        let sample = self.tools.redis_benchmark_of(&pids, self.port, load, &with_values(line))?;
+        let line = line.replace("VALUE", &"v".repeat(VALUE_BYTES as usize));
+        let sample = self.tools.redis_benchmark_of(&pids, self.port, load, &line)?;
         // The hub merges the last writes after their replies.
         wait_until_idle(&pids);
         let cpu_us = cpu_time(&pids).saturating_sub(before).as_secs_f64() * 1e6;
         self.note(system, Figure::Cpu(load.command, true), cpu_us / load.requests as f64);
         self.note(system, Figure::Rate(load.command, true), sample.per_second);
         Ok(())
-    }
-
-    /// The loads of the sweep that have a target, and the geometric mean of all.
-    fn sweep_rows(&self) -> Vec<Row> {
-        let pairs = LOADS.map(|it| self.pair(1, Figure::Cpu(it.name, true)));
-        let mean = |times_us: [Option<f64>; LOADS.len()]| {
-            Some(times_us.into_iter().product::<Option<f64>>()?.powf(1.0 / LOADS.len() as f64))
-        };
-        let means = (mean(pairs.map(|it| it.0)), mean(pairs.map(|it| it.1)));
-        let targets =
-            LOADS.iter().zip(pairs).filter_map(|(it, pair)| Some((it.name, pair, it.ratio_max?)));
-        let all = targets.chain([("all commands, geometric mean", means, MEAN_RATIO_MAX)]);
-        let row = |(name, pair, ratio_max)| {
-            Row::at_most(&format!("CPU time of {name}"), pair, "Valkey", "us")
-                .with_ratio_at_most(ratio_max)
-        };
-        all.map(row).collect()
     }
 
     /// The medians of Kontiki with this many actors, and of Valkey.
@@ -381,8 +291,6 @@ impl Bench {
     }
 
     fn method(&self) -> String {
-        let version = version_of(VALKEY, &["--version"]);
-        let version = version.split(' ').find_map(|word| word.strip_prefix("v="));
         format!(
             "One region's Redis frontend runs beside one Valkey {}, with {} keys\n\
              of 16 B and {VALUE_BYTES} B values. Both systems sync every write before they\n\
@@ -391,33 +299,11 @@ impl Bench {
              is the resident set {} s after the last request, measured once. A restart\n\
              follows `kill -9` and ends with the first successful read. The loads with\n\
              pipelines of 16 have a tenth of the keys, and their mean is geometric.",
-            version.unwrap_or("(not installed)"),
+            valkey_version(),
             number(Some(self.keys as f64)),
             REST.as_secs(),
         )
     }
-}
-
-fn with_values(line: &str) -> String {
-    let small = "v".repeat(VALUE_BYTES as usize);
-    line.replace("VALUE", &small).replace("LARGE", &"v".repeat(LARGE_VALUE_BYTES))
-}
-
-/// Sends a command with a one-line reply `count` times, with redis-benchmark's numbers for `#`.
-fn fill(port: u16, line: &str, count: u64) -> Result<()> {
-    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-    stream.set_read_timeout(Some(START_TIMEOUT))?;
-    let mut replies = io::BufReader::new(stream.try_clone()?).lines();
-    for first in (0..count).filter(|number| number % BATCH_KEYS == 0) {
-        let numbers = first..count.min(first + BATCH_KEYS);
-        let requests = numbers.clone().map(|it| line.replace('#', &format!("{it:012}")) + "\r\n");
-        stream.write_all(requests.collect::<String>().as_bytes())?;
-        for _ in numbers {
-            let reply = replies.next().transpose()?;
-            ensure!(reply.as_ref().is_some_and(|it| !it.starts_with('-')), "{line}: {reply:?}");
-        }
-    }
-    Ok(())
 }
 
 /// A value as a bulk string.
