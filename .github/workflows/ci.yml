@@ -62,7 +62,7 @@ jobs:
       - run: git worktree add "$RUNNER_TEMP/previous" a777df59
       - run: cargo build --bin kontiki
         working-directory: ${{ runner.temp }}/previous
-      - run: cargo xtask test -p kontiki upgrade::a_sharded_cluster
+      - run: cargo xtask test -p kontiki upgrade::a_sharded_cluster geo_upgrade::
         env:
           KONTIKI_OLD_BINARY: ${{ runner.temp }}/previous/target/debug/kontiki
 

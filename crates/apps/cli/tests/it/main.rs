@@ -24,6 +24,7 @@ mod courses;
 mod demo;
 mod faults;
 mod geo;
+mod geo_upgrade;
 mod geo_users;
 mod import;
 mod import_sources;

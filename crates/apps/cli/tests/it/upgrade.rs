@@ -132,7 +132,7 @@ fn under_load(layout: &Layout<'_>, rounds: &[AtomicI64; 3], without: u16, step: 
     });
 }
 
-fn old_binary() -> Option<OsString> {
+pub(crate) fn old_binary() -> Option<OsString> {
     let binary = std::env::var_os(OLD_BINARY);
     if binary.is_none() {
         testkit::peers::skip(&format!(
