@@ -13,7 +13,7 @@ use crate::counter::{add_up, parts_in, records_in};
 use crate::generation::{Generation, Generations};
 use crate::keyspace::{BatchFull, Keyspace};
 use crate::name::{Name, concat, member_name, name_of, push_sized};
-use crate::view::{Cell, Counter, View};
+use crate::view::{Cell, Cells, Counter, View};
 
 /// Fields that are deleted between two seeks.
 const PAGE_FIELDS: usize = 1_024;
@@ -50,7 +50,7 @@ impl<'a> View<'a> {
         self,
         key: &[u8],
         after: Option<&[u8]>,
-    ) -> impl Iterator<Item = (&'a [u8], Vec<Cell<'a>>)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a [u8], Cells<'a>)> + use<'a> {
         let mut cells =
             hash_cells(self, key, after).filter(|(_, it)| it.value.is_some()).peekable();
         iter::from_fn(move || {
@@ -161,6 +161,9 @@ fn resolve<'a>(cells: &[Cell<'a>], generations: &Generations) -> Option<Field<'a
         Some((cell.time, text, generations.show(stored, cell.time)?))
     };
     let own = cells.iter().filter_map(shown).max();
+    if let ([_], Some((_, text, generation))) = (cells, own) {
+        return Some((text.into(), generation));
+    }
     let parts = parts_in(Space::Wish, cells, generations);
     let visible = parts.iter().filter(|it| it.is_visible(generations)).map(|it| it.generation);
     let latest = visible.chain(own.map(|it| it.2)).max()?;

@@ -60,7 +60,8 @@ impl OwnedKeyspace {
         }
     }
 
-    pub(crate) fn with<T>(&mut self, run: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
+    /// Runs a function on it.
+    pub fn with<T>(&mut self, run: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
         let mut keys = Keyspace {
             bytes: self.bytes,
             bytes_max: self.bytes_max,
@@ -128,12 +129,13 @@ impl<'a> Keyspace<'a> {
     }
 
     /// An empty keyspace to [swap](Self::swap) with.
-    pub(crate) fn blank(&self) -> OwnedKeyspace {
+    #[must_use]
+    pub fn blank(&self) -> OwnedKeyspace {
         OwnedKeyspace::new(self.replica.blank(), self)
     }
 
     /// Exchanges all data with another keyspace, without copying any key.
-    pub(crate) const fn swap(&mut self, other: &mut OwnedKeyspace) {
+    pub const fn swap(&mut self, other: &mut OwnedKeyspace) {
         swap(self.replica, &mut other.replica);
         swap(self.cursors, &mut other.cursors);
         swap(self.staged, &mut other.staged);

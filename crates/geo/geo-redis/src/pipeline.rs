@@ -66,6 +66,12 @@ impl Pipeline {
         self.queue.has_writes
     }
 
+    /// Whether any command needs the script interpreter.
+    #[must_use]
+    pub const fn has_scripts(&self) -> bool {
+        self.queue.has_scripts
+    }
+
     /// Runs commands until none is left or the batch is full. Once the outcome of its writes is
     /// known, the caller calls [`commit`](Self::commit) or [`fail`](Self::fail).
     pub fn run(&mut self, keys: &mut Keyspace<'_>) {

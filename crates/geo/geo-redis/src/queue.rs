@@ -4,7 +4,7 @@ use core::ops::Index;
 
 use resp::Request;
 
-use crate::commands::Command;
+use crate::commands::{Command, Kind};
 
 /// The capacity of each buffer that an idle connection keeps.
 const BYTES_KEPT: usize = 64 << 10;
@@ -26,6 +26,7 @@ pub(crate) struct Queue {
     /// Each entry, and the end of its arguments in `ends`.
     entries: Vec<(Entry, usize)>,
     pub(crate) has_writes: bool,
+    pub(crate) has_scripts: bool,
 }
 
 /// The arguments of a command, without its name.
@@ -44,7 +45,10 @@ impl Queue {
             self.ends.push(self.bytes.len());
         }
         self.entries.push((entry, self.ends.len()));
-        self.has_writes |= matches!(entry, Entry::Command(command) if command.may_write());
+        if let Entry::Command(command) = entry {
+            self.has_writes |= command.may_write();
+            self.has_scripts |= matches!(command.kind(), Kind::Script(..));
+        }
     }
 
     #[inline]
@@ -77,7 +81,7 @@ impl Queue {
         self.bytes.shrink_to(BYTES_KEPT);
         self.ends.shrink_to(BYTES_KEPT / size_of::<usize>());
         self.entries.shrink_to(BYTES_KEPT / size_of::<usize>());
-        self.has_writes = false;
+        (self.has_writes, self.has_scripts) = (false, false);
     }
 }
 

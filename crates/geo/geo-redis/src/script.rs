@@ -1,7 +1,7 @@
 //! The keyspace as a script sees it. The interpreter is the caller's: see [`Settings::scripting`].
 //!
-//! A script is a transaction, and only its writes replicate. The actor lends the keyspace to the
-//! interpreter's thread, and waits.
+//! A script is a transaction, and only its writes replicate. The caller lends the keyspace to the
+//! interpreter.
 //!
 //! So that other clients do not wait for a slow script, it is rolled back and *rehearsed* on a copy
 //! of the keyspace. The actor then replays its commands. If each gets the reply that the script has
@@ -33,7 +33,8 @@ pub struct ScriptCall<'s, 'a, 'k> {
     /// The script may not write.
     pub is_read_only: bool,
     may_defer: bool,
-    is_deferred: bool,
+    /// How it continues in a later batch, if it has not ended in this one.
+    next: Option<Attempt>,
     transcript: Option<Transcript>,
 }
 
@@ -98,14 +99,14 @@ pub(crate) fn run(
         arguments: arguments.rest(0).collect(),
         is_read_only: !command.may_write(),
         may_defer: is_first && !savepoint.is_nested,
-        is_deferred: false,
+        next: None,
         transcript,
     };
     let outcome = scripting(&mut script);
-    let ScriptCall { is_deferred, transcript, .. } = script;
-    call.keys.end(savepoint, outcome.is_ok() && !is_deferred);
-    if is_deferred {
-        call.carry.attempt = Attempt::Deferred;
+    let ScriptCall { next, transcript, .. } = script;
+    call.keys.end(savepoint, outcome.is_ok() && next.is_none());
+    if let Some(next) = next {
+        call.carry.attempt = next;
         return Err(Stop::Again);
     }
     if let Some(transcript) = transcript {
@@ -139,8 +140,13 @@ impl<'a> ScriptCall<'_, 'a, '_> {
     }
 
     /// Discards the script's writes, and has it run again while the region serves other clients.
-    pub const fn defer(&mut self) {
-        self.is_deferred = true;
+    pub fn defer(&mut self) {
+        self.next = Some(Attempt::Deferred);
+    }
+
+    /// Has a script that [may be deferred](Self::may_defer) start in the next batch instead.
+    pub fn postpone(&mut self) {
+        self.next = Some(Attempt::First);
     }
 
     /// Moves the keyspace into a sandbox, which must be [taken back](Self::take_back). `spare` is

@@ -23,7 +23,7 @@ use crate::actors::{HubMessage, Mode};
 use crate::local::Local;
 use crate::security::Security;
 use crate::users::Authenticator;
-pub(crate) use scripts::scripting;
+pub(crate) use scripts::{Workers, scripting};
 
 /// Concurrent connections, as in Redis.
 const CLIENTS_MAX: usize = 10_000;
@@ -53,6 +53,7 @@ pub(crate) struct Frontend {
     pub(crate) expired: Arc<AtomicU64>,
     pub(crate) quotas: Option<ClientQuotas>,
     pub(crate) settings: Arc<Settings>,
+    pub(crate) workers: Arc<Workers>,
     /// Has [`REHEARSALS_MAX`] permits.
     pub(crate) rehearsals: Arc<Semaphore>,
     pub(crate) is_durable: bool,

@@ -345,6 +345,7 @@ impl Server {
                     memory_bytes_max: options.memory_bytes_max.unwrap_or(0),
                     scripting: Some(scripting()),
                 }),
+                workers: Arc::default(),
                 rehearsals: Arc::new(Semaphore::new(REHEARSALS_MAX)),
                 is_durable: options.data_dir.is_some(),
                 started: self.started,

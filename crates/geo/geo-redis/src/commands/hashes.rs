@@ -47,7 +47,9 @@ fn set_fields(
         return Err(wrong_arity(name).into());
     }
     check_size(key, arguments.rest(1).step_by(2), "field")?;
-    check_type(call.keys.view(), key)?;
+    let view = call.keys.view();
+    let has_fields = view.has_any(Space::Member) && view.field(key, &arguments[1]).is_some();
+    check_type_given(view, key, has_fields)?;
     let (mut added, mut joined) = (0, None);
     for at in (1..arguments.len()).step_by(2) {
         let (field, value) = (&arguments[at], &arguments[at + 1]);
@@ -116,17 +118,20 @@ fn read_fields(
     reply: impl Fn(Option<&[u8]>, &mut Encoder<'_>),
 ) -> Outcome {
     let (key, view) = (&arguments[0], call.keys.view());
-    check_type(view, key)?;
+    let mut has_fields = false;
     for field in arguments.rest(1) {
-        reply(view.field(key, field).map(|it| it.0).as_deref(), &mut call.out);
+        let text = view.field(key, field).map(|it| it.0);
+        has_fields |= text.is_some();
+        reply(text.as_deref(), &mut call.out);
         check_reply(&call.out)?;
     }
-    Ok(())
+    check_type_given(view, key, has_fields)
 }
 
 pub(super) fn hlen(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
-    check_type(call.keys.view(), &arguments[0])?;
-    call.out.count(call.keys.size(Collection::Hash, &arguments[0]));
+    let size = call.keys.size(Collection::Hash, &arguments[0]);
+    check_type_given(call.keys.view(), &arguments[0], size > 0)?;
+    call.out.count(size);
     Ok(())
 }
 
@@ -136,7 +141,9 @@ pub(super) fn hgetall(
     arguments: Arguments<'_>,
     listed: Fields,
 ) -> Outcome {
-    let fields: Vec<_> = fields(call.keys.view(), &arguments[0], None)?.collect();
+    let (key, view) = (&arguments[0], call.keys.view());
+    let fields = Vec::from_iter(view.fields(key, None).map(|(name, (text, _))| (name, text)));
+    check_type_given(view, key, !fields.is_empty())?;
     match listed {
         Fields::Pairs => call.out.map(fields.len()),
         Fields::Names | Fields::Values => call.out.array(fields.len()),
@@ -167,8 +174,14 @@ pub(super) fn hscan(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcom
 
 /// Fails if a key has another type. A hash may be empty: finding a field passes all removed ones.
 fn check_type(view: View<'_>, key: &[u8]) -> Outcome {
+    check_type_given(view, key, false)
+}
+
+/// As [`check_type`]. A field hides any set, so a caller that has found one saves a seek.
+fn check_type_given(view: View<'_>, key: &[u8], has_fields: bool) -> Outcome {
     let is_set = || {
-        view.has_any(Space::Member)
+        !has_fields
+            && view.has_any(Space::Member)
             && view.members(key, None).next().is_some()
             && view.fields(key, None).next().is_none()
     };

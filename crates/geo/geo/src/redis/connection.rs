@@ -204,7 +204,10 @@ impl Connection {
             }
             let mode = if self.pipeline.has_writes() { Mode::Write } else { Mode::Read };
             let pipeline = core::mem::take(&mut self.pipeline);
-            let ran = self.frontend.local.transact_with(mode, pipeline, Pipeline::run);
+            let workers = Arc::clone(&self.frontend.workers);
+            let ran = self.frontend.local.transact_with(mode, pipeline, move |pipeline, keys| {
+                workers.run(pipeline, keys);
+            });
             let (pipeline, outcome) =
                 ran.await.ok_or_else(|| io::Error::other(Refusal::Unknown))?;
             self.pipeline = pipeline;
@@ -222,8 +225,9 @@ impl Connection {
         match self.frontend.local.transact(Mode::Read, |keys| keys.fork()).await {
             Ok(copy) => {
                 let mut pipeline = core::mem::take(&mut self.pipeline);
+                let workers = Arc::clone(&self.frontend.workers);
                 let rehearsal = tokio::task::spawn_blocking(move || {
-                    pipeline.rehearse(copy);
+                    workers.rehearse(&mut pipeline, copy);
                     drop(permit);
                     pipeline
                 });

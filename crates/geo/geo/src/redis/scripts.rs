@@ -1,24 +1,27 @@
 //! Lua scripts: the script cache, and the threads that run the interpreter.
 //!
-//! The interpreter needs a large stack and cannot move between threads. The keyspace moves to it
-//! instead, so that a script crosses threads twice, however many commands it runs.
+//! The interpreter needs a large stack and cannot move between threads. A pipeline that has scripts
+//! moves to it instead, with the keyspace, so it crosses threads twice for all its commands.
 
 use core::cell::RefCell;
 use core::time::Duration;
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
+use std::time::Instant;
 
 use bytes::BytesMut;
-use geo_redis::{Sandbox, ScriptAction, ScriptCall, Scripting};
+use geo_redis::{Keyspace, OwnedKeyspace, Pipeline, Sandbox, ScriptAction, ScriptCall, Scripting};
 use kv_script::{Abort, Call, Flags, Host, Interpreter, KillSwitch, Limits, STACK_BYTES, Script};
 use parking_lot::Mutex;
-use resp::{Encoder, Protocol, parse_i64};
+use resp::{Encoder, parse_i64};
 
 const LIMITS: Limits = Limits { time: Duration::from_secs(2), memory_bytes: 64 << 20 };
 
-/// A script that takes longer is deferred, because the actor and all Redis clients wait for it.
+/// A script that takes longer is deferred, because the actor and all Redis clients wait for it. A
+/// pipeline starts no further script after this long, until they have had their turn.
 const PROMPT_TIME: Duration = Duration::from_millis(50);
 
 /// The interval at which such a script is told to stop. It may not have begun yet.
@@ -28,11 +31,18 @@ const KILL_INTERVAL: Duration = Duration::from_millis(5);
 const CACHE_SCRIPTS_MAX: usize = 10_000;
 const CACHE_BYTES_MAX: usize = 64 << 20;
 
+thread_local! {
+    /// Only the threads of [`Workers`] have one.
+    static ENGINE: RefCell<Option<Engine>> = const { RefCell::new(None) };
+}
+
+/// The idle threads: one for the actor, and one for each concurrent rehearsal.
+#[derive(Debug, Default)]
+pub(crate) struct Workers(Mutex<Vec<Worker>>);
+
 #[derive(Default)]
 struct Scripts {
     cache: Mutex<Cache>,
-    /// The idle threads: one for the actor, and one for each concurrent rehearsal.
-    workers: Mutex<Vec<Worker>>,
 }
 
 #[derive(Default)]
@@ -44,23 +54,32 @@ struct Cache {
 }
 
 /// The caller's ends of the channels. The thread ends when they are dropped.
+#[derive(Debug)]
 struct Worker {
     jobs: SyncSender<Job>,
-    outcomes: Receiver<(Box<Sandbox>, Outcome)>,
+    results: Receiver<(Pipeline, Option<Box<OwnedKeyspace>>)>,
     switch: KillSwitch,
+    /// When the running script must stop, if it may be deferred.
+    deadline: Arc<Mutex<Option<Instant>>>,
+    spare: Option<Box<OwnedKeyspace>>,
+}
+
+#[derive(Debug)]
+enum Job {
+    Run(Pipeline, Box<OwnedKeyspace>),
+    Rehearse(Pipeline, Box<OwnedKeyspace>),
+}
+
+/// A thread's interpreter.
+struct Engine {
+    interpreter: Interpreter,
+    host: Rc<RefCell<SandboxHost>>,
     spare: Option<Box<Sandbox>>,
+    seed: u64,
+    deadline: Arc<Mutex<Option<Instant>>>,
+    /// When the first script of the current job began.
+    started: Option<Instant>,
 }
-
-struct Job {
-    script: Script,
-    /// `KEYS` and `ARGV`, and the number of keys. Without them the script is only compiled.
-    inputs: Option<(Vec<Vec<u8>>, usize)>,
-    protocol: Protocol,
-    sandbox: Box<Sandbox>,
-}
-
-/// The encoded reply, or the error after which the writes are discarded. `None` if it was killed.
-type Outcome = Option<Result<BytesMut, String>>;
 
 /// The keyspace while a script runs, and the error with which that has stopped the script.
 #[derive(Default)]
@@ -69,10 +88,44 @@ struct SandboxHost {
     failure: Option<String>,
 }
 
-/// A region's scripts.
+/// A region's scripts. The pipelines that have any must be run by [`Workers`].
 pub(crate) fn scripting() -> Scripting {
     let scripts = Scripts::default();
     Box::new(move |call| scripts.answer(call))
+}
+
+impl Workers {
+    /// As [`Pipeline::run`], on an interpreter's thread if the pipeline needs one.
+    pub(crate) fn run(&self, pipeline: &mut Pipeline, keys: &mut Keyspace<'_>) {
+        if !pipeline.has_scripts() {
+            return pipeline.run(keys);
+        }
+        self.with(pipeline, |worker, pipeline| {
+            let mut lent = worker.spare.take().unwrap_or_else(|| Box::new(keys.blank()));
+            keys.swap(&mut lent);
+            let (pipeline, lent) = worker.run(Job::Run(pipeline, lent));
+            let mut lent = lent.expect("a run returns its keyspace");
+            keys.swap(&mut lent);
+            worker.spare = Some(lent);
+            pipeline
+        });
+    }
+
+    /// As [`Pipeline::rehearse`].
+    pub(crate) fn rehearse(&self, pipeline: &mut Pipeline, copy: OwnedKeyspace) {
+        self.with(pipeline, |worker, pipeline| worker.run(Job::Rehearse(pipeline, copy.into())).0);
+    }
+
+    fn with(&self, pipeline: &mut Pipeline, run: impl FnOnce(&mut Worker, Pipeline) -> Pipeline) {
+        let idle = self.0.lock().pop();
+        match idle.map_or_else(Worker::start, Ok) {
+            Ok(mut worker) => {
+                *pipeline = run(&mut worker, core::mem::take(pipeline));
+                self.0.lock().push(worker);
+            }
+            Err(error) => pipeline.fail(&error),
+        }
+    }
 }
 
 impl Scripts {
@@ -81,7 +134,7 @@ impl Scripts {
         match call.action {
             ScriptAction::Load => {
                 let script = Script::new(words[1]);
-                self.load(call, &script)?;
+                self.load(&script)?;
                 call.out().bulk(script.sha().as_bytes());
             }
             ScriptAction::Exists => {
@@ -119,15 +172,12 @@ impl Scripts {
             self.find(words[0])
         } else {
             let script = Script::new(words[0]);
-            self.load(call, &script)?;
+            self.load(&script)?;
             Some(script)
         };
         let script = found.ok_or("NOSCRIPT No matching script. Please use EVAL.")?;
         call.is_read_only |= script.flags()?.is_some_and(Flags::no_writes);
-        let inputs = words[2..].iter().map(|it| it.to_vec()).collect();
-        let reply = self.run(call, script, Some((inputs, count)))?;
-        call.out().raw(&reply);
-        Ok(())
+        with_engine(|engine| engine.run(call, &script, words[2..].split_at(count)))
     }
 
     fn find(&self, sha: &[u8]) -> Option<Script> {
@@ -135,34 +185,13 @@ impl Scripts {
     }
 
     /// Compiles and caches a script, unless it is cached.
-    fn load(&self, call: &mut ScriptCall<'_, '_, '_>, script: &Script) -> Result<(), String> {
+    fn load(&self, script: &Script) -> Result<(), String> {
         if self.cache.lock().scripts.contains_key(script.sha()) {
             return Ok(());
         }
-        self.run(call, script.clone(), None)?;
+        with_engine(|engine| engine.interpreter.check(script))?;
         self.cache.lock().insert(script);
         Ok(())
-    }
-
-    fn run(
-        &self,
-        call: &mut ScriptCall<'_, '_, '_>,
-        script: Script,
-        inputs: Option<(Vec<Vec<u8>>, usize)>,
-    ) -> Result<BytesMut, String> {
-        let idle = self.workers.lock().pop();
-        let mut worker = idle.map_or_else(Worker::start, Ok)?;
-        let (protocol, may_defer) = (call.out().protocol(), call.may_defer() && inputs.is_some());
-        let job = Job { script, inputs, protocol, sandbox: call.lend(worker.spare.take()) };
-        // If the thread has panicked, the replica is gone, and the actor must restart too.
-        let (mut sandbox, outcome) = worker.run(job, may_defer).expect("the interpreter answers");
-        call.take_back(&mut sandbox);
-        worker.spare = Some(sandbox);
-        self.workers.lock().push(worker);
-        outcome.unwrap_or_else(|| {
-            call.defer();
-            Ok(BytesMut::new())
-        })
     }
 }
 
@@ -184,66 +213,101 @@ impl Cache {
 
 impl Worker {
     fn start() -> Result<Self, String> {
-        let ((jobs, inbox), (outbox, outcomes)) = (sync_channel(1), sync_channel(1));
-        let switch = KillSwitch::default();
+        let ((jobs, inbox), (outbox, results)) = (sync_channel(1), sync_channel(1));
+        let (switch, deadline) = (KillSwitch::default(), Arc::default());
         let builder = thread::Builder::new().name("geo-scripts".to_owned()).stack_size(STACK_BYTES);
-        let own = switch.clone();
-        let spawned = builder.spawn(move || work(&inbox, &outbox, own));
+        let shared = (switch.clone(), Arc::clone(&deadline));
+        let spawned = builder.spawn(move || {
+            ENGINE.set(Some(Engine::new(shared.0, shared.1)));
+            while inbox.recv().is_ok_and(|job: Job| outbox.send(job.run()).is_ok()) {}
+            ENGINE.set(None);
+        });
         spawned.map_err(|error| format!("ERR cannot start the script interpreter: {error}"))?;
-        Ok(Self { jobs, outcomes, switch, spare: None })
+        Ok(Self { jobs, results, switch, deadline, spare: None })
     }
 
-    /// Returns `None` if the thread has ended.
-    fn run(&self, job: Job, may_kill: bool) -> Option<(Box<Sandbox>, Outcome)> {
-        self.jobs.send(job).ok()?;
-        if !may_kill {
-            return self.outcomes.recv().ok();
-        }
+    /// Waits for a job, and stops its scripts at their deadlines. If the thread has panicked, the
+    /// replica is gone, and the actor must restart too.
+    fn run(&self, job: Job) -> (Pipeline, Option<Box<OwnedKeyspace>>) {
+        self.jobs.send(job).expect("the interpreter runs");
         let mut timeout = PROMPT_TIME;
         loop {
-            match self.outcomes.recv_timeout(timeout) {
-                Err(RecvTimeoutError::Timeout) => {
-                    let _was_running = self.switch.kill();
-                }
-                ended => return ended.ok(),
+            match self.results.recv_timeout(timeout) {
+                Err(RecvTimeoutError::Timeout) => timeout = KILL_INTERVAL,
+                ended => return ended.expect("the interpreter answers"),
             }
-            timeout = KILL_INTERVAL;
+            // The lock keeps the next script from starting, which must not be stopped.
+            let deadline = self.deadline.lock();
+            if deadline.is_some_and(|it| Instant::now() >= it) {
+                let _was_running = self.switch.kill();
+            }
         }
     }
 }
 
-fn work(jobs: &Receiver<Job>, outcomes: &SyncSender<(Box<Sandbox>, Outcome)>, switch: KillSwitch) {
-    let host = Rc::new(RefCell::new(SandboxHost::default()));
-    let mut interpreter =
-        Interpreter::new(Rc::<RefCell<SandboxHost>>::clone(&host), LIMITS, switch);
-    for (Job { script, inputs, protocol, sandbox }, seed) in
-        jobs.iter().zip(stdx::random_id() >> 1..)
-    {
-        host.borrow_mut().sandbox = Some(sandbox);
-        let mut reply = BytesMut::new();
-        let outcome = if let Some((words, count)) = inputs {
-            let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-            let (keys, arguments) = words.split_at(count);
-            let call = Call { script: &script, function: None, keys, arguments, seed };
-            match interpreter.run(&call, &mut Encoder::new(&mut reply, protocol)) {
-                Ok(()) => Some(Ok(reply)),
-                Err(Abort::Killed) => None,
-                Err(abort) => {
-                    let limit = if abort == Abort::Time { "2 s" } else { "64 MiB of memory" };
-                    Some(Err(format!(
-                        "ERR the script needs more than {limit}: none of its writes was applied"
-                    )))
-                }
+impl Job {
+    fn run(self) -> (Pipeline, Option<Box<OwnedKeyspace>>) {
+        with_engine(|engine| engine.started = None);
+        match self {
+            Self::Run(mut pipeline, mut keys) => {
+                keys.with(|keys| pipeline.run(keys));
+                (pipeline, Some(keys))
             }
-        } else {
-            Some(interpreter.check(&script).map(|()| reply))
-        };
-        let SandboxHost { sandbox, failure } = host.take();
-        let sandbox = sandbox.expect("it was set above");
-        if outcomes.send((sandbox, failure.map(Err).or(outcome))).is_err() {
-            return;
+            Self::Rehearse(mut pipeline, copy) => {
+                pipeline.rehearse(*copy);
+                (pipeline, None)
+            }
         }
     }
+}
+
+impl Engine {
+    fn new(switch: KillSwitch, deadline: Arc<Mutex<Option<Instant>>>) -> Self {
+        let host = Rc::new(RefCell::new(SandboxHost::default()));
+        let interpreter =
+            Interpreter::new(Rc::<RefCell<SandboxHost>>::clone(&host), LIMITS, switch);
+        let seed = stdx::random_id() >> 1;
+        Self { interpreter, host, spare: None, seed, deadline, started: None }
+    }
+
+    /// Runs a script with its `KEYS` and `ARGV`. After an error, its writes are discarded.
+    fn run(
+        &mut self,
+        call: &mut ScriptCall<'_, '_, '_>,
+        script: &Script,
+        (keys, arguments): (&[&[u8]], &[&[u8]]),
+    ) -> Result<(), String> {
+        let now = Instant::now();
+        if now - *self.started.get_or_insert(now) >= PROMPT_TIME && call.may_defer() {
+            call.postpone();
+            return Ok(());
+        }
+        self.seed += 1;
+        self.host.borrow_mut().sandbox = Some(call.lend(self.spare.take()));
+        *self.deadline.lock() = call.may_defer().then(|| now + PROMPT_TIME);
+        let (mut reply, protocol) = (BytesMut::new(), call.out().protocol());
+        let invocation = Call { script, function: None, keys, arguments, seed: self.seed };
+        let outcome = self.interpreter.run(&invocation, &mut Encoder::new(&mut reply, protocol));
+        *self.deadline.lock() = None;
+        let SandboxHost { sandbox, failure } = self.host.take();
+        call.take_back(self.spare.insert(sandbox.expect("it was set above")));
+        match (failure, outcome) {
+            (Some(error), _) => return Err(error),
+            (None, Ok(())) => call.out().raw(&reply),
+            (None, Err(Abort::Killed)) => call.defer(),
+            (None, Err(abort)) => {
+                let limit = if abort == Abort::Time { "2 s" } else { "64 MiB of memory" };
+                return Err(format!(
+                    "ERR the script needs more than {limit}: none of its writes was applied"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn with_engine<T>(run: impl FnOnce(&mut Engine) -> T) -> T {
+    ENGINE.with_borrow_mut(|engine| run(engine.as_mut().expect("a worker runs the pipeline")))
 }
 
 impl Host for SandboxHost {

@@ -127,3 +127,20 @@ async fn other_clients_are_served_while_a_script_runs_into_its_limit() {
     }
     assert!(served >= 3, "{served}");
 }
+
+#[tokio::test]
+async fn a_long_pipeline_of_short_scripts_takes_several_turns() {
+    let region = start("eu", &[], None).await;
+    let mut redis = Redis::of(&region).await;
+    // The time stands still within a turn. One read takes all the requests.
+    let script = "for i=1,2e6 do end return {redis.call('incr','n'), redis.call('time')}";
+    redis.0.send_all(vec![vec!["SCRIPT", "LOAD", script]]).await;
+    let digest = show(&redis.next().await.unwrap());
+    redis.0.send_all(vec![vec!["EVALSHA", &digest, "0"]; 40]).await;
+    let mut times = Vec::new();
+    for number in 1..=40 {
+        let reply = show(&redis.next().await.unwrap());
+        times.push(reply.strip_prefix(&format!("[{number} ")).unwrap().to_owned());
+    }
+    assert_ne!(times.first(), times.last());
+}
