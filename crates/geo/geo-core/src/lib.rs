@@ -36,7 +36,7 @@ mod vector;
 pub use change::{Change, Entry, KEY_BYTES_MAX, Key, Space, VALUE_BYTES_MAX, Write};
 pub use codec::{Malformed, Record};
 pub use counter::{CounterPart, Total, split_name};
-pub use family::{CLAIM_PREFIX, GENERATION_BYTES, HASH_PREFIX};
+pub use family::{CLAIM_PREFIX, GENERATION_BYTES, HASH_PREFIX, key_of};
 pub use fuzz::fuzz_decode;
 pub use message::{Data, Down, Hello, Listing, NAME_BYTES_MAX, Note, Packet, Session, Up};
 pub use meta::{EXPIRY_PREFIX, RENEWAL_PREFIX, transactions_key};
@@ -49,7 +49,7 @@ pub use replica::{
     AccountError, Balance, CensusRules, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Lifespan,
     Lifespans, Replica, member, prefixed_name, set_of,
 };
-pub use share::{Absence, Horizon, LostWrites, Share};
+pub use share::{Absence, Horizon, LostWrites, Overwritten, Share};
 pub use stamp::{Clock, Incarnation, Origin, Stamp, Time};
 pub use state::State;
 pub use table::{Applied, Classes, Classify, Kind, Row, Staged, Table, WriteBuffer, reclassify};

@@ -39,6 +39,7 @@ mod local;
 mod maintenance;
 mod members;
 mod outbox;
+mod overwrites;
 mod packets;
 mod peer;
 mod relay;
@@ -175,7 +176,11 @@ impl Region {
             self.clocks.see(stamp.time);
         }
         let mark = self.table.position() + 1;
-        let note = match self.table.merge(&row, mark, |it| Replaced::of(&row, it)) {
+        let replace = |before: Option<Row<'_>>| {
+            self.horizons.overwrites.on_replaced(&row, before.as_ref()?);
+            Replaced::of(&row, before)
+        };
+        let note = match self.table.merge(&row, mark, replace) {
             Ok(before) => {
                 let hash = hash_of(space, name);
                 if row.value.is_some() {
@@ -193,7 +198,6 @@ impl Region {
                     }
                     if hidden.origin.life() != stamp.origin.life() {
                         self.hide(&row, hidden);
-                        self.expose(space, hidden);
                     }
                 }
                 let note = before.and_then(|before| before.conflict.map(|note| *note));
@@ -224,18 +228,6 @@ impl Region {
         if !self.peers.is_empty() {
             let all = self.hidden.entry(row.to_key()).or_default();
             all.raise(superseded.origin, superseded.time);
-        }
-    }
-
-    /// Handles the replacement of a member or field that a backlogged peer has written. Nothing may
-    /// be left to show that the peer knows its generation, so the peer counts as present again.
-    fn expose(&mut self, space: Space, replaced: Stamp) {
-        let peers =
-            self.peers.values_mut().filter(|_| matches!(space, Space::Member | Space::Wish));
-        for peer in peers.filter(|it| it.incarnation == Some(replaced.origin.life())) {
-            if peer.out.snapshot.as_ref().is_some_and(|it| !it.known.covers(replaced)) {
-                peer.link.exposed_at = self.maintained_at;
-            }
         }
     }
 

@@ -325,8 +325,8 @@ impl Replica {
                 return false;
             };
             if let Some(table) = table.take() {
-                self.census = None;
                 load::take_table(self, *table, &mut seen);
+                self.census.take_if(|_| !self.table.is_plain());
                 continue;
             }
             if self.merged.is_multiple_of(TOGETHER) {

@@ -1,9 +1,13 @@
 //! State that a hub shares with its actors: immutable packed keys, so that a process holds each
 //! key once, and what they need for expiry and sessions.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
 use crate::change::Change;
+use crate::family::{GENERATION_BYTES, collection_of, key_of};
 use crate::stamp::{Incarnation, Stamp, Time};
-use crate::table::{Segments, Table};
+use crate::table::{Row, Segments, Table};
 use crate::vector::Vector;
 
 /// Accompanies a [`Down`](crate::Down) from [`Region::poll_update`](crate::Region::poll_update) to
@@ -48,13 +52,42 @@ pub struct Absence {
     pub shared: Vector,
     /// The other regions' incarnations. No absent region has their later writes.
     pub present: Vec<Incarnation>,
+    /// What their later writes to sets and hashes stored, if those are no longer in the table.
+    pub overwritten: Vec<Overwritten>,
+    /// Set if they only lag: a time by every clock up to which their writes have arrived, and the
+    /// writes that all of them had then.
+    pub delivered: Option<(u64, Vector)>,
 }
+
+/// By key, the generations that replaced members and fields stored.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Overwritten(Arc<BTreeMap<Box<[u8]>, BTreeSet<[u8; GENERATION_BYTES]>>>);
 
 impl Absence {
     /// Whether an absent region has made a write since it became absent.
     #[must_use]
     pub fn has_written(&self, stamp: Stamp) -> bool {
         !self.present.contains(&stamp.origin.life()) && !self.shared.covers(stamp)
+    }
+}
+
+impl Overwritten {
+    /// Records a register that is being replaced, if it is a live member or field.
+    pub fn note(&mut self, row: &Row<'_>) {
+        let key = collection_of(row.space, row.name).and_then(|_| key_of(row.space, row.name));
+        let Some((key, value)) = key.zip(row.value) else {
+            return;
+        };
+        // Old data stores no generation, which zeros stand for.
+        let generation = value.first_chunk().copied().unwrap_or_default();
+        if !self.0.get(key).is_some_and(|all| all.contains(&generation)) {
+            Arc::make_mut(&mut self.0).entry(key.into()).or_default().insert(generation);
+        }
+    }
+
+    /// The encoded generations of a key.
+    pub fn of(&self, key: &[u8]) -> impl Iterator<Item = &[u8; GENERATION_BYTES]> + use<'_> {
+        self.0.get(key).into_iter().flatten()
     }
 }
 

@@ -347,6 +347,14 @@ impl Table {
         self.spaces[kind.space().number()].kinds[kind as usize] > 0
     }
 
+    /// Whether its Redis keys are all strings without an expiry or increments.
+    #[inline]
+    pub(crate) fn is_plain(&self) -> bool {
+        !self.has(Kind::Timed)
+            && self.live(Space::Count) + self.live(Space::Member) == 0
+            && self.spaces[Space::Wish.number()].kinds == [0; Kind::COUNT]
+    }
+
     /// A number that changes whenever a name may have left the table.
     const fn removals(&self) -> u64 {
         self.removals

@@ -1,26 +1,27 @@
 //! Counts the keys for `DBSIZE` and `INFO`.
 //!
-//! The first count reads a copy of the keys in bounded steps, so that it does not stall a large
-//! store's actor. The replica then keeps a census, and later counts read only the keys that have
-//! changed.
+//! The first actor keeps a census, which its writes update, so a count reads no key. It needs a scan
+//! only after it has taken its region's whole table. That scan reads a copy of the keys in bounded
+//! steps, so that it does not stall the actor.
 
 use std::collections::BTreeSet;
 
-use geo_core::{CensusRules, Lifespan, Lifespans, RENEWAL_PREFIX, Replica, Space, split_name};
+use geo_core::{CensusRules, Lifespan, Lifespans, Replica, Row, Space, key_of, split_name};
 
-use crate::hash::HASH_PREFIX;
+use crate::hash::split_field_name;
 use crate::keyspace::Keyspace;
-use crate::lifetime::{CLAIM_PREFIX, FOREVER};
+use crate::lifetime::FOREVER;
 use crate::scan::{Cursors, Position};
-use crate::view::{Counter, EXPIRY_PREFIX, View, has_only_values};
+use crate::tally::Collection;
+use crate::view::{Cell, Counter, View};
 
 /// Names that one step examines.
 const STEP_NAMES: usize = 1_024;
 
-/// The elements that are read to find the end of a collection's life.
-const LIFESPAN_ELEMENTS: usize = 128;
+/// The elements that are read to find the end of a collection's life, if no tally can tell it.
+const LIFESPAN_ELEMENTS: usize = 16;
 
-const RULES: CensusRules = CensusRules { key_of, lifespan };
+const RULES: CensusRules = CensusRules { lifespan, keeps_lifespan };
 
 /// The numbers of keys, and of those that have an expiry.
 type Counts = (usize, usize);
@@ -41,7 +42,7 @@ struct Scan {
     staged: [Counts; 2],
 }
 
-/// The count for a plain `INFO`, if one is running, and the result of the last.
+/// The count in the background, if one is running, and the result of the last.
 #[derive(Debug, Default)]
 pub(crate) struct RecentCount {
     running: Option<KeyCount>,
@@ -64,54 +65,56 @@ impl Keyspace<'_> {
             count.0 = None;
             return Some(counts);
         }
-        let mut scan = count.0.take().unwrap_or_else(|| {
-            let (now_ms, staged) = (self.now_ms(), self.view().staged_counts());
-            let (census, copy) = self.replica.begin_census(RULES);
-            let (position, lifespans) = Default::default();
-            Box::new(Scan { census, copy, now_ms, position, lifespans, staged })
-        });
+        let Some(mut scan) = count.0.take().or_else(|| self.begin_scan()) else {
+            return self.current_counts();
+        };
         let Scan { copy, position, lifespans, .. } = &mut *scan;
-        let add = |key, _| lifespans.add(key, lifespan(copy, key));
-        if let Some(next) = View::at(copy, 0).scan(core::mem::take(position), STEP_NAMES, add) {
+        let mut keys = Vec::new();
+        let visit = |key: &[u8], _| keys.push(key.to_vec());
+        let next = View::at(copy, 0).scan(core::mem::take(position), STEP_NAMES, visit);
+        keys.iter().for_each(|key| lifespans.add(key, lifespan(copy, key)));
+        if let Some(next) = next {
             scan.position = next;
             count.0 = Some(scan);
             return None;
         }
         let Scan { census, copy, now_ms, mut lifespans, staged, .. } = *scan;
-        lifespans.expire(now_ms);
+        lifespans.set_time(now_ms);
         let counts = View::at(&copy, now_ms).total(&lifespans, staged);
         self.replica.end_census(census, lifespans);
         Some(counts)
     }
 
-    /// As [`count_more`](Self::count_more) if one step can count the store. Otherwise it starts a
-    /// count, and returns the result of the last or, if larger, of this one so far.
+    /// As [`count_more`](Self::count_more) if that needs one step. Otherwise it returns the result
+    /// of the last count or, if larger, of the running one so far.
     pub fn recent_key_counts(&mut self) -> (usize, usize) {
-        if self.cursors.recent_count.running.is_none() || has_only_values(self.view()) {
-            self.cursors.recent_count.running = Some(KeyCount::default());
-            self.continue_count();
-        }
+        self.continue_count();
         let RecentCount { running, last } = &self.cursors.recent_count;
         let scan = running.as_ref().and_then(|it| it.0.as_ref());
         scan.map_or(*last, |it| (*last).max(it.lifespans.counts()))
     }
 
-    /// Takes the next step of a running count.
-    pub fn continue_count(&mut self) {
-        let Some(mut count) = self.cursors.recent_count.running.take() else {
-            return;
-        };
+    /// Takes the next step of the count in the background, which gives the replica its census.
+    /// Returns true if more steps remain.
+    pub fn continue_count(&mut self) -> bool {
+        let mut count = self.cursors.recent_count.running.take().unwrap_or_default();
         match self.count_more(&mut count) {
             Some(counts) => self.cursors.recent_count.last = counts,
             None => self.cursors.recent_count.running = Some(count),
         }
+        self.cursors.is_counting()
+    }
+
+    /// Begins a census, and returns its scan if it needs one.
+    fn begin_scan(&mut self) -> Option<Box<Scan>> {
+        let (census, copy) = self.replica.begin_census(RULES)?;
+        let (now_ms, staged) = (self.now_ms(), self.view().staged_counts());
+        let (position, lifespans) = Default::default();
+        Some(Box::new(Scan { census, copy, now_ms, position, lifespans, staged }))
     }
 
     /// The counts, if they need no scan.
     fn current_counts(&mut self) -> Option<Counts> {
-        if has_only_values(self.view()) {
-            return Some((self.view().value_count(), 0));
-        }
         let now_ms = self.now_ms();
         self.replica.update_census(now_ms);
         let view = self.view();
@@ -141,31 +144,68 @@ impl View<'_> {
     }
 }
 
-fn key_of(space: Space, name: &[u8]) -> Option<&[u8]> {
-    let sized = |name| Some(split_name(name)?.0);
-    match (space, name.split_at_checked(HASH_PREFIX.len())) {
-        (Space::Value, _) => Some(name),
-        (Space::Count | Space::Member, _) => sized(name),
-        (Space::Wish, Some((HASH_PREFIX | CLAIM_PREFIX | RENEWAL_PREFIX, rest))) => sized(rest),
-        (Space::Wish, Some((EXPIRY_PREFIX, key))) => Some(key),
-        _ => None,
+/// The latest deadline among a key's contents of all types, whether or not it has passed.
+fn lifespan(replica: &mut Replica, key: &[u8]) -> Lifespan {
+    let view = View::at(replica, 0);
+    let generations = view.generations(key);
+    let parts = view.visible_parts(&Counter::of(key), &generations).into_iter();
+    let string = parts.map(|it| it.generation).chain(generations.live_string());
+    let mut latest_ms = string.map(|it| it.deadline_ms).max();
+    if generations.depend_on_times() {
+        for (count, (_, generation)) in view.visible_elements(key, None).enumerate() {
+            latest_ms = latest_ms.max(Some(generation.deadline_ms));
+            match latest_ms {
+                Some(FOREVER) => break,
+                _ if count == LIFESPAN_ELEMENTS => return Lifespan::Unknown,
+                _ => {}
+            }
+        }
+    } else {
+        for collection in Collection::ALL {
+            if latest_ms != Some(FOREVER) {
+                latest_ms = latest_ms.max(collection.latest_deadline(replica, key, &generations));
+            }
+        }
+    }
+    match latest_ms {
+        None => Lifespan::Missing,
+        Some(FOREVER) => Lifespan::Unlimited,
+        Some(deadline_ms) => Lifespan::Until(deadline_ms),
     }
 }
 
-/// The latest deadline among a key's contents of all types, whether or not it has passed.
-fn lifespan(replica: &Replica, key: &[u8]) -> Lifespan {
+/// Recognizes the usual `INCR`, `HSET` and `SADD` with one lookup: the row replaces a register of
+/// its own generation, and nothing makes the time of either matter.
+fn keeps_lifespan(replica: &Replica, row: &Row<'_>) -> bool {
     let view = View::at(replica, 0);
-    let generations = view.generations(key);
-    let parts = view.visible_parts(&Counter::of(key), &generations);
-    let string = generations.live_string().into_iter().chain(parts.iter().map(|it| it.generation));
-    let elements = view.visible_elements(key, None).map(|(_, generation)| generation);
-    let mut latest_ms = None;
-    for (count, generation) in string.chain(elements).enumerate() {
-        match generation.deadline_ms {
-            FOREVER => return Lifespan::Unlimited,
-            _ if count == LIFESPAN_ELEMENTS => return Lifespan::Unknown,
-            deadline_ms => latest_ms = latest_ms.max(Some(deadline_ms)),
-        }
-    }
-    latest_ms.map_or(Lifespan::Missing, Lifespan::Until)
+    let split = match row.space {
+        Space::Count => split_name(row.name),
+        Space::Member => split_name(row.name).map(|(key, _)| (key, &[][..])),
+        Space::Wish => split_field_name(row.name).map(|(key, _, suffix)| (key, suffix)),
+        _ => None,
+    };
+    let Some((key, suffix)) = split else {
+        return false;
+    };
+    // A reset and a register of old data have none.
+    let stored = |cell: Cell<'_>| {
+        let generation = match row.space {
+            Space::Count => cell.total_generation(),
+            Space::Member => cell.value.map(|_| cell.member_generation()),
+            _ => cell.field_generation(),
+        };
+        generation.filter(|it| !it.is_zero())
+    };
+    let Some(generation) = stored(Cell { name: suffix, ..Cell::of(*row) }) else {
+        return false;
+    };
+    let replaced = if row.space == Space::Member {
+        view.get(row.space, row.name)
+    } else {
+        let cells = view.family(row.space, &row.name[..row.name.len() - suffix.len()]);
+        let replaced = cells.iter().copied().find(|it| it.name == suffix);
+        replaced.filter(|_| cells.iter().all(|it| stored(*it).is_some()))
+    };
+    let is_adopted = || view.generation_claims(key).iter().any(|it| it.terms.adopts);
+    replaced.and_then(stored) == Some(generation) && (row.space == Space::Count || !is_adopted())
 }

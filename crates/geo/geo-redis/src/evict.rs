@@ -2,18 +2,20 @@
 //! stamps, which beat no other write.
 //!
 //! While a region is absent, only what it cannot have received is evicted, because it may have
-//! extended or persisted anything else.
+//! extended or persisted anything else. A region behind a slow link also has the generations that
+//! it writes meanwhile. Those are evicted once they have expired in its own view too.
 
+use core::cell::LazyCell;
 use core::ops::Bound;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use geo_core::{Absence, Change, Entry, Row, Space, Time, Vector};
+use geo_core::{Absence, Change, Entry, Row, Space, Time, Vector, split_text};
 
 use crate::counter::{PART_MARK, Part, parts_in};
 use crate::generation::{Generation, Generations};
-use crate::hash::{field_counter, hash_name};
+use crate::hash::{field_counter, hash_name, split_field_name};
 use crate::keyspace::Keyspace;
-use crate::lifetime::claim_name;
+use crate::lifetime::{Claim, FOREVER, claim_name};
 use crate::name::{Name, member_name};
 use crate::view::{Cell, Counter, View};
 
@@ -71,6 +73,7 @@ impl Limit<'_> {
             (member_name(key, b""), hash_name(key, b""), claim_name(key, b""));
         let string = view.replica.row(key).zip(self.absent);
         string.is_some_and(|(row, absent)| absent.has_written(row.stamp))
+            || self.absent.is_some_and(|absent| overwritten(absent, key).next().is_some())
             || self.is_in_use(
                 view,
                 &[
@@ -81,6 +84,71 @@ impl Limit<'_> {
                 ],
             )
     }
+
+    /// The IDs of a key's generations that an absent region has written, and may still extend.
+    /// `None` if that may be any of them.
+    ///
+    /// No absent region has a present one's claim on such a generation, so its own registers give
+    /// the deadline that it knows. Once that has passed, it starts a new generation instead.
+    fn extensible(&self, view: View<'_>, key: &[u8]) -> Option<BTreeSet<Time>> {
+        let Some(absent) = self.absent else {
+            return Some(BTreeSet::new());
+        };
+        let mut deadlines = BTreeMap::new();
+        for Generation { id, deadline_ms } in stored_by(absent, view, key) {
+            let latest_ms = deadlines.entry(id).or_insert(deadline_ms);
+            *latest_ms = deadline_ms.max(*latest_ms);
+        }
+        let prefix = claim_name(key, b"");
+        let rows = view.replica.table().rows(Space::Wish, &prefix, None);
+        let rows = rows.filter(|row| absent.has_written(row.stamp));
+        let mut claims =
+            Vec::from_iter(rows.filter_map(|row| Some((Claim::decode(Cell::of(row))?, row.stamp))));
+        claims.sort_by_key(|(claim, _)| claim.generation);
+        let (mut claimed, mut earlier_ms) = (BTreeMap::new(), i64::MIN);
+        for (claim, stamp) in claims {
+            if claim.terms.adopts {
+                return None;
+            }
+            // Another absent region may have the generation without this claim.
+            let is_everywhere = absent.delivered.as_ref().is_some_and(|(_, it)| it.covers(stamp));
+            let own_ms = if is_everywhere { claim.deadline_ms } else { FOREVER };
+            earlier_ms = earlier_ms.max(own_ms);
+            let deadline_ms = match claim.terms.link {
+                None => own_ms,
+                Some(link) if self.is_unshared(link) => earlier_ms,
+                Some(_) => FOREVER,
+            };
+            let latest_ms = claimed.entry(claim.generation).or_insert(deadline_ms);
+            *latest_ms = deadline_ms.max(*latest_ms);
+        }
+        deadlines.extend(claimed);
+        let delivered_ms = absent.delivered.as_ref().map(|(time_ms, _)| time_ms.cast_signed());
+        deadlines.retain(|_, deadline_ms| Some(*deadline_ms) >= delivered_ms);
+        Some(deadlines.into_keys().collect())
+    }
+}
+
+/// The generations that the absent regions have lately stored in the contents of a key.
+fn stored_by(absent: &Absence, view: View<'_>, key: &[u8]) -> Vec<Generation> {
+    let (table, own, hash) = (view.replica.table(), member_name(key, b""), hash_name(key, b""));
+    let is_theirs = |row: &Row<'_>| row.value.is_some() && absent.has_written(row.stamp);
+    let cells = |space, prefix| table.rows(space, prefix, None).filter(is_theirs).map(Cell::of);
+    let string = view.replica.row(key).filter(is_theirs).map(|row| Generation {
+        deadline_ms: row.value.and_then(|it| split_text(it).1).unwrap_or(FOREVER),
+        id: row.stamp.time,
+    });
+    let mut all = Vec::from_iter(overwritten(absent, key).chain(string));
+    all.extend(cells(Space::Count, &own).filter_map(Cell::total_generation));
+    all.extend(cells(Space::Member, &own).map(Cell::member_generation));
+    all.extend(cells(Space::Wish, &hash).filter_map(|cell| {
+        Cell { name: split_field_name(cell.name)?.2, ..cell }.field_generation()
+    }));
+    all
+}
+
+fn overwritten(absent: &Absence, key: &[u8]) -> impl Iterator<Item = Generation> {
+    absent.overwritten.iter().flat_map(move |it| it.of(key)).map(|it| Generation::decode(it))
 }
 
 /// Whether a vector covers all registers of a key, also the deleted and the staged ones. A key with
@@ -117,9 +185,12 @@ pub(crate) fn evict(
     let has_expired =
         generations.claimed().any(|(it, _)| !generations.is_live(it) && is_final(it.id))
             || passed.iter().any(|id| generations.find(*id).is_none() && is_final(*id));
-    if has_expired && limit.is_key_in_use(view, key) {
-        return Evicted::default();
-    }
+    // This reads the whole key, so it waits until there is something to evict.
+    let extensible = LazyCell::new(|| limit.extensible(view, key));
+    let may_be_extended = |id: Time| {
+        let linked = generations.root(id).min(id)..=id;
+        extensible.as_ref().is_none_or(|all| all.range(linked).next().is_some())
+    };
     let (mut rows, mut is_key) = (Vec::new(), true);
     let string = generations.string().map(|generation| Element {
         space: Space::Value,
@@ -132,6 +203,7 @@ pub(crate) fn evict(
         let is_expired = !generations.is_live(element.generation);
         let can_go =
             has_expired && is_expired && id != Time::ZERO && is_final(id.min(element.since));
+        let can_go = can_go && !may_be_extended(id) && !may_be_extended(element.since);
         // It may have replaced an element of a linked generation that an absent region has.
         let is_free = |rows: &Vec<Row<'_>>| {
             is_final(generations.root(id)) || rows.iter().all(|it| it.seen == Time::ZERO)
@@ -156,9 +228,7 @@ pub(crate) fn evict(
     let mut claims = view.generation_claims(key);
     // No replica may see a superseded claim without the one that supersedes it.
     claims.sort_by_key(|it| it.cell.time);
-    if !has_expired && !empty.is_empty() && limit.is_key_in_use(view, key) {
-        empty.clear();
-    }
+    empty.retain(|id| !may_be_extended(*id));
     let unused = claims.iter().filter(|it| empty.contains(&it.generation));
     let unused: Option<Vec<_>> =
         unused.map(|it| durable(view, Space::Wish, &claim_name(key, it.cell.name))).collect();

@@ -123,6 +123,11 @@ impl Generations {
         generation.filter(|_| !stored.is_zero() || self.hidden == Time::ZERO)
     }
 
+    /// Whether [`of_all_elements`](Self::of_all_elements) can fail.
+    pub(crate) fn depend_on_times(&self) -> bool {
+        self.hidden != Time::ZERO || self.claimed.iter().any(|it| it.adopts_through.is_some())
+    }
+
     /// An element's own generation, if a record or a claim has set its deadline.
     fn own(&self, stored: Generation) -> Option<Generation> {
         if stored.is_zero() { self.expiring_zero() } else { self.find(stored.id) }

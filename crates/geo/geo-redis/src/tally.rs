@@ -5,17 +5,21 @@
 
 use std::collections::BTreeSet;
 
-use geo_core::{Classes, GENERATION_BYTES, Kind, Space, Table, reclassify};
+use geo_core::{Classes, GENERATION_BYTES, Kind, Replica, Space, Table, reclassify};
 
 use crate::counter::records_in;
-use crate::generation::Generation;
+use crate::generation::{Generation, Generations};
 use crate::hash::{field_counter, hash_name, split_field_name};
 use crate::keyspace::Keyspace;
+use crate::lifetime::FOREVER;
 use crate::name::{Name, member_name};
 use crate::view::{Cell, Cells, View};
 
 /// The registers that a write examines to find the generation of a collection without deadlines.
 const PROBE_REGISTERS: usize = 16;
+
+/// The registers that are read to find a collection's latest deadline, before its tally is asked.
+const DEADLINE_REGISTERS: usize = 32;
 
 /// A type with elements.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -25,7 +29,46 @@ pub(crate) enum Collection {
 }
 
 impl Collection {
-    const ALL: [Self; 2] = [Self::Set, Self::Hash];
+    pub(crate) const ALL: [Self; 2] = [Self::Set, Self::Hash];
+
+    /// The latest deadline among a key's durable elements, whether or not it has passed. The
+    /// generations must not [depend on times](Generations::depend_on_times).
+    pub(crate) fn latest_deadline(
+        self,
+        replica: &mut Replica,
+        key: &[u8],
+        generations: &Generations,
+    ) -> Option<i64> {
+        let view = View::at(replica, 0);
+        let (space, prefix) = self.registers(view, key)?;
+        let deadline = |stored| {
+            let generation = generations.of_all_elements(stored);
+            generation.filter(|it| generations.is_live(*it)).map(|it| it.deadline_ms)
+        };
+        let (mut cells, mut latest_ms) = (view.range(space, &prefix, None), None);
+        for cell in cells.by_ref().take(DEADLINE_REGISTERS).filter(|it| it.value.is_some()) {
+            let found_ms = match self {
+                Self::Set => deadline(cell.member_generation()),
+                Self::Hash => split_field_name(cell.name).and_then(|(_, field, name)| {
+                    if let Some((stored, _)) = (Cell { name, ..cell }).field_text() {
+                        return deadline(stored);
+                    }
+                    let class = field_class(&view.cells_of(&field_counter(key, field)));
+                    generations_in(&class).filter_map(deadline).max()
+                }),
+            };
+            latest_ms = latest_ms.max(found_ms);
+            if latest_ms == Some(FOREVER) {
+                return latest_ms;
+            }
+        }
+        if cells.next().is_none() {
+            return latest_ms;
+        }
+        drop(cells);
+        let classes = replica.tally(space, &prefix, durable_class);
+        classes.keys().flat_map(|class| generations_in(class)).filter_map(deadline).max()
+    }
 
     /// The space and the prefix of a key's registers, unless the store has none of this type.
     fn registers(self, view: View<'_>, key: &[u8]) -> Option<(Space, Name)> {

@@ -176,15 +176,6 @@ impl<'a> View<'a> {
         self.content(key) != Content::Missing
     }
 
-    /// The number of live value registers.
-    pub(crate) fn value_count(self) -> usize {
-        let staged = || self.staged.latest().filter(|it| it.space == Space::Value);
-        let added = staged().filter(|it| it.value.is_some()).count();
-        let was_live =
-            |row: &Row<'_>| self.replica.row(row.name).is_some_and(|it| it.value.is_some());
-        self.replica.table().live(Space::Value) + added - staged().filter(was_live).count()
-    }
-
     /// The unexpired members of a set that follow `after`, even if a string hides it.
     pub(crate) fn members(
         self,
@@ -316,11 +307,4 @@ impl<'a> Cell<'a> {
 pub fn is_expiry_record(key: &Key) -> bool {
     let prefixes = [EXPIRY_PREFIX, RENEWAL_PREFIX, CLAIM_PREFIX, HASH_PREFIX];
     key.space == Space::Wish && prefixes.iter().any(|it| key.name.starts_with(it))
-}
-
-/// Whether the keyspace has no counter, set, hash or expiry.
-pub(crate) fn has_only_values(view: View<'_>) -> bool {
-    ![Space::Count, Space::Member].into_iter().any(|it| view.has_any(it))
-        && !view.has(Kind::Field)
-        && !view.has_expiries()
 }

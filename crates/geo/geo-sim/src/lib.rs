@@ -28,7 +28,7 @@ mod swarm;
 mod throttle;
 
 pub use guarantees::run_guarantees;
-pub use links::{BadLink, run_bad_link};
+pub use links::{BadLink, Load, run_bad_link};
 pub use resurrection::{Tombstones, delete_during_partition};
 pub use run::{Summary, run, run_with};
 pub use sandbox::open_with_compaction;

@@ -45,23 +45,57 @@ pub enum BadLink {
     SlowBothWays,
 }
 
-/// Runs the load over a bad link, in the store of a scenario.
+/// What the first two regions write each second.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Load {
+    /// Strings of their own.
+    OwnKeys,
+    /// Also the same members and fields, again and again.
+    SameElements,
+    /// One field of a new hash, which the second region creates and the first overwrites.
+    SameHashes,
+    /// Strings of their own, of which the second region's names alone exceed a slow link.
+    LongNames,
+}
+
+/// Runs a load over a bad link, in the store of a scenario.
 ///
 /// # Errors
 ///
 /// Returns the violated property.
-pub fn run_bad_link(scenario: &Scenario, link: BadLink) -> Result<(), Violation> {
+pub fn run_bad_link(scenario: &Scenario, link: BadLink, load: Load) -> Result<(), Violation> {
     let mut run = Run::new(scenario);
     catch(|| {
         run.add_regions();
         end_trouble(&mut run.world, scenario.disk);
         run.pass(15 * SECOND)?;
-        run.check_bad_link(link)
+        run.check_bad_link(link, load)
     })
 }
 
+impl Load {
+    /// The commands of the first or second region. A heavy one writes more than a slow link carries.
+    fn commands(self, region: usize, second: usize, is_heavy: bool) -> String {
+        let (name, large) = (format!("{region}.{second}"), "v".repeat(HEAVY_VALUE_BYTES));
+        let value = if is_heavy { &large } else { "v" };
+        let own = format!("SET k{name} {value} PX 900; DEL d{name}");
+        match (self, region) {
+            (Self::OwnKeys, _) => own,
+            // The regions take turns, so that each write replaces one that has arrived.
+            (Self::SameElements, _) if second % 2 != region => own,
+            (Self::SameElements, _) => format!("{own}; SADD online ann bob; HSET last by {name}"),
+            (Self::SameHashes, _) => {
+                let key = format!("h{}", second + region);
+                format!("HSET {key} f {value}; PEXPIRE {key} 2900")
+            }
+            (Self::LongNames, 0) => format!("SET k{name} v PX 900"),
+            (Self::LongNames, _) => format!("SET k{name}{large} v PX 900"),
+        }
+    }
+}
+
 impl Run<'_> {
-    fn check_bad_link(&mut self, link: BadLink) -> Result<(), Violation> {
+    fn check_bad_link(&mut self, link: BadLink, load: Load) -> Result<(), Violation> {
         let all = members(&mut self.world);
         self.redis(all[0], "HSET extended f v; EXPIRE extended 40")?;
         self.expect(&all, "TTL extended", &[1..=40])?;
@@ -75,7 +109,9 @@ impl Run<'_> {
         }
         // Two regions each create and delete one key a second.
         let rows_max = 4 * RETAINED_SECONDS;
-        let mut peaks = Vec::new();
+        let large_writers = heavy.len().max(1) + usize::from(load == Load::LongNames);
+        let bytes_max = large_writers * HEAVY_VALUE_BYTES * RETAINED_SECONDS;
+        let (mut peaks, mut extended) = (Vec::new(), Vec::new());
         for second in 0..SECONDS {
             let network = self.world.network_mut();
             match link {
@@ -95,15 +131,16 @@ impl Run<'_> {
                 self.continue_outage(&all, second)?;
             }
             let end = self.world.now().after(SECOND);
-            for region in &all[..2] {
-                let name = format!("{}.{second}", region.get());
-                let value = "v".repeat(if heavy.contains(region) { HEAVY_VALUE_BYTES } else { 1 });
-                self.redis(*region, &format!("SET k{name} {value} PX 900; DEL d{name}"))?;
+            for (at, region) in all[..2].iter().enumerate() {
+                self.redis(*region, &load.commands(at, second, heavy.contains(region)))?;
+            }
+            if matches!(load, Load::SameElements | Load::SameHashes) {
+                extended.extend(self.extend_overwritten(&all, second)?);
             }
             self.step_until(end, false)?;
-            peaks.extend((second % 20 == 0).then(|| self.most_rows(&all)));
-            if peaks.last() > Some(&rows_max) {
-                let detail = format!("{link:?}: more than {rows_max} rows: {peaks:?}");
+            peaks.extend((second % 20 == 0).then(|| self.most_held(&all)));
+            if peaks.last().is_some_and(|(rows, bytes)| *rows > rows_max || *bytes > bytes_max) {
+                let detail = format!("{link:?}, {load:?}: too many rows or bytes: {peaks:?}");
                 return Err(Violation::new(BOUNDED, detail));
             }
         }
@@ -112,11 +149,42 @@ impl Run<'_> {
             self.world.act(*region, |it, _| it.throttle = None);
         }
         self.pass(Duration::from_mins(4))?;
-        self.wait_until("only the extended key is left", |run| Ok(run.most_rows(&all) == 0))?;
+        for key in extended {
+            self.expect(&all, &format!("HLEN {key}"), &[1..=1])?;
+            self.redis(all[0], &format!("DEL {key}"))?;
+        }
         if link == BadLink::FlappingInOutage {
             self.expect(&all, "HLEN late; TTL late", &[1..=1, -1..=-1])?;
         }
-        self.expect(&all, "HLEN extended; TTL extended", &[1..=1, -1..=-1])
+        self.expect(&all, "HLEN extended; TTL extended", &[1..=1, -1..=-1])?;
+        self.redis(all[0], "DEL extended late online last")?;
+        self.wait_until("nothing is left", |run| Ok(run.most_held(&all) == (0, 0)))
+    }
+
+    /// The first region overwrites the only field of the second one's hash, and lets it expire. The
+    /// second extends the hash much later. Returns its key if that was concurrent.
+    fn extend_overwritten(
+        &mut self,
+        all: &[NodeId],
+        second: usize,
+    ) -> Result<Option<String>, Violation> {
+        let key = |age: usize| {
+            let created = second.checked_sub(age).filter(|it| (100..200).contains(it));
+            created.filter(|it| it % 5 == 0).map(|it| format!("overwritten{it}"))
+        };
+        if let Some(key) = key(0) {
+            self.redis(all[1], &format!("HSET {key} f v"))?;
+        }
+        // A hash that has not arrived would be created again, with an expiry of its own.
+        if let Some(key) = key(2)
+            && self.redis(all[0], &format!("HLEN {key}"))? == [1]
+        {
+            self.redis(all[0], &format!("HSET {key} f w; PEXPIRE {key} 100"))?;
+        }
+        let Some(key) = key(22) else {
+            return Ok(None);
+        };
+        Ok((self.redis(all[1], &format!("EXPIRE {key} 5000"))? == [1]).then_some(key))
     }
 
     /// The third region gets a key of the first that only the second knows it to have, and extends it.
@@ -135,9 +203,12 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The most strings and tombstones of strings that any replica holds.
-    fn most_rows(&mut self, all: &[NodeId]) -> usize {
+    /// The most registers and tombstones of Redis keys that any replica holds, and the most bytes.
+    fn most_held(&mut self, all: &[NodeId]) -> (usize, usize) {
         let tables = all.iter().filter_map(|it| self.world.act(*it, Node::tables)).flatten();
-        tables.map(|it: Table| it.rows(Space::Value, b"", None).count()).max().unwrap_or(0)
+        tables.fold((0, 0), |(rows_max, bytes_max), table: Table| {
+            let rows = || table.all().filter(|row| row.space != Space::Region);
+            (rows().count().max(rows_max), bytes_max.max(rows().map(|row| row.bytes()).sum()))
+        })
     }
 }

@@ -12,7 +12,7 @@ use crate::meta::Meta;
 use crate::moment::Moment;
 use crate::region::Region;
 use crate::region::peer::Peer;
-use crate::stamp::Incarnation;
+use crate::stamp::{Incarnation, Stamp};
 use crate::vector::Vector;
 
 #[derive(Debug)]
@@ -71,10 +71,15 @@ impl Barrier {
 }
 
 pub(super) fn begin(hub: &mut Region, moment: Moment) -> Barrier {
+    let Stamp { origin, time } = write(hub, moment);
+    Barrier { writes: Vector::from_iter([(origin, time)]), acks: BTreeMap::new() }
+}
+
+/// Makes the write with which a barrier begins.
+pub(super) fn write(hub: &mut Region, moment: Moment) -> Stamp {
     let key = Meta::Barrier.key(&hub.config.region);
     let change = hub.write(moment, key, Some(Bytes::new()));
-    let writes = Vector::from_iter([(change.entry.stamp.origin, change.entry.stamp.time)]);
+    let stamp = change.entry.stamp;
     hub.log_changes(vec![change], None);
-    let acks = BTreeMap::new();
-    Barrier { writes, acks }
+    stamp
 }

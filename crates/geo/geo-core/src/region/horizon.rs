@@ -24,6 +24,7 @@ use crate::region::absences::Absences;
 use crate::region::barrier::Barrier;
 use crate::region::delivery::Delivery;
 use crate::region::link::{Lasting, closed_group};
+use crate::region::overwrites::Overwrites;
 use crate::region::peer::Peer;
 use crate::region::{Access, Region, Warning, barrier};
 use crate::share::{Absence, Horizon};
@@ -59,6 +60,7 @@ pub(super) struct Horizons {
     absences: Absences,
     partial_rounds: Rounds,
     delivery: Delivery,
+    pub(super) overwrites: Overwrites,
     /// The slowest clock when a peer was last reachable, or else this region's first reading.
     reading: Option<(Instant, u64)>,
 }
@@ -101,11 +103,13 @@ impl Horizons {
     pub(super) fn all(&self) -> [Option<Horizon>; 3] {
         let rounds = self.rounds.horizon().or_else(|| self.partial_rounds.horizon());
         let partial = self.window.current.as_ref().filter(|it| it.absent.is_some());
-        [
-            self.window.whole().or(rounds).cloned(),
-            partial.cloned(),
-            self.delivery.horizon().cloned(),
-        ]
+        let delivery = self.delivery.horizon();
+        let mut all = [self.window.whole().or(rounds), partial, delivery].map(Option::<&_>::cloned);
+        for absence in all.iter_mut().filter_map(|it| it.as_mut()?.absent.as_mut()) {
+            absence.overwritten = self.overwrites.all();
+            absence.delivered = delivery.and_then(|it| Some((it.time_ms, it.everywhere.clone()?)));
+        }
+        all
     }
 
     /// The writes that the absent regions may have, if there is a partial horizon.
@@ -159,7 +163,7 @@ impl Window {
             vectors.chain([known]).flat_map(Vector::iter).collect()
         });
         self.group = Some((present.clone(), shared.clone()));
-        Some(Absence { shared, present })
+        Some(Absence { shared, present, ..Absence::default() })
     }
 
     /// Adds a sample of healthy replication, and promotes those that are old enough.
@@ -258,6 +262,7 @@ pub(super) fn advance(hub: &mut Region, moment: Moment) {
     } else {
         (hub.horizons.rounds, hub.horizons.delivery) = Default::default();
     }
+    hub.horizons.overwrites.observe(now, &hub.peers, &hub.known);
     record_absences(hub, moment);
     // A member that has not answered since the start is absent like any other.
     let is_member = |warning: &Warning| {

@@ -5,12 +5,14 @@ use core::time::Duration;
 use stdx::Instant;
 
 use crate::codec::Record;
+use crate::meta::Meta;
 use crate::moment::Moment;
 use crate::planted::planted;
 use crate::region::link::SLOW_LAG_MS;
 use crate::region::peer::{Peer, Seed};
-use crate::region::tombstones::{Garbage, Replicas};
-use crate::region::{Region, horizon, members, packets, relay, repair, sessions};
+use crate::region::tombstones::{Forced, Garbage, Replicas};
+use crate::region::{Region, barrier, horizon, members, packets, relay, repair, sessions};
+use crate::stamp::Stamp;
 
 /// The interval between rounds.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -63,7 +65,7 @@ pub(super) fn run(hub: &mut Region, moment: Moment) {
     if (is_due || hub.tombstones.has_backlog())
         && (moment.now >= hub.membership.keeps_until || !hub.is_solitary())
     {
-        collect(hub, moment.now);
+        collect(hub, moment);
     }
     if !is_due {
         return;
@@ -132,17 +134,19 @@ fn expire(hub: &mut Region, moment: Moment) {
 }
 
 /// Drops the tombstones that are no longer needed, here and at the actors.
-fn collect(hub: &mut Region, now: Instant) {
+fn collect(hub: &mut Region, moment: Moment) {
     // Records that are not yet durable have arrived but are not merged.
     if !hub.log.is_idle() {
         return;
     }
     // A region that was never contacted may have older writes, so it counts as unreachable.
     let knows_all = hub.seeds.iter().all(|seed| is_tracked(hub, seed));
+    let (now, fence) = (moment.now, fence(hub));
     let Region { config, table, known, hidden, peers, actors, tombstones, horizons, .. } = hub;
-    let replicas = Replicas { now, knows_all, config, table, known, hidden, peers, actors };
+    let replicas = Replicas { now, knows_all, config, table, known, hidden, peers, actors, fence };
     let absent = horizons.shared_with_absent(now, peers);
-    let forced = absent.map(|it| tombstones.take_despite(it, replicas)).unwrap_or_default();
+    let Forced { garbage: forced, fence, wants_fence, .. } =
+        absent.map(|it| tombstones.take_despite(it, replicas)).unwrap_or_default();
     let (mut garbage, orphans) =
         if knows_all { tombstones.take_acknowledged(replicas) } else { Default::default() };
     if !forced.is_empty() {
@@ -157,11 +161,21 @@ fn collect(hub: &mut Region, now: Instant) {
     sessions::adopt_orphans(hub, &orphans);
     garbage.extend(forced);
     if !garbage.is_empty() {
-        drop_garbage(hub, &garbage);
+        drop_garbage(hub, &garbage, fence);
+    }
+    if wants_fence {
+        barrier::write(hub, moment);
     }
 }
 
-fn drop_garbage(hub: &mut Region, garbage: &Garbage) {
+/// The write of this process's latest barrier, which also serves as the fence of evictions.
+fn fence(hub: &Region) -> Option<(Stamp, u64)> {
+    let key = Meta::Barrier.key(&hub.config.region);
+    let row = hub.table.row(key.space, &key.name).filter(|it| it.stamp.origin == hub.origin)?;
+    Some((row.stamp, hub.table.position_of(&key)?))
+}
+
+fn drop_garbage(hub: &mut Region, garbage: &Garbage, fence: Option<Stamp>) {
     for (key, stamp) in garbage {
         hub.table.drop_deleted(key, *stamp);
         hub.transfers.on_collected(key, *stamp);
@@ -169,7 +183,7 @@ fn drop_garbage(hub: &mut Region, garbage: &Garbage) {
     for actor in &mut hub.actors {
         actor.drops.extend(garbage.iter().cloned());
     }
-    let collected = hub.tombstones.on_dropped(garbage);
+    let collected = hub.tombstones.on_dropped(garbage, fence);
     hub.log.push_applied(Record { collected, ..Record::default() });
 }
 

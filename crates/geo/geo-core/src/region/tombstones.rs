@@ -7,6 +7,10 @@
 //! regions. Such a region gets a full resync when it returns, in which it deletes the keys that
 //! this region has had and no longer has. Only a write that this region never received can then
 //! beat a deletion.
+//!
+//! The resync is due because the region lacks a collected stamp. An eviction has the stamp of the
+//! evicted write, which the region may have. Such a tombstone goes only behind a *fence*: a later
+//! write of the hub, whose stamp counts as collected.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -55,10 +59,23 @@ pub(super) struct Replicas<'a> {
     pub(super) hidden: &'a BTreeMap<Key, Vector>,
     pub(super) peers: &'a BTreeMap<Box<str>, Peer>,
     pub(super) actors: &'a [Local],
+    /// The hub's latest fence, and its position in the feed.
+    pub(super) fence: Option<(Stamp, u64)>,
 }
 
 /// Tombstones that the tables may drop.
 pub(super) type Garbage = Vec<(Key, Stamp)>;
+
+/// The result of a collection without the absent regions.
+#[derive(Debug, Default)]
+pub(super) struct Forced {
+    pub(super) garbage: Garbage,
+    /// The fence, if some of the garbage depends on it.
+    pub(super) fence: Option<Stamp>,
+    /// More can go once the hub has written a new fence.
+    pub(super) wants_fence: bool,
+    kept: Vec<Change>,
+}
 
 impl Tombstones {
     /// Starts with the tombstones of a recovered table.
@@ -131,31 +148,36 @@ impl Tombstones {
     /// Takes the tombstones to collect without the absent regions, which may have the writes of
     /// `absent`. A full resync costs as much as the table, so this starts only once they are a good
     /// part of it.
-    pub(super) fn take_despite(&mut self, absent: &Vector, replicas: Replicas<'_>) -> Garbage {
+    pub(super) fn take_despite(&mut self, absent: &Vector, replicas: Replicas<'_>) -> Forced {
         let table = replicas.table;
         let count_max = table.len() / BACKLOG_DIVISOR;
         let are_many = table.deleted() > count_max
             && table.deleted_bytes() > replicas.config.packet_bytes.max(KEPT_BYTES_MIN);
-        let (mut garbage, mut kept) = (Vec::new(), Vec::new());
+        let mut forced = Forced::default();
+        let replicas = Replicas { fence: replicas.fence.filter(|_| are_many), ..replicas };
         if are_many || self.evictions.len() > count_max {
-            replicas.take_settled(absent, &mut self.evictions, (&mut garbage, &mut kept));
+            replicas.take_settled(absent, &mut self.evictions, &mut forced);
         }
         if are_many {
-            replicas.take_settled(absent, &mut self.deletions, (&mut garbage, &mut kept));
+            replicas.take_settled(absent, &mut self.deletions, &mut forced);
         }
-        self.deletions.extend(kept);
-        garbage
+        self.deletions.extend(forced.kept.drain(..));
+        // Replacing a fence that is still in flight would put the collection off again and again.
+        forced.wants_fence &=
+            are_many && replicas.fence.is_none_or(|(stamp, _)| replicas.is_at_present(stamp));
+        forced
     }
 
     /// Records that tombstones have been dropped, and returns the entries to log.
-    pub(super) fn on_dropped(&mut self, garbage: &Garbage) -> Vector {
+    pub(super) fn on_dropped(&mut self, garbage: &Garbage, fence: Option<Stamp>) -> Vector {
         for queue in [&mut self.deletions, &mut self.evictions] {
             // The peak of an outage would otherwise count against the memory limit for good.
             if queue.capacity() > 4 * queue.len() + SUPERSEDED_MAX {
                 queue.shrink_to_fit();
             }
         }
-        let collected = garbage.iter().map(|(_, it)| (it.origin, it.time)).collect();
+        let stamps = garbage.iter().map(|(_, stamp)| *stamp).chain(fence);
+        let collected = stamps.map(|it| (it.origin, it.time)).collect();
         self.collected.join(&collected);
         collected
     }
@@ -192,13 +214,24 @@ impl<'a> Replicas<'a> {
         })
     }
 
+    fn is_at_present(self, stamp: Stamp) -> bool {
+        self.peers.values().all(|it| !it.is_present(self.now) || it.known.covers(stamp))
+    }
+
+    /// The fence, if it follows a position, and if exactly the peers that have not acknowledged
+    /// that position would get a full resync by it.
+    fn fence_behind(self, position: u64) -> Option<Stamp> {
+        let (stamp, _) = self.fence.filter(|(_, at)| *at > position)?;
+        let is_served = |peer: &Peer| match peer.known.covers(stamp) {
+            true => peer.out.confirmed >= position,
+            false => !peer.is_present(self.now),
+        };
+        self.peers.values().all(is_served).then_some(stamp)
+    }
+
     /// Takes the first tombstones of a queue, as far as all but the absent regions have them.
-    fn take_settled(
-        self,
-        absent: &Vector,
-        queue: &mut VecDeque<Change>,
-        (garbage, kept): (&mut Garbage, &mut Vec<Change>),
-    ) {
+    fn take_settled(self, absent: &Vector, queue: &mut VecDeque<Change>, forced: &mut Forced) {
+        let Forced { garbage, fence, wants_fence, kept } = forced;
         let kept_max = kept.len() + COLLECTED_MAX;
         while garbage.len() < COLLECTED_MAX
             && kept.len() < kept_max
@@ -211,16 +244,24 @@ impl<'a> Replicas<'a> {
                     false => !peer.is_present(self.now),
                 };
                 let is_owed = |peer: &Peer| !peer.is_present(self.now) && !is_settled(peer);
-                // A resync deletes only what the vector covers, and is not due for an evicted write
-                // that the absent region has.
+                // A resync deletes only what the vector covers.
                 let is_covered = self.known.covers(stamp)
                     && self.hidden.get(key).is_none_or(|replaced| self.known.dominates(replaced));
                 let is_shared = || absent.covers(stamp) || self.peers.values().any(is_owed);
                 // What is kept moves behind newer tombstones, where no other collection reaches it.
                 if self.knows_all && self.is_everywhere(&row, position) {
                     garbage.push((key.clone(), stamp));
-                } else if !is_covered || row.is_eviction() && is_shared() {
+                } else if !is_covered {
                     kept.push(tombstone.clone());
+                } else if row.is_eviction() && is_shared() {
+                    let behind = self.fence_behind(position);
+                    if behind.is_some() && self.is_at_actors(stamp, position) {
+                        garbage.push((key.clone(), stamp));
+                        *fence = behind;
+                    } else {
+                        kept.push(tombstone.clone());
+                        *wants_fence |= behind.is_none();
+                    }
                 } else if self.is_at_actors(stamp, position) && self.peers.values().all(is_settled)
                 {
                     garbage.push((key.clone(), stamp));

@@ -26,7 +26,7 @@ impl Kind {
 
     /// The kind of a row. A tombstone has none.
     #[inline]
-    pub(super) fn of(row: &Row<'_>) -> Option<Self> {
+    pub(crate) fn of(row: &Row<'_>) -> Option<Self> {
         let value = row.value?;
         match row.space {
             Space::Value => split_text(value).1.map(|_| Self::Timed),

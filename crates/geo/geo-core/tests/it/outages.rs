@@ -2,6 +2,8 @@
 
 use core::time::Duration;
 
+use geo_core::{Change, Entry, Key, Space};
+
 use crate::regions::World;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -42,6 +44,34 @@ fn many_tombstones_are_collected_without_the_absent_region_and_few_are_kept() {
             let names: Vec<_> = pair.contents().into_iter().map(|(name, _)| name).collect();
             assert_eq!(names, ["absent0", "kept0"]);
             assert!(has_alias || pair.region.table().deleted() == 0);
+        }
+    }
+}
+
+#[test]
+fn many_evictions_of_the_absent_region_s_own_writes_are_collected_and_still_reach_it() {
+    for (count, kept, restarts) in [(10, 10, false), (200, 0, false), (200, 0, true)] {
+        let mut world = World::with_packets_of(8 << 10, &["a", "b"]);
+        world.run(5 * SECOND);
+        write(&mut world, "b", keys("old", count).chain(keys("kept", 1)), Some("v"));
+        world.run(5 * SECOND);
+        world.is_cut = true;
+        let pair = world.pairs.get_mut("a").unwrap();
+        for (name, Entry { stamp, .. }) in pair.contents().into_iter().skip(1) {
+            let eviction = Entry { stamp, seen: stamp.time, value: None };
+            pair.submit(Change::new(Key { space: Space::Value, name }, eviction));
+        }
+        if restarts {
+            world.restart("a");
+        }
+        world.run(40 * SECOND);
+        assert_eq!(world.pairs["a"].region.table().deleted(), kept, "{count}, {restarts}");
+
+        world.is_cut = false;
+        world.run(15 * SECOND);
+        for pair in world.pairs.values() {
+            let names: Vec<_> = pair.contents().into_iter().map(|(name, _)| name).collect();
+            assert_eq!(names, ["kept0"], "{count}, {restarts}");
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Seeded histories: convergence, harmless reclamation, and arbitrary requests.
 
-use geo_core::{Horizon, Vector};
+use geo_core::{Absence, Horizon, Overwritten, Vector};
 use geo_redis::catalogue;
 use stdx::Prng;
 
-use crate::region::{Region, heal};
+use crate::region::{Region, START_MS, heal};
 
 const STATE: &str = "KEYS *; DBSIZE; GET a; SMEMBERS a; HGETALL a; PTTL a; GET b; SMEMBERS b; \
                      HGETALL b; PTTL b";
@@ -189,6 +189,78 @@ fn reclaiming_only_what_a_lagging_region_has_changes_no_reply() {
     assert!(is_scope_needed);
 }
 
+/// As [`replies_with_a_lag`], where `eu` takes `us` for absent since they last synchronized. Also
+/// returns the number of `us`'s registers that `eu` has evicted.
+fn replies_in_an_absence(seed: u64, reclaims: bool) -> (Vec<String>, usize) {
+    let mut random = Prng::from_seed(seed);
+    let ([mut eu, mut us], mut replies) = ([0, 1].map(Region::new), Vec::new());
+    let (mut shared, mut overwritten, mut evicted) = (Vector::default(), Overwritten::default(), 0);
+    for ms in (10..2_000).step_by(10) {
+        // Deleting or rewriting an expired register has other effects than writing a reclaimed one.
+        let command = match random.below(8) {
+            0 => format!("SADD _ m{ms}"),
+            1 => format!("SADD _ m{ms}; PEXPIRE _ 25"),
+            2 => format!("SREM _ m{}", ms - 10),
+            3 => format!("SADD _ m{}; PEXPIRE _ 15", ms - 10),
+            4 => "PERSIST _".to_owned(),
+            5 => "PEXPIRE _ 200".to_owned(),
+            _ => "PEXPIRE _ 35".to_owned(),
+        };
+        let command = command.replace('_', ["a", "b"][random.index(2)]);
+        let before = eu.replica.table().clone();
+        match random.below(40) {
+            0 => {
+                heal(&mut [&mut eu, &mut us]);
+                (shared, overwritten) = (eu.known(), Overwritten::default());
+                replies.push(format!("{ms} healed: {}", us.run(ms, STATE)));
+            }
+            1..=12 if reclaims => {
+                let absence = Absence {
+                    shared: shared.clone(),
+                    present: vec![eu.replica.origin().life()],
+                    overwritten: vec![overwritten.clone()],
+                    delivered: Some((START_MS + ms - 1, us.known())),
+                };
+                let count = eu.log.len();
+                eu.reclaim_within(
+                    ms,
+                    ms - 1,
+                    Horizon { absent: Some(absence), ..Horizon::default() },
+                );
+                let stamps = eu.log[count..].iter().map(|it| it.entry.stamp);
+                evicted += stamps.filter(|it| it.origin == us.replica.origin()).count();
+            }
+            1..=12 => {}
+            13..=26 => replies.push(format!("{ms} eu {command}: {}", eu.run(ms, &command))),
+            _ => {
+                let count = us.log.len();
+                replies.push(format!("{ms} us {command}: {}", us.run(ms, &command)));
+                us.log[count..].iter().for_each(|it| eu.replica.commit_blind(it.clone()));
+            }
+        }
+        for row in before.all().filter(|it| it.stamp.origin == us.replica.origin()) {
+            if eu.replica.table().row(row.space, row.name).is_some_and(|it| it.stamp != row.stamp) {
+                overwritten.note(&row);
+            }
+        }
+    }
+    (replies, evicted)
+}
+
+#[test]
+fn evicting_what_an_absent_region_has_written_and_let_expire_changes_no_reply() {
+    let mut evicted = 0;
+    for seed in 0..300 {
+        let [(kept, _), (replies, count)] = [false, true].map(|it| replies_in_an_absence(seed, it));
+        for (at, reply) in replies.iter().enumerate() {
+            let earlier = &kept[at.saturating_sub(25)..at];
+            assert_eq!(*reply, kept[at], "seed {seed}, after {earlier:#?}");
+        }
+        evicted += count;
+    }
+    assert!(evicted > 1_000, "{evicted}");
+}
+
 #[test]
 fn the_number_of_keys_is_that_of_the_listed_ones() {
     let many = Vec::from_iter((0..140).map(|it| it.to_string())).join(" ");
@@ -206,6 +278,7 @@ fn the_number_of_keys_is_that_of_the_listed_ones() {
                     "PING".to_owned()
                 }
                 6 => format!("SADD a {many}; PEXPIRE a 50"),
+                7 => format!("HSET b {many}; PEXPIRE b 50"),
                 _ => write(&mut random),
             };
             let replies = regions[random.index(2)].run(ms, &format!("{commands}; DBSIZE; KEYS *"));

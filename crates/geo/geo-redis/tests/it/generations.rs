@@ -296,27 +296,48 @@ fn renaming_a_large_set_gives_no_expiry_to_a_member_that_has_none() {
     assert_eq!(eu.run(70_000, "SISMEMBER renamed z"), "1");
 }
 
+/// The reply of `DBSIZE`, and the number of batches that it took.
+fn size(region: &mut Region, ms: u64) -> (usize, usize) {
+    let batches = region.batches;
+    (region.run(ms, "DBSIZE").parse().unwrap(), region.batches - batches)
+}
+
+fn expiring_strings(count: usize) -> String {
+    Vec::from_iter((0..count).map(|it| format!("SET k{it} v EX 60"))).join(";")
+}
+
+#[test]
+fn no_count_of_the_keys_scans_them() {
+    let mut eu = Region::new(0);
+    eu.run(0, &format!("SET a 1; INCR b; EXPIRE b 9; {}", expiring_strings(3_000)));
+    assert_eq!(size(&mut eu, 0), (3_002, 1));
+    eu.run(0, "DEL k0; SADD s m; PERSIST k1; HSET h f v");
+    let sizes = [0, 10_000, 61_000, 10_000].map(|ms| size(&mut eu, ms));
+    assert_eq!(sizes, [(3_003, 1), (3_002, 1), (4, 1), (3_002, 1)]);
+    eu.run(10_000, &expiring_strings(17_000));
+    let members = Vec::from_iter((0..500).map(|it| it.to_string())).join(" ");
+    eu.run(10_000, &format!("SADD large {members}; EXPIRE large 5"));
+    assert_eq!([10_000, 16_000].map(|ms| size(&mut eu, ms)), [(17_004, 1), (17_003, 1)]);
+    assert_eq!(eu.replica.census().unwrap().unknown().count(), 0);
+    eu.run(16_000, "FLUSHALL");
+    eu.reclaim(99_000, 98_000);
+    assert_eq!(eu.run(99_000, "MSET a 1 b 2; DBSIZE"), "OK; 2");
+    assert_eq!([eu.run(99_000, "INCR c; DBSIZE"), eu.run(99_000, "DBSIZE")], ["1; 3", "3"]);
+}
+
 #[test]
 #[expect(clippy::redundant_closure_for_method_calls, reason = "a path would fix the lifetime")]
-fn a_large_store_is_counted_in_steps() {
+fn a_replica_without_a_census_counts_in_steps_while_writes_go_on() {
     let mut eu = Region::new(0);
-    let writes =
-        |count| Vec::from_iter((0..count).map(|it| format!("SET k{it} v EX 60"))).join(";");
-    eu.run(0, &format!("SET a 1; INCR b; EXPIRE b 9; {}", writes(3_000)));
+    eu.run(0, &format!("SET a 1; INCR b; EXPIRE b 9; {}", expiring_strings(3_000)));
+    eu.replica = eu.replica.fork();
     assert!(eu.batch(0, |keys| keys.recent_key_counts()).0 <= 1_024);
-    (0..2).for_each(|_| eu.batch(0, |keys| keys.continue_count()));
-    assert_eq!(eu.batch(0, |keys| keys.recent_key_counts()), (3_002, 3_001));
-    let size = |eu: &mut Region, ms| {
-        let batches = eu.batches;
-        (eu.run(ms, "DBSIZE").parse().unwrap(), eu.batches - batches)
-    };
-    // Later counts read only what has changed.
-    eu.run(0, "DEL k0; SADD s m; PERSIST k1; HSET h f v");
-    assert_eq!([0, 10_000, 61_000].map(|ms| size(&mut eu, ms)), [(3_003, 1), (3_002, 1), (4, 1)]);
-    // A clock that is set back, or very many writes, need a new scan.
-    assert_eq!(size(&mut eu, 10_000), (3_002, 3));
-    eu.run(10_000, &writes(17_000));
-    assert_eq!([size(&mut eu, 10_000), size(&mut eu, 10_000)], [(17_003, 17), (17_003, 1)]);
+    eu.run(0, "DEL k0 k999; PERSIST k998; SADD s m");
+    assert_eq!([0; 2].map(|ms| eu.batch(ms, |keys| keys.continue_count())), [true, false]);
+    assert_eq!(eu.batch(0, |keys| keys.recent_key_counts()), (3_001, 2_998));
+    assert_eq!(size(&mut eu, 61_000), (3, 1));
+    eu.replica = eu.replica.fork();
+    assert_eq!([size(&mut eu, 0), size(&mut eu, 0)], [(3_001, 3), (3_001, 1)]);
 }
 
 #[test]

@@ -27,20 +27,23 @@ pub(crate) struct Region {
 }
 
 impl Region {
+    #[expect(clippy::redundant_closure_for_method_calls, reason = "a path would fix the lifetime")]
     pub(crate) fn new(number: u64) -> Self {
         let incarnation = Incarnation::new(number + 1);
         let login = Login { name: DEFAULT_USER.into(), proof: Proof::Trusted };
         let settings = Settings { has_local_conditions: true, ..Settings::default() };
         let session =
             Session::new(1, String::new(), login, Arc::default()).with_settings(Arc::new(settings));
-        Self {
+        let mut region = Self {
             replica: Replica::new(Identity::new("r", Origin::new(incarnation, 1), number + 1, 0)),
             log: Vec::new(),
             batches: 0,
             cursors: Cursors::default(),
             reclaimer: Reclaimer::new(incarnation, 0),
             session,
-        }
+        };
+        assert!(!region.batch(0, |keys| keys.continue_count()));
+        region
     }
 
     /// The version vector of all that it has.
@@ -133,7 +136,7 @@ impl Region {
     /// Reclaims while a region that may have the writes of `absent` is unreachable.
     pub(crate) fn reclaim_without(&mut self, ms: u64, horizon_ms: u64, absent: Option<Vector>) {
         let present = vec![self.replica.origin().life()];
-        let absent = absent.map(|shared| Absence { shared, present });
+        let absent = absent.map(|shared| Absence { shared, present, ..Absence::default() });
         self.reclaim_within(ms, horizon_ms, Horizon { absent, ..Horizon::default() });
     }
 

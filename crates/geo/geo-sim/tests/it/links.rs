@@ -1,17 +1,22 @@
 //! Memory is bounded on every kind of bad link, and is not if reclaiming needs stable links.
 
 use geo_core::PlantedBug;
-use geo_sim::{BadLink, Scenario, run_bad_link};
+use geo_sim::{BadLink, Load, Scenario, run_bad_link};
 
 fn check(link: BadLink, regions: u64) {
-    let mut scenario = Scenario { regions, actors: 1, ..Scenario::draw(regions) };
-    run_bad_link(&scenario, link).unwrap_or_else(|it| panic!("{regions} regions: {it:?}"));
+    let mut scenario = check_load(link, regions, Load::OwnKeys);
     // The planted bug leaves outages as they are, and with a third region flapping resembles them.
     if ![(BadLink::OneWay, 2), (BadLink::Flapping, 3)].contains(&(link, regions)) {
         scenario.plant = |region, _| region.planted = Some(PlantedBug::StableLinksOnly);
-        let property = run_bad_link(&scenario, link).err().map(|it| it.property);
+        let property = run_bad_link(&scenario, link, Load::OwnKeys).err().map(|it| it.property);
         assert_eq!(property, Some("memory is bounded on every link"), "{regions} regions");
     }
+}
+
+fn check_load(link: BadLink, regions: u64, load: Load) -> Scenario {
+    let scenario = Scenario { regions, actors: 1, ..Scenario::draw(regions) };
+    run_bad_link(&scenario, link, load).unwrap_or_else(|it| panic!("{regions} regions: {it:?}"));
+    scenario
 }
 
 #[test]
@@ -52,4 +57,24 @@ fn memory_is_bounded_on_two_links_that_are_slower_than_the_writes() {
 #[test]
 fn memory_is_bounded_on_a_link_that_is_slow_both_ways() {
     check(BadLink::SlowBothWays, 2);
+}
+
+#[test]
+fn memory_is_bounded_if_regions_rewrite_the_same_elements_over_a_slow_link() {
+    check_load(BadLink::Slow, 2, Load::SameElements);
+}
+
+#[test]
+fn memory_is_bounded_if_regions_write_the_same_expiring_hashes_over_a_slow_link() {
+    check_load(BadLink::Slow, 2, Load::SameHashes);
+}
+
+#[test]
+fn memory_is_bounded_if_regions_write_the_same_hashes_over_a_link_that_is_slow_both_ways() {
+    check_load(BadLink::SlowBothWays, 2, Load::SameHashes);
+}
+
+#[test]
+fn memory_is_bounded_if_the_names_of_expired_keys_exceed_the_link_to_their_region() {
+    check_load(BadLink::Slow, 2, Load::LongNames);
 }

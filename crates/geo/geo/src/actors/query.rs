@@ -39,6 +39,10 @@ use watchers::Watchers;
 /// Changes merged before yielding to clients, plus two for each client operation.
 const STEP_CHANGES: usize = 256;
 
+/// The steps of a count of the keys in one tick: about a tenth of it. A burst of writes can void one
+/// count after another, and they must not slow it down.
+const COUNT_STEPS: usize = 16;
+
 /// Bytes of changes in one record, unless one call has more.
 const RECORD_BYTES: usize = 8 << 20;
 
@@ -603,7 +607,8 @@ impl Actor for Query {
                 self.retry(context);
                 self.inquire(context);
                 self.take_back(context);
-                self.continue_count();
+                self.transactions.count_steps = COUNT_STEPS;
+                self.replica.update_census(self.replica.expiry_ms(self.wall_ms).cast_signed());
                 self.sweep.is_due = true;
                 let myself = context.myself().clone();
                 context.tell_after(&myself, GAP, QueryMessage::Tick)?;
@@ -613,9 +618,13 @@ impl Actor for Query {
     }
 
     fn after_batch(&mut self, context: &mut Context<'_, QueryMessage>) -> Result<Work, Failure> {
-        let taken = self.replica.taken();
+        let (taken, was_ready) = (self.replica.taken(), self.replica.is_ready());
         let more = self.merge();
         self.check_clock(context);
+        // The first count is part of the start, so that no `DBSIZE` waits for it.
+        while !was_ready && self.continue_count() {}
+        let is_counting = !more && self.transactions.count_steps > 0 && self.continue_count();
+        self.transactions.count_steps -= usize::from(is_counting);
         if self.replica.taken() != taken && !self.waiting.is_empty() {
             self.retry(context);
         }
@@ -624,7 +633,7 @@ impl Actor for Query {
         }
         let is_behind = self.reclaim(context);
         self.write(context);
-        Ok(if more || is_behind { Work::More } else { Work::Done })
+        Ok(if more || is_behind || is_counting { Work::More } else { Work::Done })
     }
 }
 

@@ -49,6 +49,8 @@ pub(super) struct Transactions {
     /// The writes of transactions and native operations that are not durable yet.
     pub(super) staged: Staged,
     pub(super) cursors: Cursors,
+    /// The steps that a count of the keys may still take before the next tick.
+    pub(super) count_steps: usize,
     /// Notified when users or the region's access may have changed.
     pub(super) users: Option<mpsc::Sender<()>>,
 }
@@ -136,13 +138,13 @@ impl Query {
         self.enqueue(context, pending);
     }
 
-    /// Advances the count of keys that `INFO` has started, if there is one.
-    pub(super) fn continue_count(&mut self) {
+    /// Takes a step of the count of keys, if this actor needs one. Returns true if more remain.
+    pub(super) fn continue_count(&mut self) -> bool {
         let cursors = &mut self.transactions.cursors;
-        if cursors.is_counting() {
-            Keyspace::new(&mut self.replica, &mut Staged::new(), cursors, self.wall_ms)
-                .continue_count();
-        }
+        let is_needed = self.at == 0 && self.replica.is_ready() && self.replica.census().is_none();
+        (is_needed || cursors.is_counting())
+            && Keyspace::new(&mut self.replica, &mut Staged::new(), cursors, self.wall_ms)
+                .continue_count()
     }
 }
 
