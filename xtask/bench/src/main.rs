@@ -163,7 +163,8 @@ pub(crate) struct BenchArgs {
     /// For `mud`: the number of players.
     #[arg(long, default_value_t = 5_000)]
     players: u64,
-    /// The duration of each load of `kv` (3; `large` 30), `geo-store` (2), `mud` (20) and `shard` (40).
+    /// The duration of each load of `kv` (3; `large` 30), `geo-store` (2), `mud` (20) and
+    /// `shard` (40).
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: Option<u64>,
     /// For `mud`: without Evennia. For `mapreduce`: without Spark and mrjob, which are slow.

@@ -3,8 +3,6 @@
 //! They share a prefix, and a table hashes only that, so one lookup finds them all.
 
 use crate::change::Space;
-use crate::counter::split_name;
-use crate::meta::{EXPIRY_PREFIX, RENEWAL_PREFIX};
 
 /// The prefix of hashes in [`Space::Wish`]. The key and the field follow, each after its length, and
 /// then the name of a counter's part, if it is one. No request for coins has such a name.
@@ -37,20 +35,6 @@ pub(crate) fn collection_of(space: Space, name: &[u8]) -> Option<&[u8]> {
         _ => None,
     };
     Some(&name[..name.len() - suffix?.len()])
-}
-
-/// The Redis key that a register belongs to, if any.
-#[must_use]
-#[inline]
-pub fn key_of(space: Space, name: &[u8]) -> Option<&[u8]> {
-    let sized = |name| Some(split_name(name)?.0);
-    match (space, name.split_at_checked(HASH_PREFIX.len())) {
-        (Space::Value, _) => Some(name),
-        (Space::Count | Space::Member, _) => sized(name),
-        (Space::Wish, Some((HASH_PREFIX | CLAIM_PREFIX | RENEWAL_PREFIX, rest))) => sized(rest),
-        (Space::Wish, Some((EXPIRY_PREFIX, key))) => Some(key),
-        _ => None,
-    }
 }
 
 /// What follows a string and its length.

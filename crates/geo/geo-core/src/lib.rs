@@ -23,6 +23,7 @@ mod moment;
 mod names;
 mod old_data;
 mod planted;
+mod redis_key;
 mod region;
 mod replica;
 mod share;
@@ -36,7 +37,7 @@ mod vector;
 pub use change::{Change, Entry, KEY_BYTES_MAX, Key, Space, VALUE_BYTES_MAX, Write};
 pub use codec::{Malformed, Record};
 pub use counter::{CounterPart, Total, split_name};
-pub use family::{CLAIM_PREFIX, GENERATION_BYTES, HASH_PREFIX, key_of};
+pub use family::{CLAIM_PREFIX, GENERATION_BYTES, HASH_PREFIX};
 pub use fuzz::fuzz_decode;
 pub use message::{Data, Down, Hello, Listing, NAME_BYTES_MAX, Note, Packet, Session, Up};
 pub use meta::{EXPIRY_PREFIX, RENEWAL_PREFIX, transactions_key};
@@ -44,6 +45,7 @@ pub use moment::{AHEAD_MAX_MS, Moment};
 pub use old_data::Shift;
 #[cfg(feature = "planted")]
 pub use planted::PlantedBug;
+pub use redis_key::key_of;
 pub use region::{Access, CONTACT_WAIT, Config, GAP, PeerStatus, Region, Removal, Status, Warning};
 pub use replica::{
     AccountError, Balance, CensusRules, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Lifespan,

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::change::Change;
-use crate::family::{GENERATION_BYTES, collection_of, key_of};
+use crate::family::{GENERATION_BYTES, collection_of};
+use crate::redis_key::key_of;
 use crate::stamp::{Incarnation, Stamp, Time};
 use crate::table::{Row, Segments, Table};
 use crate::vector::Vector;

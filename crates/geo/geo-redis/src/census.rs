@@ -1,6 +1,6 @@
 //! Counts the keys for `DBSIZE` and `INFO`.
 //!
-//! The first actor keeps a census, which its writes update, so a count reads no key. It needs a scan
+//! The first actor keeps a census, which its writes update, so a count reads no key. It scans
 //! only after it has taken its region's whole table. That scan reads a copy of the keys in bounded
 //! steps, so that it does not stall the actor.
 

@@ -74,7 +74,7 @@ pub fn run_bad_link(scenario: &Scenario, link: BadLink, load: Load) -> Result<()
 }
 
 impl Load {
-    /// The commands of the first or second region. A heavy one writes more than a slow link carries.
+    /// The commands of the first or second region. A heavy one writes more than its link carries.
     fn commands(self, region: usize, second: usize, is_heavy: bool) -> String {
         let (name, large) = (format!("{region}.{second}"), "v".repeat(HEAVY_VALUE_BYTES));
         let value = if is_heavy { &large } else { "v" };

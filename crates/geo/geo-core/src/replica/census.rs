@@ -2,13 +2,13 @@
 //!
 //! A write moves its key from the lifespan that it had to the one that it gets. The counts are
 //! signed sums of such moves, so the first count can read a copy of the keys while writes go on. A
-//! table of nothing but strings without an expiry knows the number itself, and its writes pay nothing.
+//! table that has only strings without an expiry knows their number, so its writes pay nothing.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use crate::change::Space;
-use crate::family::key_of;
+use crate::redis_key::key_of;
 use crate::replica::Replica;
 use crate::table::{Kind, Row};
 

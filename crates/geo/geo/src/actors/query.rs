@@ -39,8 +39,8 @@ use watchers::Watchers;
 /// Changes merged before yielding to clients, plus two for each client operation.
 const STEP_CHANGES: usize = 256;
 
-/// The steps of a count of the keys in one tick: about a tenth of it. A burst of writes can void one
-/// count after another, and they must not slow it down.
+/// The steps of a count of the keys in one tick: about a tenth of it. A burst of writes can void
+/// one count after another, and they must not slow it down.
 const COUNT_STEPS: usize = 16;
 
 /// Bytes of changes in one record, unless one call has more.
