@@ -76,18 +76,20 @@ impl InputError {
     /// The failure of an object store that caused this error, if one did.
     #[must_use]
     pub fn of_store(&self) -> Option<&StorageError> {
-        let Self::Io { source, .. } = self else {
-            return None;
+        self.causes().find_map(|cause| cause.downcast_ref())
+    }
+
+    /// The chain of errors behind a failed read.
+    fn causes(&self) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+        let first: Option<&(dyn std::error::Error + 'static)> = match self {
+            Self::Io { source, .. } => Some(source),
+            _ => None,
         };
         // The Parquet reader wraps it again, and `io::Error::source` skips the error that it wraps.
-        let mut cause: &(dyn std::error::Error + 'static) = source;
-        while !cause.is::<StorageError>() {
-            cause = match cause.downcast_ref::<io::Error>() {
-                Some(error) => error.get_ref()?,
-                None => cause.source()?,
-            };
-        }
-        cause.downcast_ref()
+        core::iter::successors(first, |&cause| match cause.downcast_ref::<io::Error>() {
+            Some(error) => Some(error.get_ref()?),
+            None => cause.source(),
+        })
     }
 
     /// Whether the input itself is invalid, so that no retry on any machine can succeed.
@@ -98,7 +100,10 @@ impl InputError {
             Self::Missing { .. } => false,
             // OS errors have an errno, and object store errors have their own type. The rest come
             // from decompression or from a file that has shrunk.
-            Self::Io { source, .. } => source.raw_os_error().is_none() && self.of_store().is_none(),
+            Self::Io { .. } => {
+                let mut errors = self.causes().filter_map(|it| it.downcast_ref::<io::Error>());
+                errors.all(|error| error.raw_os_error().is_none()) && self.of_store().is_none()
+            }
             _ => true,
         }
     }

@@ -15,6 +15,7 @@ use crate::table::Field;
 
 pub(crate) mod arrow_schema;
 mod batches;
+mod check;
 mod chunks;
 mod entries;
 mod file;
@@ -31,6 +32,7 @@ mod subdivide;
 mod types;
 
 pub(crate) use batches::Batches;
+pub(super) use check::check_pages;
 pub(crate) use chunks::Chunks;
 use file::TableFile;
 pub(crate) use fuzz::{run as fuzz, samples as fuzz_samples};

@@ -101,8 +101,8 @@ pub(crate) fn plan(inputs: &[String], options: &InputOptions) -> Result<Vec<Spli
     cut_all(find_inputs(inputs)?, options)
 }
 
-/// Reads as much of a file as shows whether it is truncated or in another format: all of a
-/// compressed one, the start of other text, and the footer of Parquet.
+/// Reads as much of a file as shows whether it is damaged or in another format: all of
+/// Parquet or a compressed file, and the start of other text.
 ///
 /// # Errors
 ///
@@ -110,7 +110,12 @@ pub(crate) fn plan(inputs: &[String], options: &InputOptions) -> Result<Vec<Spli
 pub fn check_input(file: &Found, options: &InputOptions) -> Result<(), InputError> {
     let mut splits = Vec::new();
     cut(file.clone(), options, u64::MAX, &mut splits)?;
-    for split in splits.iter().filter(|it| !matches!(it.format, Format::Parquet | Format::Files)) {
+    for split in splits.iter().filter(|it| it.format != Format::Files) {
+        #[cfg(feature = "parquet")]
+        if split.format == Format::Parquet {
+            super::parquet::check_pages(split)?;
+            continue;
+        }
         let mut reader = Reader::open(split)?;
         while !reader.is_cuttable() && reader.next_block()?.is_some() {}
     }

@@ -199,10 +199,7 @@ fn plan_function(
     let layout = function.resolve(registry).context(FAILED)?.output_layout();
     let is_one_file = request.prefers_one_file && layout.is_some_and(|layout| layout.has_header);
     let bytes: u64 = splits.iter().filter(|it| it.start == 0).map(|it| it.file_len).sum();
-    // In an object store, the coordinator would have to download and upload the whole output.
-    if is_one_file
-        && (bytes < concatenation::INPUT_BYTES_MIN || storage::is_remote(&request.output))
-    {
+    if is_one_file && bytes < concatenation::INPUT_BYTES_MIN {
         request.reduces = 1;
     }
     let function = prepare(&function, registry, &splits, request.reduces.max(1), &cancel);

@@ -5,6 +5,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
 use crate::lab::{Lab, Process, eventually, failed, succeeded};
+use crate::objects::stores::Store;
 
 /// `run` with one worker and this mapper, which is a shell script.
 fn streaming(lab: &Lab, script: &str) -> Command {
@@ -44,12 +45,44 @@ fn truncated_files_are_skipped_listed_and_counted() {
 }
 
 #[test]
+fn a_parquet_file_with_a_damaged_page_is_skipped() {
+    let lab = Lab::new(0);
+    let good = include_bytes!("../../../kmeans/tests/testdata/iris.parquet");
+    let mut damaged = good.to_vec();
+    damaged[good.len() / 4..][..300].fill(0xff);
+    fs::write(lab.input().join("damaged.parquet"), damaged).unwrap();
+    fs::write(lab.input().join("good.parquet"), good).unwrap();
+    let convert = ["-w1", "--arg=output=jsonl"];
+    assert!(failed(&lab.run("convert", &convert)).contains("--skip-bad-files N"));
+    succeeded(&lab.run("convert", &[&convert[..], &["--skip-bad-files=1"]].concat()));
+    assert_eq!(lab.lines().len(), 150);
+    let list = fs::read_to_string(lab.output().join("_kontiki/skipped.jsonl")).unwrap();
+    assert!(list.contains(r#"damaged.parquet","error":"#), "{list}");
+}
+
+/// A table with 64 KiB for each key.
+fn table(keys: &mut dyn Iterator<Item = usize>) -> String {
+    let row = |key: usize| format!("{key},{}\n", "x".repeat(64 << 10));
+    format!("key,text\n{}", keys.map(row).collect::<String>())
+}
+
+#[test]
+fn a_large_table_for_an_object_store_is_reduced_in_parallel_too() {
+    let store = Store::start(|_| true);
+    let lab = Lab::new(0).on_store("s3://lab/out", store.environment());
+    fs::write(lab.input().join("a.csv"), table(&mut (0..260).rev())).unwrap();
+    succeeded(&lab.run("sort", &["-w1", "--slots=2", "--arg=by=key"]));
+    assert!(store.get("lab/out/mr-out-0").unwrap() == table(&mut (0..260)).as_bytes());
+    assert!(store.get("lab/out/mr-out-1").is_none());
+    let receipt = store.get("lab/out/_kontiki/receipt.json").unwrap();
+    let receipt: mapreduce::core::Receipt = serde_json::from_slice(&receipt).unwrap();
+    assert_eq!(receipt.reduces.iter().filter(|it| it.done.output.records > 1).count(), 2);
+    succeeded(&lab.program().args(["verify", "s3://lab/out"]).output().unwrap());
+}
+
+#[test]
 fn a_large_table_is_reduced_in_parallel_and_published_as_one_file() {
     let lab = Lab::new(0);
-    let row = |key: usize| format!("{key},{}\n", "x".repeat(64 << 10));
-    let table = |keys: &mut dyn Iterator<Item = usize>| {
-        format!("key,text\n{}", keys.map(row).collect::<String>())
-    };
     fs::write(lab.input().join("a.csv"), table(&mut (0..260).rev())).unwrap();
     let summary = succeeded(&lab.run("sort", &["-w1", "--slots=2", "--arg=by=key"]));
     assert!(summary.contains("1 file in"), "{summary}");
