@@ -35,6 +35,8 @@ if TYPE_CHECKING or __package__:
 else:
     import kontiki_pipes as pipes
     import kontiki_schemas as schemas
+if TYPE_CHECKING:
+    from ._opens import DataPaths
 
 # A table's number among the job's tables, and some of its rows.
 Part = tuple[int, pa.Table]
@@ -881,7 +883,14 @@ def _read_results(frames: Frames, stride: int) -> Iterator[tuple[int, pa.Table |
 class Task:
     """Runs a slot's map or reduce tasks, one after another."""
 
-    def __init__(self, job: dict[str, Any], out: IO[bytes], rejections: pipes.Rejections) -> None:
+    def __init__(
+        self,
+        job: dict[str, Any],
+        out: IO[bytes],
+        rejections: pipes.Rejections,
+        data_paths: "DataPaths | None" = None,
+    ) -> None:
+        self.data_paths = data_paths
         self.mappers, self.reducer, self.declared = pickle.loads(job["functions"])
         self.names: list[str] = job["tables"]
         self.keys: list[list[str]] = job["partition_by"]
@@ -940,8 +949,15 @@ class Task:
         argument = self.argument(batch) if isinstance(batch, pa.Table) else batch
         if mapper is None:
             return _to_table(argument)
+        if isinstance(batch, pa.Table):
+            self.note_paths(batch)
         with self.pace.call(rows):
             return _call(mapper, *[file.location] * self.has_path, argument)
+
+    def note_paths(self, table: pa.Table) -> None:
+        if self.data_paths:
+            for chunk in itertools.chain.from_iterable(it.chunks for it in table.columns):
+                self.data_paths.in_arrow(chunk)
 
     def or_rejected(
         self, call: Callable[[int, Any], pa.Table | None], rows: int, batch: Any
@@ -1147,6 +1163,8 @@ class Task:
         ]
         if self.is_duckdb and not all(table.num_columns for table in tables):
             raise ValueError("a relation needs columns: have mappers return no rows, not None")
+        for table in tables:
+            self.note_paths(table)
         tables = list(map(self.argument, tables))
         reducer = pipes.built(self.reducer)
         pipes.report("calling the reducer")

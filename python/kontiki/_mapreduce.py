@@ -375,7 +375,7 @@ def mapreduce(
         arguments.append(f"--env=mapreduce_job_divides_row_groups={pace}")
     if is_slow and batches:
         arguments.append(f"--env=mapreduce_input_scan_bytes={_SLOW_SCAN_BYTES}")
-    if reducer and (rows or batches):
+    if rows or batches:
         arguments.append("--env=mapreduce_input_parses_keys=true")
     # A whole file comes with its path. Otherwise that is in the environment of the process.
     is_one_file = with_path and not whole_files

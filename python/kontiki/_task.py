@@ -40,6 +40,8 @@ if TYPE_CHECKING or __package__:
 else:
     import kontiki_pipes as pipes
     from kontiki_watch import Watch
+if TYPE_CHECKING:
+    from ._opens import DataPaths
 
 # The input that is decoded at once, and the batches between two runs of the combiner.
 BATCH_BYTES = 256 << 10
@@ -310,7 +312,14 @@ def _on_file(mapper: Callable[..., Any], has_path: bool, file: dict[str, str]) -
 class Task:
     """A job's functions, and the pairs that a mapper has not written yet."""
 
-    def __init__(self, job: dict[str, Any], out: BinaryIO, rejections: pipes.Rejections) -> None:
+    def __init__(
+        self,
+        job: dict[str, Any],
+        out: BinaryIO,
+        rejections: pipes.Rejections,
+        data_paths: "DataPaths | None" = None,
+    ) -> None:
+        self.data_paths = data_paths
         self.mapper, self.reducer, self.combiner, self.sort_by = pickle.loads(job["functions"])
         self.has_path: bool = job["with_path"]
         self.has_rows: bool = job["rows"]
@@ -341,6 +350,8 @@ class Task:
                 columns = json.load(file)
         decode = row_decoder(columns, self.is_typed)
         for number, batch in enumerate(batches, 1):
+            if self.data_paths and not self.has_files:
+                self.data_paths.in_text(batch)
             if self.has_rows or self.has_files:
                 records = decode(batch)
                 for row in records if self.is_chained else ():
@@ -500,8 +511,13 @@ class Task:
         """The key and the values in one line of a reducer's input."""
         # A pickle in Base64 starts with `g`.
         if fields[-1][0] > _NINE:
-            return pickle.loads(a2b_base64(fields[-1]))
+            pickled = a2b_base64(fields[-1])
+            if self.data_paths:
+                self.data_paths.in_pickle(pickled)
+            return pickle.loads(pickled)
         key, count = _string(fields[0]), int(fields[1])
+        if self.data_paths and "/" in key:
+            self.data_paths.in_text(key.encode(errors="replace"))
         ones = itertools.repeat(1, count)
         if self.combiner is None or count < COMBINED_VALUES_MIN:
             return key, ones
@@ -532,13 +548,15 @@ def _run(job: dict[str, Any], stage: str, source: BinaryIO, out: BinaryIO) -> No
         rejections.end_task(attempt)
 
     if "partition_by" in job:
-        batches = importlib.import_module("kontiki_batches").Task(job, out, rejections)
+        batches = importlib.import_module("kontiki_batches").Task(
+            job, out, rejections, watch.data_paths
+        )
         watch.check_modules()
         getattr(batches, stage)(pipes.tasks(source, out, end_task))
         return
     is_resident = "mapreduce_job_resident" in os.environ
     lines = io.BufferedWriter(pipes.OutputFile(out), BATCH_BYTES) if is_resident else out
-    task = Task(job, lines, rejections)
+    task = Task(job, lines, rejections, watch.data_paths)
     watch.check_modules()
     status = "mapped {} rows" if stage == "map" else "reduced {} keys"
     threading.Thread(target=task.report, args=[status], daemon=True).start()

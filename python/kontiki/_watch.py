@@ -16,9 +16,9 @@ import sysconfig
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING or __package__:
-    from ._opens import Opens, still_open
+    from ._opens import DataPaths, Opens, still_open
 else:
-    from kontiki_opens import Opens, still_open
+    from kontiki_opens import DataPaths, Opens, still_open
 
 # In an attempt's directory: a JSON line with the path, size and time of each file that was read.
 OPENED = "opened.jsonl"
@@ -57,6 +57,9 @@ class Watch:
         self.read: dict[str, tuple[int, int]] = {}
         self.written: set[str] = set()
         self.has_output: bool = job["has_output"]
+        # The files that the current task's data names. Later tasks do not depend on them.
+        self.named: dict[str, tuple[int, int]] = {}
+        self.data_paths = DataPaths(self.note_named) if self.has_output else None
         if self.has_output:
             # The second parent is the worker's directory for this job.
             own = os.path.join(os.path.dirname(os.path.dirname(self.directory)), "")
@@ -96,6 +99,13 @@ class Watch:
                 is_newer = opened_after_ns is not None and found.st_ctime_ns >= opened_after_ns
                 self.read[path] = _UNKNOWN if is_newer else (found.st_size, found.st_mtime_ns)
 
+    def note_named(self, path: str) -> None:
+        if path not in self.named and not is_installed(path, self.ignored):
+            # The function itself gets the error of a file that cannot be opened.
+            with contextlib.suppress(OSError):
+                found = os.stat(path)
+                self.named[path] = found.st_size, found.st_mtime_ns
+
     def note_native_reads(self) -> None:
         paths, since = self.opens.take() if self.opens else ([], None)
         held = (it for it in still_open() if it.startswith("/") and not self.is_engines(it))
@@ -127,10 +137,12 @@ class Watch:
                 f"a function wrote {lost[0]!r} into its working directory, which ends with the job:"
                 " write to an absolute path, or use tempfile for scratch files"
             )
-        if self.has_output:
+        if self.data_paths:
             self.note_native_reads()
+            self.data_paths.directories.clear()
+        read, self.named = self.named | self.read, {}
         # What the functions have written themselves, or deleted, is their own state.
-        needed = [it for it in self.read if it not in self.written and os.path.exists(it)]
+        needed = [it for it in read if it not in self.written and os.path.exists(it)]
         if needed:
             with open(os.path.join(attempt, OPENED), "a") as file:
-                file.writelines(json.dumps([path, *self.read[path]]) + "\n" for path in needed)
+                file.writelines(json.dumps([path, *read[path]]) + "\n" for path in needed)

@@ -182,6 +182,10 @@ class Results(Job):
         for options in ([], LARGE):
             with self.assertRaisesRegex(kontiki.KontikiError, refusal):
                 self.job(None, lambda it: it, input=path, partition_by="version", options=options)
+            with self.assertRaisesRegex(kontiki.KontikiError, refusal):
+                self.job(None, input=path, options=options)
+        with self.assertRaisesRegex(kontiki.KontikiError, refusal):
+            kontiki.mapreduce(lambda row: [row], input=path, rows=True, workers=1)
         self.assertEqual(count(schema={"version": "text"}), {"3.1": 1, "3.10": 1, "3.9": 1_100})
 
     def test_late_types_and_keys_widen_the_table_and_nan_is_a_number(self) -> None:
@@ -373,6 +377,30 @@ class KeptWork(Job):
             self.assertEqual(job.run(scale, overwrite=True), ("012", None))
             write(10)
             self.assertEqual(job.run(scale, overwrite=True), ("01234", [0, 10, 20, 30, 40]))
+
+    def test_a_corrected_file_whose_path_comes_from_the_data_is_noticed(self) -> None:
+        file = self.dir / "far away/n.parquet"
+        file.parent.mkdir()
+        self.parquet("a", path=[str(file)], folders=[[str(file.parent)]])
+        (self.dir / "list.txt").write_text(f"7\t{file}\n")
+
+        def read(path: str) -> Any:
+            return pq.read_table(path)["n"][0].as_py()
+
+        jobs: list[tuple[Any, Any, dict[str, Any]]] = [
+            (lambda it: [{"n": read(it.split("\t")[1])}], None, {"input": self.dir / "list.txt"}),
+            (lambda it: [{"n": read(it["path"])}], None, {"rows": True}),
+            (lambda it: {"n": [read(it[0][0][0].as_py())]}, None, {"columns": "folders"}),
+            (lambda it: [(0, it["path"])], lambda _, it: [{"n": read(*it)}], {"rows": True}),
+            (None, lambda it: {"n": [read(it[0][0].as_py())]}, {"columns": "path"}),
+        ]
+        common: Any = {"input": self.dir / "in", "workers": 1, "keep_tasks": True, "overwrite": True}
+        for number, (mapper, reducer, arguments) in enumerate(jobs):
+            arguments = common | arguments | {"output": self.dir / f"out{number}"}
+            for n in (1, 10):
+                pq.write_table(pa.table({"n": [n]}), file)
+                result = kontiki.mapreduce(mapper, reducer, **arguments)
+                self.assertEqual(list(result.rows()), [{"n": n}], number)
 
     def test_an_input_that_is_also_a_lookup_file_is_noticed(self) -> None:
         job, first = Letters(self), self.dir / "in/0.parquet"

@@ -53,7 +53,13 @@ pub(crate) fn resolve(name: &str, args: &Args) -> Result<Arc<dyn Job>, SpecError
         let known: Vec<&str> = JOBS.iter().map(|(name, ..)| *name).collect();
         return Err(SpecError::Unknown { name: name.to_owned(), known: known.join(", ") });
     };
-    let settings = [settings::HEADER, settings::PLAN, settings::MAP_ONLY, settings::NEXT_GROUPBY];
+    let settings = [
+        settings::HEADER,
+        settings::PLAN,
+        settings::MAP_ONLY,
+        settings::NEXT_GROUPBY,
+        settings::SCAN_BYTES,
+    ];
     let of_tables = [settings::SCHEMA, settings::DECIMAL, settings::TOTALS];
     if !known.contains(&"null") && of_tables.iter().any(|name| args.contains_key(*name)) {
         let text =

@@ -308,6 +308,8 @@ pub struct InputPlan<'a> {
     pub(crate) decimal: Option<Decimal>,
     /// What becomes of rows of totals.
     pub(crate) totals: Totals,
+    /// See [`crate::settings::SCAN_BYTES`].
+    pub(crate) scan_bytes: u64,
 }
 
 /// A job: the factory of its tasks' functions.

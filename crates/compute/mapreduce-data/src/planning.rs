@@ -149,8 +149,12 @@ pub fn plan_inputs(
             return Err(SpecError::Task(format!("--totals {text}: use skip or keep")).into());
         }
     };
+    let scan_bytes = spec.setting(settings::SCAN_BYTES).map(str::parse).transpose();
+    let scan_bytes =
+        scan_bytes.map_err(|error| SpecError::Task(format!("{}: {error}", settings::SCAN_BYTES)));
     let plan = InputPlan {
         totals,
+        scan_bytes: scan_bytes?.unwrap_or(table::SMALL_BYTES_MAX),
         splits,
         types: types.as_deref().unwrap_or_default(),
         decimal: decimal.transpose()?,

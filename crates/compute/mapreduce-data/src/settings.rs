@@ -54,8 +54,8 @@ pub(crate) const PLAN: &str = "mapreduce_input_plan";
 
 /// The most records that a streaming job's programs may list in [`REJECTED_FILE`].
 pub const SKIP_MAX: &str = "mapreduce_job_skip_max";
-/// A streaming job's table of up to this many bytes is read whole to plan it. Of a larger one, only
-/// the first rows are.
+/// A table of up to this many bytes is read whole if the plan depends on all its rows. Of a larger
+/// one, only the first rows are.
 pub const SCAN_BYTES: &str = "mapreduce_input_scan_bytes";
 /// Part of the error of a task whose rows contradict a plan that was made from the first rows. The
 /// job can succeed with a larger [`SCAN_BYTES`].

@@ -52,7 +52,7 @@ pub(crate) use fractions::Fractions;
 pub(crate) use json::cell as json_cell;
 #[cfg(feature = "parquet")]
 pub(crate) use json::suggested_kind;
-pub(crate) use keys::KeyCheck;
+pub(crate) use keys::{KeyCheck, SMALL_BYTES_MAX};
 pub use layout::Layout;
 pub(crate) use manifest::{are_recorded, keep_rows_whole};
 pub(crate) use mapper::{RowMapper, RowOf, RowView, Rows, SingleRow, TableMapper};

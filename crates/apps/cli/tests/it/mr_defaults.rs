@@ -145,3 +145,46 @@ fn predict_refuses_centroids_that_may_have_lost_their_scaling() {
     work.fails(predict, "--no-model");
     assert!(work.succeeds(&format!("{predict} --no-model")).starts_with("0\n1\n"));
 }
+
+#[test]
+fn a_late_json_key_becomes_a_csv_column() {
+    let work = Workdir::new();
+    // Planning reads a table of up to 1 MiB whole.
+    for text in [String::new(), "x".repeat(1_000)] {
+        let rows = format!("{{\"n\":1,\"text\":\"{text}\"}}\n").repeat(1_100);
+        work.write("in.jsonl", &(rows + "{\"n\":2,\"doi\":\"10.1/x\"}\n"));
+        for job in [
+            "convert --arg output=csv",
+            "sort --arg by=n --arg output=csv --skip-bad-records 1",
+            "top --arg by=n --arg n=1 --arg output=csv",
+            "--map cat --rows csv --header repeat --reduces 0",
+        ] {
+            work.succeeds(&format!("mr run {job} -i in.jsonl -o out -w 1 --overwrite"));
+            let found = work.read("out/mr-out-0");
+            assert!(found.starts_with("n,text,doi\n") && found.ends_with("\n2,,10.1/x\n"), "{job}");
+        }
+    }
+}
+
+#[cfg(feature = "parquet")]
+#[test]
+fn parquet_output_merges_fractions_that_differ_in_a_final_zero_only_on_request() {
+    let work = table(&format!("k,price\n3.1,2.50\n{}3.10,2.7\n", "3.9,1\n".repeat(1_100)));
+    let to_parquet = "--arg output=parquet -i in.csv -o typed -w 1 --overwrite";
+    for job in ["convert", "sort --arg by=price"] {
+        work.fails(&format!("mr run {job} {to_parquet}"), "`k` has both `3.1");
+    }
+    work.succeeds(&format!("mr run convert {to_parquet} --schema k:text"));
+    let last = "mr run top --arg by=price --arg n=2 --arg output=csv -i typed -o out -w 1";
+    check(&work, last, "k,price\n3.10,2.7\n3.1,2.5\n");
+}
+
+#[test]
+fn a_point_beside_decimal_commas_is_not_taken_for_a_decimal_point() {
+    for text in ["k\tshare\tn\na\t0,5\t45.000\n", "k,share,n\na,\"0,5\",45.000\n"] {
+        let work = table(text);
+        work.fails(SUM, "--decimal comma");
+        work.succeeds(&format!("{SUM} --decimal comma"));
+        assert!(work.read("out/mr-out-0").ends_with("45000\n"), "{text}");
+    }
+}

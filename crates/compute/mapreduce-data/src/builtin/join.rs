@@ -158,6 +158,7 @@ impl Job for Join {
             types: &[],
             decimal: None,
             totals: Totals::Keep,
+            scan_bytes: 0,
         };
         let delimiters = self.args.detect_delimiters(&plan)?;
         Ok(Args::from([("delimiter".to_owned(), delimiters)]))

@@ -82,6 +82,9 @@ impl TableArgs {
         }
         scan.assume_header();
         let dialect = self.output.or_else(|| scan.dialect()).unwrap_or(Dialect::Csv(b','));
+        if dialect != Dialect::Json && !self.is_projection {
+            scan.find_late_keys(plan.scan_bytes, plan.cancel)?;
+        }
         let (mut schema, splits) = scan.finish()?;
         Schema::check_declared(&[&schema], plan.types)?;
         let is_named = |at| names.iter().any(|name| schema.find(name) == Ok(at));

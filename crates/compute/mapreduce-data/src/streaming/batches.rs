@@ -202,7 +202,7 @@ impl Job for BatchJob {
             let chosen: Result<Vec<usize>, _> =
                 names.iter().map(|name| schema.find(name)).collect();
             let chosen = Some(chosen.map_err(SpecError::Task)?).filter(|it| !it.is_empty());
-            let is_whole = refine::is_read_whole(&splits, &self.env)?;
+            let is_whole = refine::is_read_whole(&splits, plan.scan_bytes);
             let refined =
                 refine::columns(&mut schema, chosen.as_deref(), &splits, is_whole, plan.cancel)?;
             let table = Table { schema, chosen, refined };

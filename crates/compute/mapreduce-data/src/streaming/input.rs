@@ -63,6 +63,9 @@ impl Input {
             };
             let mut scan = Scan::read(plan.splits, options, plan.cancel)?;
             scan.assume_header();
+            if self.rows != Some(Dialect::Json) {
+                scan.find_late_keys(plan.scan_bytes, plan.cancel)?;
+            }
             let (schema, splits) = scan.finish()?;
             Schema::check_declared(&[&schema], plan.types)?;
             let all = 0..schema.columns().len();
@@ -125,7 +128,7 @@ pub(super) fn plan_fractions(
     plan: &InputPlan<'_>,
     env: &Args,
 ) -> Result<Option<Fractions>, TaskError> {
-    let is_whole = refine::is_read_whole(splits, env)?;
+    let is_whole = refine::is_read_whole(splits, plan.scan_bytes);
     let planned = || Fractions::plan(schema, chosen, splits, is_whole, plan.cancel);
     env.contains_key(settings::PARSES_KEYS).then(planned).transpose()
 }

@@ -8,6 +8,7 @@ use serde::de::IgnoredAny;
 use crate::error::{SpecError, Stopped};
 use crate::fields;
 use crate::function::{Emit, Output};
+use crate::settings::LATE_SURPRISE;
 use crate::table::Kind;
 use crate::table::number::Number;
 
@@ -293,10 +294,7 @@ impl Dialect {
         fragment: &mut Vec<u8>,
     ) -> Result<(), String> {
         if self != Self::Json {
-            return Err(format!(
-                "the key `{name}` does not occur in the first rows of any file, so it has no CSV \
-                 column: use jsonl as the row format"
-            ));
+            return Err(format!("the key `{name}` needs a CSV column, and {LATE_SURPRISE}"));
         }
         self.push(name, cell, fragment);
         Ok(())

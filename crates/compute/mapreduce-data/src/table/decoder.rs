@@ -105,8 +105,7 @@ impl Decoder {
         };
         let (casts, titles) = (schema.casts_for(delimiter), titles * usize::from(split.start == 0));
         // A job writes no totals, but any of its files may end with the key `sum`.
-        let is_output =
-            split.location.rsplit('/').next().is_some_and(|it| it.starts_with("mr-out-"));
+        let is_output = sample::is_output(&split.location);
         let is_checked =
             schema.refuses_totals && split.start + split.len >= split.file_len && !is_output;
         let last_row = is_checked.then(AtomicU64::default);

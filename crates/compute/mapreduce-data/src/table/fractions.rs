@@ -1,8 +1,8 @@
-//! `3.1` beside `3.10`, in a CSV table whose numbers a program parses.
+//! `3.1` beside `3.10`, in a CSV table whose numbers a program parses or Parquet stores.
 //!
-//! They may be versions, which the program would take for one key. Most columns cannot have such a
-//! pair, because their fractions all have one length, or none ends with a zero. Planning finds that
-//! style in the first rows, and the mappers check it. A table without one is searched for a pair.
+//! They may be versions, which would become one number. Most columns cannot have such a pair,
+//! because their fractions all have one length, or none ends with a zero. Planning finds that style
+//! in the first rows, and the mappers check it. A table without one is searched for a pair.
 
 use std::collections::BTreeMap;
 
@@ -55,12 +55,7 @@ impl Fractions {
         is_whole: bool,
         cancel: &Cancel,
     ) -> Result<Self, TaskError> {
-        let is_open = |at: &usize| {
-            matches!(schema.columns[*at].kind, Kind::Number | Kind::Null)
-                && schema.is_inferred(*at)
-                && !schema.casts.contains(at)
-        };
-        let columns: Vec<usize> = chosen.into_iter().filter(is_open).collect();
+        let columns: Vec<usize> = chosen.into_iter().filter(|at| is_open(schema, *at)).collect();
         let csv = splits.iter().filter(|split| matches!(split.format, Format::Csv(_)));
         let csv: Vec<Split> = csv.cloned().collect();
         if columns.is_empty() || csv.is_empty() {
@@ -84,6 +79,22 @@ impl Fractions {
         Ok(Self::default())
     }
 
+    /// Searches some columns for a pair. A job's output counts in any format, because it keeps the
+    /// spelling of the CSV that the job has read.
+    #[cfg(feature = "parquet")]
+    pub(crate) fn refuse_pairs(
+        schema: &Schema,
+        chosen: impl IntoIterator<Item = usize>,
+        splits: &[Split],
+        cancel: &Cancel,
+    ) -> Result<(), TaskError> {
+        let columns: Vec<usize> = chosen.into_iter().filter(|at| is_open(schema, *at)).collect();
+        let is_spelled = |split: &&Split| {
+            matches!(split.format, Format::Csv(_)) || sample::is_output(&split.location)
+        };
+        search(schema, &columns, &Vec::from_iter(splits.iter().filter(is_spelled).cloned()), cancel)
+    }
+
     /// Refuses a CSV row, whose columns `cell` returns, if it has a fraction in another style.
     #[inline]
     pub(crate) fn check<'a>(&self, cell: impl Fn(usize) -> Cell<'a>) -> Result<(), String> {
@@ -93,6 +104,13 @@ impl Fractions {
             Err(format!("`{text:.80}` may have another spelling, and {}", settings::LATE_SURPRISE))
         })
     }
+}
+
+/// Whether only a column's values say that it holds numbers.
+fn is_open(schema: &Schema, at: usize) -> bool {
+    matches!(schema.columns[at].kind, Kind::Number | Kind::Null)
+        && schema.is_inferred(at)
+        && !schema.casts.contains(&at)
 }
 
 /// Refuses a column that has one number with different counts of final zeros.

@@ -19,7 +19,7 @@ use crate::split::{Format, Split};
 use crate::table::{Cell, Decoder, Kind, Row, Schema, Type, Value, sample};
 
 /// The largest table that planning reads whole, which takes about 20 ms.
-pub(super) const SMALL_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const SMALL_BYTES_MAX: u64 = 1 << 20;
 /// How many bytes of records planning reads from a small table, which may be compressed, and from a
 /// large one.
 const READ_BYTES_MAX: [usize; 2] = [4 << 20, 64 << 10];

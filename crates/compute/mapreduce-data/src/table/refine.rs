@@ -10,10 +10,7 @@ use std::sync::Arc;
 use crate::error::{SpecError, TaskError};
 use crate::input::Reader;
 use crate::progress::Cancel;
-use crate::settings;
-use crate::spec::Args;
 use crate::split::{Format, Split};
-use crate::table::keys::SMALL_BYTES_MAX;
 use crate::table::{Cell, Decoder, Field, Kind, Row, Schema, Type, json, sample};
 
 /// How much of a table is searched for values of these columns.
@@ -30,13 +27,10 @@ pub(crate) fn kind(cell: &Cell<'_>, is_json: bool) -> Kind {
     if is_json { json::suggested_kind(cell) } else { sample::suggested_kind(cell) }
 }
 
-/// Whether planning reads all rows of a streaming job's table: see [`settings::SCAN_BYTES`].
-pub(crate) fn is_read_whole(splits: &[Split], env: &Args) -> Result<bool, SpecError> {
-    let limit = env.get(settings::SCAN_BYTES).map_or(Ok(SMALL_BYTES_MAX), |text| text.parse());
-    let limit =
-        limit.map_err(|error| SpecError::Task(format!("{}: {error}", settings::SCAN_BYTES)));
+/// Whether planning reads all rows of a table, given [`crate::settings::SCAN_BYTES`].
+pub(crate) fn is_read_whole(splits: &[Split], scan_bytes: u64) -> bool {
     let files = sample::files(splits).filter(|file| is_untyped(&file[0]));
-    Ok(files.map(|file| file[0].file_len).sum::<u64>() <= limit?)
+    files.map(|file| file[0].file_len).sum::<u64>() <= scan_bytes
 }
 
 const fn is_untyped(split: &Split) -> bool {

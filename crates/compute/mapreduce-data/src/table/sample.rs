@@ -2,21 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use crate::error::{InputError, TaskError};
+use crate::error::InputError;
 use crate::fields;
 use crate::input::{self, Reader};
-use crate::progress::Cancel;
 use crate::sniff;
 pub(super) use crate::sniff::{Evidence, evidence, split_fields};
 use crate::split::{CsvOptions, Format, Split};
-use crate::table::{Cell, Column, Kind, json, positional_name};
+use crate::table::{Cell, Kind, positional_name};
 
 /// The most records sampled from one file.
 pub(super) const ROWS_MAX: usize = 1_000;
 /// Sampling stops after this many bytes, once it has two records.
 const BYTES_MAX: usize = 256 << 10;
-/// How much of a table's JSON Lines is searched for a key that the samples lack.
-pub(super) const SEARCH_BYTES_MAX: usize = 256 << 20;
 /// Common spellings of a missing value. They are not null unless the user says so, but they are no
 /// evidence about a header or about a column's type.
 const NULLS: [&[u8]; 10] =
@@ -89,32 +86,6 @@ fn check_header_is_first(split: &Split) -> Result<(), InputError> {
 /// The first non-blank record of a split's file, and its position.
 pub(crate) fn first_record(split: &Split) -> Result<Option<Record>, InputError> {
     Ok(records(split, &split.format, 1)?.pop())
-}
-
-/// Searches a JSON Lines file for a key, until `budget` bytes have been read.
-pub(super) fn find_key(
-    split: &Split,
-    name: &str,
-    budget: &mut usize,
-    cancel: &Cancel,
-) -> Result<Option<Column>, TaskError> {
-    let quoted = format!("\"{name}\"");
-    let finder = memchr::memmem::Finder::new(&quoted);
-    let mut reader = Reader::open(&whole(split, Format::JsonLines))?;
-    while *budget > 0
-        && let Some(block) = reader.next_block()?
-    {
-        cancel.check()?;
-        for (_, record) in block.records() {
-            *budget = budget.saturating_sub(record.len() + 1);
-            let members = finder.find(record).and_then(|_| json::members(record));
-            if let Some((_, cell)) = members.iter().flatten().find(|(key, _)| key == name) {
-                let (name, kind) = (name.to_owned(), json::suggested_kind(cell));
-                return Ok(Some(Column { name, kind }));
-            }
-        }
-    }
-    Ok(None)
 }
 
 pub(super) fn cells<'a>(record: &'a [u8], delimiter: u8, null: Option<&str>) -> Vec<Cell<'a>> {
@@ -204,10 +175,14 @@ pub(super) fn reformat(
     Ok(())
 }
 
+/// Whether a file is a job's output.
+pub(super) fn is_output(location: &str) -> bool {
+    location.rsplit('/').next().is_some_and(|name| name.starts_with("mr-out-"))
+}
+
 /// Whether a file is a job's output other than the first. Table jobs write their header only once.
 pub(super) fn is_later_part(location: &str) -> bool {
-    let name = location.rsplit('/').next().unwrap_or_default();
-    name.starts_with("mr-out-") && name != "mr-out-0"
+    is_output(location) && location.rsplit('/').next() != Some("mr-out-0")
 }
 
 /// The first part of the job output that a later part belongs to.

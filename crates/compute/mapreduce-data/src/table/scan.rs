@@ -14,6 +14,7 @@ use crate::table::{
     Cell, Column, Dialect, Header, Kind, Schema, Temporals, Type, formatted, json, positional_name,
 };
 
+mod late_keys;
 mod typing;
 
 /// The user's options for a table's files.
@@ -146,32 +147,6 @@ impl<'a> Scan<'a> {
             first.set_header();
         }
         Ok(scan)
-    }
-
-    /// Adds the required columns that are JSON keys too rare to be in any file's sample.
-    fn find_sparse_keys(&mut self, cancel: &Cancel) -> Result<(), TaskError> {
-        for name in &self.options.names {
-            let has_column = |file: &File<'_>| {
-                let partitions = input::partitions(&file.splits[0].location);
-                let partitions = partitions.iter().map(|(name, _)| name.as_str());
-                let mut names = file.names().chain(partitions);
-                names.any(|own| own.eq_ignore_ascii_case(name))
-            };
-            if name.parse::<usize>().is_ok() || self.files.iter().any(has_column) {
-                continue;
-            }
-            let mut budget = sample::SEARCH_BYTES_MAX;
-            for file in &mut self.files {
-                if file.format == Format::JsonLines
-                    && budget > 0
-                    && let Some(key) = sample::find_key(&file.splits[0], name, &mut budget, cancel)?
-                {
-                    file.columns.push(key);
-                    break;
-                }
-            }
-        }
-        Ok(())
     }
 
     /// The column names of the files that are known to have names.

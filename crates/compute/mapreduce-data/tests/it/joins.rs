@@ -59,7 +59,9 @@ fn a_key_that_appears_late_in_json_is_not_dropped() {
     let inputs = [world.write("a.jsonl", rows), world.write("t.csv", TOWNS)];
     let found = world.lines(&builtin("join", &[]), &inputs);
     assert_eq!(found, [r#"{"id":1,"late":true,"town":"Oslo"}"#]);
-    refused(&world, &builtin("join", &[("output", "csv")]), &inputs, "the key `late`");
+    let mut found = world.lines(&builtin("join", &[("output", "csv")]), &inputs);
+    found.sort();
+    assert_eq!(found, ["1,true,Oslo", "id,late,town"]);
 }
 
 #[test]

@@ -104,8 +104,8 @@ struct LimitArgs {
     /// fails twice. The output lists them in `_kontiki/skipped.jsonl`
     #[arg(long, default_value_t = 0, value_name = "N")]
     skip_bad_records: u32,
-    /// Skip up to N input files that are truncated or in another format, and list them there too.
-    /// Compressed files are read once more to find them
+    /// Skip up to N input files that are damaged or in another format, and list them there too.
+    /// Parquet and compressed files are read once more to find them
     #[arg(long, default_value_t = 0, value_name = "N")]
     skip_bad_files: u32,
     /// Fail the job after N user-code errors in one task
@@ -245,11 +245,13 @@ impl JobArgs {
         slots: u32,
     ) -> Result<JobRequest, Error> {
         let mut function = step.function(registry)?;
-        if self.limits.skip_bad_records > 0 && matches!(function, FunctionSpec::Streaming(_)) {
+        let allowed = self.limits.skip_bad_records;
+        if allowed > 0 && !matches!(function, FunctionSpec::Native { .. }) {
             // A row that contradicts a plan from the first rows would be skipped as a bad one.
-            function = function
-                .with_setting(settings::SKIP_MAX, &self.limits.skip_bad_records.to_string())
-                .with_setting(settings::SCAN_BYTES, &u64::MAX.to_string());
+            function = function.with_setting(settings::SCAN_BYTES, &u64::MAX.to_string());
+        }
+        if allowed > 0 && matches!(function, FunctionSpec::Streaming(_)) {
+            function = function.with_setting(settings::SKIP_MAX, &allowed.to_string());
         }
         let output = located(&self.output)?;
         let input: Result<Vec<String>, Error> =

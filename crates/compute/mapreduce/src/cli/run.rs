@@ -363,16 +363,7 @@ async fn run_steps<'s>(
         let step @ Step { request, .. } = rest.next().expect("there is a step");
         let mut job = submission::submit(client, request, step).await?;
         on_accepted();
-        let mut status = follow(client, &job).await?;
-        while let Some(error) = status.summary.error.clone()
-            && let Some((key, _)) = request.function.with_text_key(&error)
-            && client.status(&job).await?.summary.id != status.summary.id
-        {
-            note!(
-                "note: `{key}` has text after its first rows: running the job again with --schema '{key}:text'"
-            );
-            status = follow(client, &job).await?;
-        }
+        let mut status = follow_reruns(client, request, &job).await?;
         let mut function = request.function.clone();
         let everything = u64::MAX.to_string();
         if status.summary.error.as_ref().is_some_and(|it| it.contains(settings::LATE_SURPRISE))
@@ -387,7 +378,7 @@ async fn run_steps<'s>(
             let (id, function) = (Some(format!("{job}w")), function.clone());
             let widened = JobRequest { id, function, ..request.clone() };
             job = submission::submit(client, &widened, step).await?;
-            status = follow(client, &job).await?;
+            status = follow_reruns(client, request, &job).await?;
         }
         if let State::Ended(Outcome::Failed(JobError::Publish { message })) = &status.summary.state
             && message == widening::SCHEMAS_DIFFER
@@ -404,6 +395,25 @@ async fn run_steps<'s>(
         show::conclusion(&status, &request.output, started.elapsed());
         *started = Instant::now();
     }
+}
+
+/// Follows a job, and those with which the coordinator runs it again.
+async fn follow_reruns(
+    client: &mut Client,
+    request: &JobRequest,
+    job: &str,
+) -> Result<Status, Error> {
+    let mut status = follow(client, job).await?;
+    while let Some(error) = status.summary.error.clone()
+        && let Some((key, _)) = request.function.with_text_key(&error)
+        && client.status(job).await?.summary.id != status.summary.id
+    {
+        note!(
+            "note: `{key}` has text after its first rows: running the job again with --schema '{key}:text'"
+        );
+        status = follow(client, job).await?;
+    }
+    Ok(status)
 }
 
 fn has_succeeded(status: &Status) -> bool {
@@ -447,7 +457,7 @@ fn conclude(status: &Status, request: &JobRequest, took: Duration) -> Result<Exi
                                 --skip-bad-records N"
                         .to_owned(),
                     None => "fix the file, or remove it from --input; --skip-bad-files N skips \
-                             up to N truncated files"
+                             up to N damaged files"
                         .to_owned(),
                 },
                 JobError::TaskFailed { .. } if has_bare_pipe(&request.function) => {

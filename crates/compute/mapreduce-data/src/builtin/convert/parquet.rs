@@ -17,7 +17,9 @@ use crate::progress::Cancel;
 use crate::split::{Format, Split};
 use crate::table::number::Number;
 use crate::table::refine::LATE_KEYS_MAX;
-use crate::table::{Cell, DECIMAL_DIGITS_MAX, Decoder, Field, Kind, Schema, Type, suggested_kind};
+use crate::table::{
+    Cell, DECIMAL_DIGITS_MAX, Decoder, Field, Fractions, Kind, Schema, Type, suggested_kind,
+};
 
 /// The metadata that describes columns: those of Arrow, pandas and `GeoParquet`.
 const METADATA_KEYS: [&str; 3] = [input::arrow_schema::KEY, "pandas", "geo"];
@@ -125,6 +127,9 @@ struct Observed {
     /// The most digits before and after the decimal point.
     whole: usize,
     scale: usize,
+    /// The most decimals of a fraction that ends with a zero, and the fewest of any fraction.
+    padded_scale: usize,
+    scale_min: usize,
     /// Whether a `DOUBLE` would change the digits of a value.
     is_too_precise: bool,
     /// Whether a value has an exponent, or is not finite.
@@ -133,7 +138,7 @@ struct Observed {
 
 impl Observed {
     const NOTHING: Self =
-        Self { kind: ColumnType::Null, whole: 0, scale: 0, is_too_precise: false, is_float: false };
+        Self { kind: ColumnType::Null, whole: 0, scale: 0, padded_scale: 0, scale_min: usize::MAX, is_too_precise: false, is_float: false };
 
     fn of(cell: &Cell<'_>, column: Kind) -> Self {
         let (kind, text) = (ColumnType::of(cell, column), cell.text().trim_ascii());
@@ -146,6 +151,8 @@ impl Observed {
             kind,
             whole: whole.len(),
             scale: fraction.len(),
+            padded_scale: if fraction.ends_with(b"0") { fraction.len() } else { 0 },
+            scale_min: if fraction.is_empty() { usize::MAX } else { fraction.len() },
             is_too_precise: !is_float && !fits_double(text),
             is_float,
         }
@@ -155,6 +162,8 @@ impl Observed {
         self.kind = self.kind.unify(other.kind);
         self.whole = self.whole.max(other.whole);
         self.scale = self.scale.max(other.scale);
+        self.padded_scale = self.padded_scale.max(other.padded_scale);
+        self.scale_min = self.scale_min.min(other.scale_min);
         self.is_too_precise |= other.is_too_precise;
         self.is_float |= other.is_float;
     }
@@ -261,6 +270,14 @@ pub(super) fn infer_types(
         }
         Ok::<_, TaskError>(())
     })?;
+    let may_merge = |at: &usize| {
+        let Observed { kind, padded_scale, scale_min, .. } = types[*at];
+        kind == ColumnType::Double && scale_min < padded_scale
+    };
+    let doubtful: Vec<usize> = (0..types.len()).filter(may_merge).collect();
+    if !doubtful.is_empty() {
+        Fractions::refuse_pairs(&schema, doubtful, splits, cancel)?;
+    }
     let mut schema = Arc::unwrap_or_clone(schema);
     for (name, observed) in late.all {
         schema.push_key(name);

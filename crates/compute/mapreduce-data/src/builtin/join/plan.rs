@@ -147,6 +147,10 @@ impl JoinArgs {
         left.suggest_names(&names);
         right.suggest_names(&names);
         let dialect = self.table.output.or_else(|| left.dialect()).or_else(|| right.dialect());
+        if dialect != Some(Dialect::Json) {
+            left.find_late_keys(plan.scan_bytes, plan.cancel)?;
+            right.find_late_keys(plan.scan_bytes, plan.cancel)?;
+        }
         let ((left, first), (right, second)) = (left.finish()?, right.finish()?);
         Schema::check_declared(&[&left, &right], plan.types)?;
         let mut schemas = [left, right];

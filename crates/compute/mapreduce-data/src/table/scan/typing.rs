@@ -79,6 +79,13 @@ impl File<'_> {
             ((is_formatted(at) || differs) && fits(at, decimal)).then_some((at, decimal))
         };
         self.notations = numeric.iter().filter_map(notation).collect();
+        // Between other delimiters, `1,2` may be a list, and then says nothing about `1.234`.
+        if chosen.is_none() && detected == Some(Decimal::Comma) {
+            let is_unsettled = |at: &usize| {
+                !self.notations.contains_key(at) && texts(*at).any(|text| text.contains(&b'.'))
+            };
+            self.doubtful = numeric.into_iter().filter(is_unsettled).collect();
+        }
     }
 
     /// Takes over the types that the job which wrote the file has recorded, in column order.
