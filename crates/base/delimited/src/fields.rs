@@ -15,6 +15,45 @@ pub fn split(line: &[u8], delimiter: u8) -> Vec<&[u8]> {
     fields
 }
 
+/// Splits a line as [`split`] does, or without a delimiter at every run of blanks.
+#[must_use]
+pub fn split_or_align(line: &[u8], delimiter: Option<u8>) -> Vec<&[u8]> {
+    if let Some(delimiter) = delimiter {
+        return split(line, delimiter);
+    }
+    let (mut fields, mut rest) = (Vec::new(), line.trim_ascii());
+    while !rest.is_empty() {
+        let len = match rest {
+            [b'"', ..] => field_len(rest, b' '),
+            _ => rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len()),
+        };
+        fields.push(&rest[..len]);
+        rest = rest[len..].trim_ascii_start();
+    }
+    fields
+}
+
+/// A field's content, without quoting and without the blanks around it.
+#[inline]
+#[must_use]
+pub fn trimmed(field: &[u8]) -> Cow<'_, [u8]> {
+    match unquote(field.trim_ascii()) {
+        Cow::Borrowed(text) => Cow::Borrowed(text.trim_ascii()),
+        Cow::Owned(text) => Cow::Owned(text.trim_ascii().to_vec()),
+    }
+}
+
+/// The error values of spreadsheet formulas.
+const FORMULA_ERRORS: [&str; 9] =
+    ["#N/A", "#DIV/0!", "#VALUE!", "#REF!", "#NAME?", "#NUM!", "#NULL!", "#SPILL!", "#CALC!"];
+
+/// Whether the first field of a line is an error value such as `#DIV/0!`.
+#[must_use]
+pub fn starts_with_formula_error(line: &[u8]) -> bool {
+    let mut rests = FORMULA_ERRORS.iter().filter_map(|error| line.strip_prefix(error.as_bytes()));
+    rests.any(|rest| rest.first().is_none_or(|byte| b",;\t| \"".contains(byte)))
+}
+
 /// The labels of the summary row that spreadsheets put below a table.
 const TOTALS: [&str; 5] = ["total", "totals", "grand total", "subtotal", "sum"];
 

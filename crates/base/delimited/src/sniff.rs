@@ -1,20 +1,21 @@
 //! Detecting how a table is written: its `sep=` line, delimiter, titles, header and decimal mark.
 //!
-//! k-means, the table jobs and the market's import decide with these rules. Each keeps its own row
-//! parser, and its own policy on what it accepts.
+//! k-means and the table jobs decide with these rules. The market's import shares the delimiters
+//! and the `sep=` line, and finds its header by the headings that it knows.
 
 use crate::fields;
 
+pub mod comments;
 mod header;
 mod numbers;
+mod sample;
 
-pub use header::{
-    Cell, Evidence, evidence, first_numbers, has_name, header_below_titles, is_lone, lone_titles,
-};
+pub use header::{Cell, Evidence, TITLE_ROWS_MAX, evidence, has_name, header, header_below_titles};
 pub use numbers::{
     Decimal, Points, decimal, doubt_about_point, is_any_number, is_missing, is_number,
     plain_number, points,
 };
+pub use sample::{Hints, Row, Sample};
 
 /// The delimiters that are found without a `sep=` line, from the most common.
 pub const DELIMITERS: [u8; 4] = *b",;\t|";
@@ -37,13 +38,17 @@ pub enum Totals {
 pub const ENDS_WITH_TOTAL: &str = "its last row is labelled like a total: pass --totals skip to \
                                    leave out such rows, or --totals keep if they are data";
 
-/// The delimiter in a line such as `sep=;`, which Excel writes and reads above the header.
+/// The delimiter in a line such as `sep=;`, which Excel reads above the header. A spreadsheet that
+/// saves the line again quotes it, or pads it with empty fields.
 #[must_use]
-pub const fn stated_delimiter(line: &[u8]) -> Option<u8> {
-    match line {
-        [b's', b'e', b'p', b'=', delimiter] => Some(*delimiter),
-        _ => None,
-    }
+pub fn stated_delimiter(line: &[u8]) -> Option<u8> {
+    let [delimiter, padding @ ..] =
+        line.strip_prefix(b"\"").unwrap_or(line).strip_prefix(b"sep=")?
+    else {
+        return None;
+    };
+    let is_padding = |byte: &u8| *byte == b'"' || byte == delimiter || DELIMITERS.contains(byte);
+    (delimiter.is_ascii() && padding.iter().all(is_padding)).then_some(*delimiter)
 }
 
 /// Detects the delimiter of some lines. If it shows only below the first few, `has_titles` must

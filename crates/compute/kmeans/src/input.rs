@@ -12,9 +12,8 @@ use mapreduce_data::{Compression, Found};
 
 pub(crate) mod cells;
 pub(crate) mod columns;
-mod comments;
 mod dataset;
-pub(crate) mod detect;
+mod layout;
 pub(crate) mod npy;
 pub(crate) mod numbers;
 mod parquet;

@@ -89,3 +89,36 @@ fn kmeans_and_groupby_read_a_report_alike() {
         assert!(found.ends_with("\nx;2.5\n"), "{text}: {found}");
     }
 }
+
+#[test]
+fn kmeans_and_convert_find_the_same_header() {
+    for (text, names) in [
+        (",0,1,2\n0,0.5,1.5,2.5\n", "0,1,2"),
+        ("\"400\",\"410\"\n3,4\n", "400,410"),
+        ("2022,2023\n3,4\n", "2022,2023"),
+        ("Report\n,a,b\n0,1,2\n", "a,b"),
+        ("\"sep=,\",\na,b\n1,2\n", "a,b"),
+    ] {
+        let work = Workdir::new();
+        work.write("in.csv", text);
+        work.succeeds("kmeans run -k 1 --mappers 1 --input in.csv");
+        work.succeeds("mr run convert --arg output=csv -i in.csv -o out -w 1");
+        for file in ["kmeans-out/centroids.csv", "out/mr-out-0"] {
+            let found = work.read(file).replace('"', "").replace("column1,", "");
+            assert!(found.starts_with(&format!("{names}\n")), "{text}: {found}");
+            assert_eq!(found.lines().count(), 2, "{text}: {found}");
+        }
+    }
+}
+
+#[test]
+fn a_partitioned_table_may_have_decimal_commas_and_thousands() {
+    let work = Workdir::new();
+    let run = "kmeans run -k 1 --mappers 1 --input in --columns x,year";
+    work.write("in/year=2000/a.csv", "x;y\n1,5;0\n2,5;0\n");
+    work.succeeds(run);
+    assert_eq!(work.read("kmeans-out/centroids.csv"), "x,year\n2,2000\n");
+    work.write("in/year=2000/a.csv", "x;y\n45.000;0\n");
+    work.succeeds(&format!("{run} --decimal comma"));
+    assert_eq!(work.read("kmeans-out/centroids.csv"), "x,year\n45000,2000\n");
+}

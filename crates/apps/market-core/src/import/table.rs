@@ -3,16 +3,12 @@
 use core::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use delimited::sniff::{self, DELIMITERS, TITLE_ROWS_MAX};
 use serde_json::Value;
 
 use super::TableError;
 use super::columns::{Column, Mapping, check, continuations, locate};
 use super::export::{HEADINGS, unescape_formula};
-
-/// The delimiters, most likely first.
-const DELIMITERS: [u8; 4] = *b",;\t|";
-/// The first records, among which the headings are.
-const HEAD_RECORDS_MAX: usize = 20;
 
 /// A row of a table.
 #[derive(Debug)]
@@ -237,11 +233,9 @@ fn find_headings<'a>(
     text: &'a str,
     mappings: &[Mapping],
 ) -> Result<(&'a str, usize, u8), TableError> {
-    // Excel reads a first line such as `sep=;`.
-    let stated = text.lines().next().and_then(|line| line.trim_matches('"').strip_prefix("sep="));
-    let stated = stated.and_then(|it| it.bytes().next()).filter(u8::is_ascii_punctuation);
+    let stated = text.lines().next().and_then(|it| sniff::stated_delimiter(it.trim().as_bytes()));
     let (mut rest, mut line, mut candidates) = (text, 1, Vec::new());
-    for _ in 0..HEAD_RECORDS_MAX {
+    for _ in 0..=TITLE_ROWS_MAX {
         let blank = rest.split_inclusive('\n').take_while(|it| it.trim().is_empty()).count();
         (rest, line) = (after_lines(rest, blank), line + blank);
         let mut breaks = Vec::new();

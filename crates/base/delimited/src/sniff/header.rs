@@ -1,13 +1,13 @@
-//! Finding the titles and the header. The rule depends on what the reader knows about its table:
-//! that it holds numbers ([`first_numbers`]), or nothing ([`evidence`], [`header_below_titles`]).
+//! Finding the titles and the header.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use super::numbers;
 
 /// The most rows above a header that are recognized as titles or comments.
-const TITLE_ROWS_MAX: usize = 20;
+pub const TITLE_ROWS_MAX: usize = 20;
+/// The fewest columns whose numbers from 0 are taken for their names.
+const NUMBERED_COLUMNS_MIN: usize = 3;
 
 /// A field, as its reader understands it.
 pub trait Cell {
@@ -17,67 +17,48 @@ pub trait Cell {
     fn is_missing(&self) -> bool;
     /// Whether it is a number.
     fn is_number(&self) -> bool;
+    /// Whether it is written in quotes.
+    fn is_quoted(&self) -> bool;
 }
 
-/// For a reader that accepts every notation.
-impl Cell for Cow<'_, [u8]> {
+/// A field as it is written, for a reader that accepts every notation.
+impl Cell for &[u8] {
     fn text(&self) -> &[u8] {
-        self
+        match self.trim_ascii() {
+            [b'"', inner @ .., b'"'] => inner.trim_ascii(),
+            text => text,
+        }
     }
 
     fn is_missing(&self) -> bool {
-        numbers::is_missing(self)
+        numbers::is_missing(self.text())
     }
 
     fn is_number(&self) -> bool {
-        numbers::is_any_number(self)
+        numbers::is_any_number(self.text())
+    }
+
+    fn is_quoted(&self) -> bool {
+        self.trim_ascii_start().starts_with(b"\"")
     }
 }
 
-/// Whether a row has exactly one cell that is not empty.
+/// The index of the row that is known to be the header. `names` are columns that the job refers to.
 #[must_use]
-pub fn is_lone(row: &[Cow<'_, [u8]>]) -> bool {
-    filled(row) == 1
-}
-
-/// The number of titles with a lone cell above a table of several columns.
-#[must_use]
-pub fn lone_titles(rows: &[Vec<Cow<'_, [u8]>>]) -> usize {
-    let width = rows.iter().map(Vec::len).max().unwrap_or(0);
-    // pandas names only the second of two columns: `,value` is a title only above other names.
-    let is_series = |at: usize| {
-        let mut below = rows.get(at + 1).into_iter().flatten();
-        width == 2 && rows[at][0].is_empty() && below.any(|it| it.is_number() || it.is_missing())
-    };
-    (0..rows.len()).take_while(|&at| width > 1 && is_lone(&rows[at]) && !is_series(at)).count()
-}
-
-/// The index of the first row of a table of numbers, below its titles and its header. That row may
-/// have no number because its values are missing. `is_header` decides about a first row with numbers.
-pub fn first_numbers(rows: &[Vec<Cow<'_, [u8]>>], is_header: impl FnOnce() -> bool) -> usize {
-    let titles = lone_titles(rows);
-    let has_number = |at: &usize| rows[*at].iter().any(Cell::is_number);
-    // A year above a line of names is a title, too.
-    let from = if titles < rows.len() && !has_number(&titles) { titles } else { 0 };
-    let first = (from..rows.len()).find(has_number).unwrap_or(rows.len());
-    let missing = |at: usize| rows[at].iter().map(Cell::is_missing);
-    // The first cell may be an id. In two columns, `region,NA` is more likely a header.
-    let ids = |at: usize| usize::from(rows[at].len() > 2 && !is_lone(&rows[at]));
-    if first == 0 {
-        usize::from(is_header())
-    } else if titles < first && missing(titles).skip(ids(titles)).all(|is| is) {
-        titles
-    } else if titles + 1 < first && missing(titles + 1).any(|is| is) {
-        titles + 1
-    } else {
-        first
-    }
+pub fn header<C: Cell>(rows: &[Vec<C>], names: &[String]) -> Option<usize> {
+    let first = rows.first()?;
+    let is_first = || has_name(first, names) || evidence(rows) == Evidence::Header;
+    // A title may mention a column, or stand above the unnamed index of a data frame.
+    let is_title = filled(first) == 1 && !first[0].text().is_empty();
+    let below = header_below_titles(rows, names);
+    below.filter(|_| is_title).or_else(|| is_first().then_some(0)).or(below)
 }
 
 /// The evidence in a file's rows on whether the first one is a header.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Evidence {
-    /// It has text above a column of numbers or dates, or consecutive years above other values.
+    /// It has text above a column of numbers or dates, consecutive years above other values, or
+    /// numbers that are written as only names are.
     Header,
     /// It has a number or date that names no column, or else text that occurs again in its column.
     Data,
@@ -91,6 +72,9 @@ pub fn evidence<C: Cell>(rows: &[Vec<C>]) -> Evidence {
     let Some((first, rest)) = rows.split_first() else {
         return Evidence::None;
     };
+    if has_quoted_names(first, rest) || has_numbered_names(first, rest) {
+        return Evidence::Header;
+    }
     let is_value = |cell: &C| {
         let is_numeric = |byte: &u8| byte.is_ascii_digit() || b"+-.,:/ TZ%$".contains(byte);
         let text = cell.text();
@@ -142,15 +126,41 @@ pub fn header_below_titles<C: Cell>(rows: &[Vec<C>], names: &[String]) -> Option
     is_header.then_some(at)
 }
 
-/// Whether a row has one of these column names, in any case.
+/// Whether a row has one of these column names, in any case. A whole number is a column's position.
 #[must_use]
 pub fn has_name<C: Cell>(row: &[C], names: &[String]) -> bool {
-    let mut texts = row.iter().filter(|cell| is_text(*cell)).map(|cell| cell.text().trim_ascii());
-    texts.any(|text| names.iter().any(|name| text.eq_ignore_ascii_case(name.as_bytes())))
+    let mut names = names.iter().filter(|it| !it.is_empty() && it.parse::<usize>().is_err());
+    names.any(|name| {
+        row.iter().any(|it| it.text().trim_ascii().eq_ignore_ascii_case(name.as_bytes()))
+    })
 }
 
-fn filled<C: Cell>(row: &[C]) -> usize {
+pub(super) fn filled<C: Cell>(row: &[C]) -> usize {
     row.iter().filter(|cell| !cell.text().is_empty()).count()
+}
+
+/// Whether only the first row quotes its numbers, as R and k-means write names like `400`.
+fn has_quoted_names<C: Cell>(first: &[C], rest: &[Vec<C>]) -> bool {
+    // A comma needs quotes in any row.
+    let is_plain = |cell: &C| cell.is_number() && !cell.text().contains(&b',');
+    let is_bare = |cell: &C| !cell.is_quoted() && !cell.is_missing() && cell.is_number();
+    first.iter().all(C::is_quoted)
+        && first.iter().any(is_plain)
+        && rest.first().is_some_and(|second| second.iter().any(is_bare))
+}
+
+/// Whether the first row counts from 0 above nothing but fractions, as pandas names an array's
+/// columns.
+fn has_numbered_names<C: Cell>(first: &[C], rest: &[Vec<C>]) -> bool {
+    let index = usize::from(first.first().is_some_and(|cell| cell.text().is_empty()));
+    let names = &first[index..];
+    let is_own = |(cell, at): (&C, usize)| cell.text() == at.to_string().as_bytes();
+    let is_fraction = |cell: &C| cell.text().iter().any(|byte| b".,eE".contains(byte));
+    let mut below = rest.iter().flat_map(|row| row.iter().skip(index));
+    names.len() >= NUMBERED_COLUMNS_MIN
+        && !rest.is_empty()
+        && names.iter().zip(0..).all(is_own)
+        && below.all(|cell| cell.is_missing() || (cell.is_number() && is_fraction(cell)))
 }
 
 fn is_text<C: Cell>(cell: &C) -> bool {
@@ -183,4 +193,30 @@ fn year_headings<C: Cell>(first: &[C], rest: &[Vec<C>]) -> BTreeSet<usize> {
     };
     let pairs = (1..first.len()).filter(is_pair);
     pairs.flat_map(|at| [at - 1, at]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fields;
+
+    #[test]
+    fn the_header_is_found_below_titles_and_among_numbers() {
+        for (text, expected) in [
+            ("a,b\n1,2", Some(0)),
+            ("1,2\n3,4", None),
+            ("0,1,2\n0.5,1.5,2.5", Some(0)),
+            (",0,1,2\n0,0.5,1.5,2.5", Some(0)),
+            ("0,1,2\n3,4,5", None),
+            ("\"0\",\"1\"\n3,4", Some(0)),
+            ("\"0\",\"1\"\n\"3\",", None),
+            ("\"1,200\"\n800", None),
+            ("Sales\nshop,sales\nx,y", Some(1)),
+            ("Report\n,a,b\n0,1,2", Some(1)),
+            (",sales\nmon,\ntue,1.5", Some(0)),
+        ] {
+            let rows = Vec::from_iter(text.lines().map(|it| fields::split(it.as_bytes(), b',')));
+            assert_eq!(header(&rows, &["sales".to_owned(), "1".to_owned()]), expected, "{text}");
+        }
+    }
 }

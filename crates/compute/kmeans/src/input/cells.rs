@@ -1,12 +1,10 @@
-//! Field-by-field parsing of delimited lines, for text that is more than plain numbers.
+//! The coordinates among the fields of a line, for text that is more than plain numbers.
 
-use std::borrow::Cow;
-
+use mapreduce_data::fields::{self, trimmed as text};
 pub use mapreduce_data::sniff::Decimal;
-pub(crate) use mapreduce_data::sniff::{is_any_number as is_number, is_missing};
-use mapreduce_data::{fields, sniff};
+use mapreduce_data::sniff::{self, comments, is_missing};
 
-use crate::input::{comments, numbers, objection};
+use crate::input::{numbers, objection};
 
 /// Where the coordinates are in a line.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -20,49 +18,6 @@ pub(crate) struct Cells {
     pub(crate) take: Vec<usize>,
     /// Whether rows that are labelled like a total are left out.
     pub(crate) skips_totals: bool,
-}
-
-/// The error values of spreadsheet formulas.
-const ERRORS: [&[u8]; 9] = [
-    b"#N/A", b"#DIV/0!", b"#VALUE!", b"#REF!", b"#NAME?", b"#NUM!", b"#NULL!", b"#SPILL!",
-    b"#CALC!",
-];
-
-/// Whether a line starts with such a cell.
-pub(crate) fn is_error(text: &[u8]) -> bool {
-    ERRORS.iter().any(|error| {
-        let rest = text.strip_prefix(*error);
-        rest.is_some_and(|rest| rest.first().is_none_or(|byte| b",;\t| \"".contains(byte)))
-    })
-}
-
-/// The cells of a line, as they are written.
-pub(crate) fn split(line: &[u8], delimiter: Option<u8>) -> Vec<&[u8]> {
-    if let Some(delimiter) = delimiter {
-        return fields::split(line, delimiter);
-    }
-    let mut cells = Vec::new();
-    let mut rest = line.trim_ascii();
-    while !rest.is_empty() {
-        let end = if rest.starts_with(b"\"") {
-            fields::split(rest, b' ')[0].len()
-        } else {
-            let end = rest.iter().position(u8::is_ascii_whitespace);
-            end.unwrap_or(rest.len())
-        };
-        let (cell, after) = rest.split_at(end);
-        cells.push(cell);
-        rest = after.trim_ascii_start();
-    }
-    cells
-}
-
-/// A cell's text, unquoted and trimmed.
-pub(crate) fn text(cell: &[u8]) -> Cow<'_, [u8]> {
-    match fields::unquote(cell.trim_ascii()) {
-        Cow::Borrowed(text) => Cow::Borrowed(text.trim_ascii()),
-        Cow::Owned(text) => Cow::Owned(text.trim_ascii().to_vec()),
-    }
 }
 
 /// The number in a cell, if it is one.
@@ -91,14 +46,9 @@ pub(crate) enum Row {
 }
 
 impl Cells {
-    /// Whether the first column holds something other than a coordinate.
-    pub(crate) fn starts_with_id(&self) -> bool {
-        !self.take.contains(&0)
-    }
-
     /// Whether a line that starts with `#` is a row and not a comment.
     pub(crate) fn is_marked_row(&self, line: &[u8]) -> bool {
-        self.starts_with_id() && comments::fits(line, self.delimiter, self.width)
+        !self.take.contains(&0) && comments::fits(line, self.delimiter, self.width)
     }
 
     /// Reads the coordinates of a line. With `allow_missing`, a missing one becomes NaN.
@@ -109,7 +59,7 @@ impl Cells {
         row: &mut Vec<f64>,
     ) -> Result<Row, String> {
         row.clear();
-        let cells = split(line, self.delimiter);
+        let cells = fields::split_or_align(line, self.delimiter);
         if cells.iter().all(|cell| text(cell).is_empty()) {
             return Ok(Row::Empty);
         }
@@ -166,7 +116,7 @@ pub(crate) fn wrong(text: &[u8]) -> String {
     }
     let shown = String::from_utf8_lossy(&text[..text.len().min(SHOWN)]);
     let shown = shown.escape_debug();
-    if is_error(text) {
+    if fields::starts_with_formula_error(text) {
         format!(": `{shown}` is a spreadsheet error, not a number")
     } else {
         format!(": `{shown}` is not a number")

@@ -4,14 +4,15 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use mapreduce_data::Encoding;
-use mapreduce_data::sniff::Totals;
+use mapreduce_data::sniff::{Totals, is_any_number as is_number, is_missing};
 
-use crate::input::cells::{self, Decimal, integer, is_missing, is_number};
+use crate::input::cells::{self, Decimal, integer};
 
 /// Whether the first line names the columns.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Header {
-    /// It is a header if it holds no numbers. An ambiguous line is read as a point, with a note.
+    /// It is a header if a table job takes it for one, or if it holds no numbers. An ambiguous line
+    /// is read as a point, with a note.
     #[default]
     Auto,
     /// It is a header if it holds no numbers, or if only its names are quoted, as this program

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mapreduce_data::fields;
 use tempfile::TempDir;
 
 use crate::input::columns::Columns;
@@ -9,7 +10,7 @@ use crate::input::transform::{Statistics, Transform, WEIGHT_MIN, Weighting};
 use crate::input::version::Version;
 use crate::input::{
     Distance, Facts, Format, Header, InputError, Missing, Preprocessing, Reading, Scaling, Segment,
-    VisitIds, cells, inspect, parquet, read_segment, share, spool, table, text,
+    VisitIds, inspect, parquet, read_segment, share, spool, table, text,
 };
 use crate::limits::{DIMENSION_MAX, SHIFT_ROWS, SHIFT_VALUES_MAX};
 use crate::model::Model;
@@ -197,9 +198,9 @@ impl Dataset {
                 Format::Text(format) => {
                     let delimiter = format.cells.as_ref().and_then(|cells| cells.delimiter);
                     text::read(file, format, (self.transform.width(), true), |_, line| {
-                        let fields = cells::split(line, delimiter);
+                        let row = fields::split_or_align(line, delimiter);
                         let id =
-                            |&at: &usize| cells::text(fields.get(at).copied().unwrap_or_default());
+                            |&at: &usize| fields::trimmed(row.get(at).copied().unwrap_or_default());
                         visit(&places.iter().map(id).collect::<Vec<_>>())
                     })?;
                 }

@@ -12,13 +12,14 @@ use std::sync::Arc;
 
 use mapreduce_data::table::{self, Cell, Decoder, Kind, Row, Scan, ScanOptions, Schema};
 use mapreduce_data::{
-    Cancel, Found, InputOptions, Reader, Split, TaskError, find_record, open_range, plan_splits,
+    Cancel, Found, InputOptions, Reader, Split, TaskError, fields, find_record, open_range,
+    plan_splits, sniff,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::input::columns::{Columns, Header, Reading};
 use crate::input::parquet::{coordinate_names, whole_lists};
-use crate::input::{Facts, Format, InputError, Segment, VisitIds, cells, row_objection};
+use crate::input::{Facts, Format, InputError, Segment, VisitIds, row_objection};
 
 /// A table is cut into at least this many splits, which mappers share.
 const SPLITS_MIN: usize = 64;
@@ -66,7 +67,7 @@ pub(crate) fn inspect(
         encoding: reading.encoding,
         ..InputOptions::default()
     };
-    let (schema, splits) =
+    let (mut schema, splits) =
         scan(&plan_splits(inputs, &options)?, reading, has_json).map_err(|error| match error {
             TaskError::Input(error) => error.into(),
             other => InputError::file(&all, other.to_string()),
@@ -77,6 +78,10 @@ pub(crate) fn inspect(
     let names: Vec<String> = schema.names().map(str::to_owned).collect();
     let is_aside = |&at: &usize| is_partition(&names[at]) || is_row_index(&names, at);
     let aside: Vec<usize> = (0..names.len()).filter(is_aside).collect();
+    // Ids keep their spelling. Choosing the columns reports one that does not exist.
+    let dropped = Columns { names: &names, count: names.len() }.find_all(&reading.drop);
+    let is_kept = |at: &usize| !dropped.as_ref().is_ok_and(|dropped| dropped.contains(at));
+    (0..names.len()).filter(is_kept).for_each(|at| schema.read_as_numbers(at));
     let shapes = shapes(&schema, &splits)?;
     let columns =
         choose(&names, &shapes, reading, &aside).map_err(|what| InputError::file(&all, what))?;
@@ -155,6 +160,7 @@ fn scan(
 ) -> Result<(Schema, Vec<Split>), TaskError> {
     let mut options = ScanOptions::default();
     (options.delimiter, options.totals) = (reading.delimiter, reading.totals);
+    options.decimal = reading.decimal;
     // Ranges and the elements of lists are not keys, and a search for them would be in vain.
     let is_range = |name: &str| name.split('-').all(|part| part.parse::<usize>().is_ok());
     options.names = [&reading.columns[..], &reading.drop, &reading.like].concat();
@@ -333,7 +339,7 @@ fn push_values(cell: &Cell<'_>, values: &mut Vec<f64>) -> Result<(), String> {
         Some(list) => {
             for item in list.split(|byte| *byte == b',') {
                 // Decimals and NaN in lists are JSON strings.
-                values.push(number(&cells::text(item.trim_ascii()))?.unwrap_or(f64::NAN));
+                values.push(number(&fields::trimmed(item))?.unwrap_or(f64::NAN));
             }
         }
         None => values.extend(number(text)?),
@@ -345,7 +351,7 @@ fn number(text: &[u8]) -> Result<Option<f64>, String> {
     match text {
         b"true" => Ok(Some(1.0)),
         b"false" => Ok(Some(0.0)),
-        _ if cells::is_missing(text) => Ok(None),
+        _ if sniff::is_missing(text) => Ok(None),
         _ => {
             let text = String::from_utf8_lossy(text);
             text.parse().map(Some).map_err(|_| format!("`{text:.40}` is not a number"))

@@ -4,22 +4,20 @@
 //! Blank lines and comments are not rows. A row of empty fields is a row of missing values, unless
 //! only such rows follow it: spreadsheets pad tables with them.
 
-use mapreduce_data::sniff::{ENDS_WITH_TOTAL, Totals};
+use mapreduce_data::sniff::{self, ENDS_WITH_TOTAL, Totals, comments};
 use mapreduce_data::{Compression, CsvOptions, Encoding, Found, Reader, Split, fields};
 
 use crate::input::cells::{Cells, Decimal, Row};
 use crate::input::columns::Reading;
-use crate::input::detect::{
-    self, Detected, Line, RecordError, SAMPLE_LINES, is_blank, is_empty_row,
-};
-use crate::input::{Facts, Format, InputError, MISSING_HINT, Segment, comments, numbers};
+use crate::input::layout::{Layout, RecordError, SAMPLE_LINES};
+use crate::input::{Facts, Format, InputError, MISSING_HINT, Segment, numbers};
 
 /// How a file of lines is read.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct TextFormat {
     pub(crate) compression: Compression,
     pub(crate) encoding: Encoding,
-    /// The offset of the first point, in decompressed bytes.
+    /// The records before this offset, in decompressed bytes, are not rows.
     pub(crate) header: u64,
     /// The layout of the cells; `None` if the lines hold only numbers.
     pub(crate) cells: Option<Cells>,
@@ -61,21 +59,23 @@ pub(crate) fn inspect(
     let (is_cuttable, is_plain) = (reader.is_cuttable(), reader.is_plain());
     let said: Vec<String> = reader.notes().iter().map(|note| format!("is {note}")).collect();
     let lines = first_lines(&mut reader)?;
+    let lines = lines.iter().map(|(offset, text)| sniff::Row { offset: *offset, text });
+    let lines: Vec<_> = lines.collect();
     for line in &lines {
-        let checked = reading.encoding.or_utf8().check(&line.text);
+        let checked = reading.encoding.or_utf8().check(line.text);
         checked.map_err(|(_, error)| {
             at_line(&segment(&text), &text, line.offset, error.to_string())
         })?;
     }
     let detected =
-        detect::detect(&lines, reading).map_err(|RecordError { offset, what }| match offset {
+        Layout::of(&lines, reading).map_err(|RecordError { offset, what }| match offset {
             Some(offset) => at_line(&segment(&text), &text, offset, what),
             None => InputError::file(&found.location, what),
         })?;
     let Some(detected) = detected else {
         return Ok(None);
     };
-    let Detected { start, cells, dimension, names, header, mut notes } = detected;
+    let Layout { start, cells, dimension, names, header, mut notes } = detected;
     notes.splice(0..0, said);
     text.header = start;
     if is_plain {
@@ -102,8 +102,8 @@ pub(crate) fn inspect(
 }
 
 /// The first lines that are not empty. Those that start with `#` have a limit of their own.
-fn first_lines(reader: &mut Reader) -> Result<Vec<Line>, InputError> {
-    let mut lines: Vec<Line> = Vec::new();
+fn first_lines(reader: &mut Reader) -> Result<Vec<(u64, Vec<u8>)>, InputError> {
+    let mut lines = Vec::new();
     let (mut plain, mut marked) = (0, 0);
     while let Some(block) = reader.next_block()? {
         for (offset, text) in block.records() {
@@ -117,7 +117,7 @@ fn first_lines(reader: &mut Reader) -> Result<Vec<Line>, InputError> {
             } else {
                 plain += 1;
             }
-            lines.push(Line { offset, text: text.to_vec() });
+            lines.push((offset, text.to_vec()));
             if plain == SAMPLE_LINES {
                 return Ok(lines);
             }
@@ -246,6 +246,18 @@ fn parse(
         Ok(_) => what + MISSING_HINT,
         Err(_) => what + comma_hint(cells, line),
     })
+}
+
+/// Whether a line is empty or starts like a comment.
+fn is_blank(line: &[u8]) -> bool {
+    line.trim_ascii_start().is_empty() || comments::has_mark(line)
+}
+
+/// Whether a line is a row in which every field is empty, in a table of `width` columns.
+fn is_empty_row(line: &[u8], width: usize) -> bool {
+    let tabs = || line.iter().filter(|byte| **byte == b'\t').count();
+    line.iter().all(|byte| b",;|\t\r \"".contains(byte))
+        && (!line.trim_ascii().is_empty() || width > 1 && tabs() == width - 1)
 }
 
 /// Handles a line that is not a point in a file of plain numbers.

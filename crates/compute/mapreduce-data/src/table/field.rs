@@ -113,7 +113,8 @@ impl Schema {
 
     /// Makes a column numeric if it has formatted numbers. Columns that a job only passes on or
     /// uses as keys stay text: `1,2` may as well be a list.
-    pub(crate) fn read_as_numbers(&mut self, at: usize) {
+    #[doc(hidden)]
+    pub fn read_as_numbers(&mut self, at: usize) {
         if !self.is_declared(at) && self.notations.iter().any(|it| it.column == at) {
             let has_integers = self.may_have_codes(at);
             self.cast(at, Type::Number);

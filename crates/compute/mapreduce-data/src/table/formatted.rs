@@ -1,6 +1,7 @@
 //! Recognizing columns of numbers or dates that are formatted for display. They are text, and
 //! text order would give a plausible but wrong minimum, maximum or ranking.
 
+use crate::fields;
 use crate::table::number::Number;
 use crate::table::sample::is_missing;
 use crate::table::{Cell, Kind};
@@ -34,7 +35,7 @@ pub(crate) fn advice(cell: &Cell<'_>, has_negative: bool) -> Option<&'static str
     if is_date_with_year_last(text) {
         return Some("write dates as YYYY-MM-DD");
     }
-    if matches!(text, "#DIV/0!" | "#VALUE!" | "#REF!" | "#NUM!" | "#NAME?") {
+    if fields::starts_with_formula_error(text.as_bytes()) {
         return Some("if that marks a missing value in CSV, pass it as --arg null=TEXT");
     }
     let unsigned = text.strip_prefix('+');

@@ -59,7 +59,7 @@ pub(super) fn records(
     Ok(found)
 }
 
-const fn is_preamble(record: &[u8]) -> bool {
+fn is_preamble(record: &[u8]) -> bool {
     sniff::stated_delimiter(record).is_some()
 }
 
@@ -130,16 +130,19 @@ impl sniff::Cell for Cell<'_> {
     fn is_number(&self) -> bool {
         self.inferred() == Kind::Number
     }
+
+    fn is_quoted(&self) -> bool {
+        Self::is_quoted(self)
+    }
 }
 
-/// [`sniff::header_below_titles`] for records.
-pub(super) fn header_below_titles(
-    records: &[Record],
+/// The cells of each record.
+pub(super) fn rows<'a>(
+    records: &'a [Record],
     delimiter: u8,
-    names: &[String],
-) -> Option<usize> {
-    let rows = records.iter().map(|(_, text)| cells(text, delimiter, None));
-    sniff::header_below_titles(&rows.collect::<Vec<_>>(), names)
+    null: Option<&str>,
+) -> Vec<Vec<Cell<'a>>> {
+    records.iter().map(|(_, record)| cells(record, delimiter, null)).collect()
 }
 
 /// The delimiter in a `sep=` line above `records`, if only it finds one of the columns in `names`.

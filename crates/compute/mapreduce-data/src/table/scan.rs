@@ -37,7 +37,7 @@ pub struct ScanOptions {
     /// The types that the user has declared, by column name.
     pub(crate) types: Vec<(String, Type)>,
     /// The decimal separator in CSV; detected for each file if `None`.
-    pub(crate) decimal: Option<Decimal>,
+    pub decimal: Option<Decimal>,
     /// What becomes of rows of totals in CSV.
     pub totals: Totals,
 }
@@ -454,15 +454,20 @@ impl<'a> File<'a> {
         }
         let (csv, records) = layout(split, records, options, lead)?;
         file.format = Format::Csv(csv);
-        file.read_csv(csv.delimiter, &records, options);
-        if options.header == Header::Auto
-            && !file.is_named()
-            && !sample::is_later_part(&split.location)
-            && let Some(at) = sample::header_below_titles(&records, csv.delimiter, &options.names)
-        {
-            file.read_csv(csv.delimiter, &records[at..], options);
+        let header = match options.header {
+            // A later part of a job's output has a header only if it repeats known names.
+            _ if sample::is_later_part(&split.location) => None,
+            Header::None => None,
+            Header::Skip | Header::Repeat => (!records.is_empty()).then_some(0),
+            Header::Auto => {
+                let rows = sample::rows(&records, csv.delimiter, options.null.as_deref());
+                sniff::header(&rows, &options.names)
+            }
+        };
+        file.titles = header.unwrap_or(0);
+        file.read_csv(csv.delimiter, &records[file.titles..], options);
+        if header.is_some() {
             file.set_header();
-            file.titles = at;
         }
         Ok(file)
     }
@@ -507,9 +512,7 @@ impl<'a> File<'a> {
         let Some((_, record)) = records.first() else {
             return;
         };
-        let null = options.null.as_deref();
-        let rows = records.iter().map(|(_, record)| sample::cells(record, delimiter, null));
-        let rows: Vec<Vec<Cell<'_>>> = rows.collect();
+        let rows = sample::rows(records, delimiter, options.null.as_deref());
         let column = |(at, name)| {
             let below = rows[1..].iter().filter_map(|row| row.get(at));
             let kind = below.map(sample::suggested_kind).fold(Kind::Null, Kind::unify);
@@ -528,20 +531,6 @@ impl<'a> File<'a> {
             kinds: rows[0].iter().map(sample::suggested_kind).collect(),
             evidence,
         });
-        let is_wanted = |own: &str| {
-            let mut names = options.names.iter();
-            names.any(|name| name.eq_ignore_ascii_case(own) && name.parse::<usize>().is_err())
-        };
-        // A later part of a job's output has a header only if it repeats known names.
-        let has_header = !sample::is_later_part(&self.splits[0].location)
-            && match options.header {
-                Header::None => false,
-                Header::Skip | Header::Repeat => true,
-                Header::Auto => evidence == Evidence::Header || self.names().any(is_wanted),
-            };
-        if has_header {
-            self.set_header();
-        }
     }
 
     fn names(&self) -> impl Iterator<Item = &str> {
@@ -598,8 +587,9 @@ fn layout(
         let like_lead = lead.filter(|(delimiter, len)| width(records, *delimiter) == Some(*len));
         let lines = records.iter().map(|(_, text)| text.as_slice());
         let known = options.delimiter.or_else(|| like_lead.map(|(delimiter, _)| delimiter));
-        let has_titles =
-            |it: &u8| sample::header_below_titles(records, *it, &options.names).is_some();
+        let has_titles = |it: &u8| {
+            sniff::header_below_titles(&sample::rows(records, *it, None), &options.names).is_some()
+        };
         known.or(stated).or_else(|| sniff::delimiter(&lines, has_titles))
     };
     if let Format::Csv(csv) = split.format {

@@ -137,8 +137,15 @@ struct Observed {
 }
 
 impl Observed {
-    const NOTHING: Self =
-        Self { kind: ColumnType::Null, whole: 0, scale: 0, padded_scale: 0, scale_min: usize::MAX, is_too_precise: false, is_float: false };
+    const NOTHING: Self = Self {
+        kind: ColumnType::Null,
+        whole: 0,
+        scale: 0,
+        padded_scale: 0,
+        scale_min: usize::MAX,
+        is_too_precise: false,
+        is_float: false,
+    };
 
     fn of(cell: &Cell<'_>, column: Kind) -> Self {
         let (kind, text) = (ColumnType::of(cell, column), cell.text().trim_ascii());
