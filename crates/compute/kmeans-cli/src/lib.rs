@@ -15,7 +15,7 @@ use cli_base::error::Hint;
 use cli_base::process::runtime;
 use cli_base::{note, say};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use kmeans::output::{Destination, Results, Score};
+use kmeans::output::{Destination, Distances, Results, Score};
 use kmeans::remote::{Context, Setup, WorkerConfig};
 use kmeans::{Checkpoint, Dataset, Event, Init, InputError, Model, Options, Outcome};
 use kv::service::ServiceArgs;
@@ -99,6 +99,10 @@ struct RunArgs {
     /// succeeds.
     #[arg(long, default_value = "kmeans-out", value_name = "DIR|URL")]
     output: PathBuf,
+    /// Also write each row's distance from its centroid to centroid-distances.csv or .npy. This
+    /// reads the input again.
+    #[arg(long)]
+    distances: bool,
     /// Also write `dump.txt` and Data/ with the files of every mapper and reducer here, and
     /// print each iteration's centroids and every failed call. Slow: for small data.
     #[arg(long, value_name = "DIR")]
@@ -165,6 +169,10 @@ struct PredictArgs {
     /// Also write each row's id and cluster to this CSV file.
     #[arg(long, value_name = "FILE", requires = "id_column")]
     by_id: Option<PathBuf>,
+    /// Also write each row's distance from its centroid to this file: one line each, or an array if
+    /// its name ends with .npy.
+    #[arg(long, value_name = "FILE")]
+    distances: Option<PathBuf>,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -312,11 +320,13 @@ async fn job(mut args: RunArgs) -> Result<ExitCode> {
     if let Some(hint) = dataset.scale_hint() {
         note!("hint: {hint}");
     }
+    let distances = args.distances.then(|| Distances::of(&dataset)).transpose()?;
+    let input = (&dataset, distances.as_ref());
     let work = async |setup: &Setup, context: &Context| {
         if args.k.start() != args.k.end() {
-            return sweep(&dataset, args.k.clone(), &options, (setup, context), &args.output).await;
+            return sweep(input, args.k.clone(), &options, (setup, context), &args.output).await;
         }
-        let (outcome, files) = fit(&dataset, &options, (setup, context), &args.output).await?;
+        let (outcome, files) = fit(input, &options, (setup, context), &args.output).await?;
         report(&outcome, &options, &args.output, &files)
     };
     if let Some(fleet) = Fleet::prepare(&args.launch).await? {
@@ -333,7 +343,7 @@ async fn job(mut args: RunArgs) -> Result<ExitCode> {
 
 /// Runs one job and writes its results.
 async fn fit(
-    dataset: &Dataset,
+    (dataset, distances): (&Dataset, Option<&Distances>),
     options: &Options,
     (setup, context): (&Setup, &Context),
     output: &Path,
@@ -347,6 +357,9 @@ async fn fit(
     }
     let mut results = Results::create(destination.directory(), options.k, dataset.is_binary())?
         .with_dataset(dataset);
+    if let Some(distances) = distances {
+        results = results.with_distances(distances.clone());
+    }
     let progress = Progress::new(options, setup.compat_directory.is_some());
     let mut observer = |event: Event<'_>| progress.on(&event);
     let mut sink = |centers: &[u32]| results.assign(centers);
@@ -369,7 +382,7 @@ async fn fit(
 
 /// Runs a job for every k of a range and compares them.
 async fn sweep(
-    dataset: &Dataset,
+    input: (&Dataset, Option<&Distances>),
     range: RangeInclusive<usize>,
     options: &Options,
     workers: (&Setup, &Context),
@@ -379,7 +392,7 @@ async fn sweep(
     // Largest k first: if there are too few points for it, no output has been replaced yet.
     for k in range.rev() {
         let options = Options { k, ..options.clone() };
-        let (outcome, _) = fit(dataset, &options, workers, &output.join(format!("k-{k}"))).await?;
+        let (outcome, _) = fit(input, &options, workers, &output.join(format!("k-{k}"))).await?;
         scores.insert(0, Score::of(&outcome));
     }
     let destination = Destination::open(&output.to_string_lossy())?;
@@ -496,7 +509,8 @@ impl Progress {
 }
 
 fn predict(args: &PredictArgs) -> Result<ExitCode> {
-    let targets: Vec<PathBuf> = args.output.iter().chain(&args.by_id).cloned().collect();
+    let targets: Vec<PathBuf> =
+        [&args.output, &args.by_id, &args.distances].into_iter().flatten().cloned().collect();
     kmeans::output::check_prediction_output(&args.input, &args.centroids, &targets)?;
     let read = if args.no_model { Model::read_plain } else { Model::read };
     let model = read(&args.centroids).context(Hint::new(
@@ -506,7 +520,11 @@ fn predict(args: &PredictArgs) -> Result<ExitCode> {
     let (reading, preprocessing) = (args.reading.reading()?, args.reading.preprocessing());
     let dataset = inspected(Dataset::inspect_for(&args.input, &reading, &preprocessing, &model))?;
     let isa = kmeans::Isa::detect();
+    let distances = args.distances.as_ref().map(|_| Distances::of(&dataset)).transpose()?;
     let found = kmeans::predict(&dataset, model.centroids(), cpus(), isa)?;
+    if let Some((distances, path)) = distances.zip(args.distances.as_ref()) {
+        distances.write(model.centroids().1, &found.assigned, path)?;
+    }
     if let Some(path) = &args.by_id {
         kmeans::output::write_by_id(&dataset, &found.assigned, path)?;
     }

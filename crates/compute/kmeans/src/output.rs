@@ -17,6 +17,7 @@ use crate::options::Options;
 
 mod colours;
 mod destination;
+mod distances;
 mod ids;
 pub(crate) mod names;
 mod overlap;
@@ -26,14 +27,14 @@ mod staging;
 mod sweep;
 
 pub use destination::Destination;
+pub use distances::Distances;
 pub use ids::write_by_id;
 pub use overlap::{check_prediction_output, check_run_output};
 use staging::Staging;
 pub use staging::write_text;
 pub use sweep::{Score, write_sweep};
 
-/// Numpy's header for one column of `<i4`, padded to a fixed size so that it can be written
-/// last.
+/// Numpy's header for one column, padded to a fixed size so that it can be written last.
 const NPY_HEADER_BYTES: usize = 128;
 
 /// The directory of a job's results.
@@ -50,8 +51,11 @@ pub struct Results {
     names: Vec<String>,
     skipped: u64,
     model: Option<Saved>,
-    /// If the input has id columns: the input, and the assignments so far.
-    by_id: Option<(Dataset, Vec<u32>)>,
+    /// The input, if it has id columns.
+    by_id: Option<Dataset>,
+    distances: Option<Distances>,
+    /// The assignments so far, if ids or distances are written.
+    assigned: Vec<u32>,
 }
 
 /// The summary, as JSON.
@@ -107,6 +111,8 @@ impl Results {
             skipped: 0,
             model: None,
             by_id: None,
+            distances: None,
+            assigned: Vec::new(),
         })
     }
 
@@ -122,8 +128,15 @@ impl Results {
     pub fn with_dataset(mut self, dataset: &Dataset) -> Self {
         self.model = Saved::of(dataset.transform());
         let has_ids = !dataset.id_names().is_empty();
-        self.by_id = has_ids.then(|| (dataset.clone(), Vec::new()));
+        self.by_id = has_ids.then(|| dataset.clone());
         self.with_names(dataset.names())
+    }
+
+    /// Also writes each row's distance from its centroid.
+    #[must_use]
+    pub fn with_distances(mut self, distances: Distances) -> Self {
+        self.distances = Some(distances);
+        self
     }
 
     /// How many of the rows so far were skipped.
@@ -148,8 +161,8 @@ impl Results {
             }
             self.skipped += u64::from(center == SKIPPED);
         }
-        if let Some((_, assigned)) = &mut self.by_id {
-            assigned.extend_from_slice(centers);
+        if self.by_id.is_some() || self.distances.is_some() {
+            self.assigned.extend_from_slice(centers);
         }
         self.rows += centers.len() as u64;
         self.assignments.write_all(&bytes).map_err(write_error(&self.path))
@@ -182,9 +195,15 @@ impl Results {
         if let Some(model) = &self.model {
             staging.add_text(&self.directory.join(names::MODEL), &json(model))?;
         }
-        if let Some((dataset, assigned)) = &self.by_id {
+        if let Some(dataset) = &self.by_id {
             let path = self.directory.join(names::BY_ID);
-            staging.add(&path, |file| ids::write(dataset, assigned, file, &path))?;
+            staging.add(&path, |file| ids::write(dataset, &self.assigned, file, &path))?;
+        }
+        if let Some(distances) = &self.distances {
+            let is_binary = self.lines.is_empty();
+            let name = if is_binary { names::DISTANCES_NPY } else { names::DISTANCES_CSV };
+            let (path, centers) = (self.directory.join(name), &outcome.centers);
+            staging.add(&path, |file| distances.write_to(centers, &self.assigned, file, &path))?;
         }
         staging.remove_stale(&self.directory)?;
         staging.commit()
@@ -207,7 +226,7 @@ impl Results {
             let source = self.assignments.get_mut();
             if self.lines.is_empty() {
                 source.rewind()?;
-                source.write_all(&npy_header(self.rows))?;
+                source.write_all(&npy_header("<i4", self.rows))?;
             }
             source.rewind()?;
             std::io::copy(source, target).map(|_| ())
@@ -232,8 +251,18 @@ fn write_error(path: &Path) -> impl FnOnce(std::io::Error) -> JobError {
     |source| JobError::Write { path, source }
 }
 
-fn npy_header(rows: u64) -> Vec<u8> {
-    let dictionary = format!("{{'descr': '<i4', 'fortran_order': False, 'shape': ({rows},), }}");
+/// Refuses an input that has another number of rows when it is read again.
+fn check_rows(before: usize, now: usize) -> Result<(), JobError> {
+    if now != before {
+        return Err(JobError::Refused(format!(
+            "the input changed during the job: it had {before} rows and now has {now}"
+        )));
+    }
+    Ok(())
+}
+
+fn npy_header(kind: &str, rows: u64) -> Vec<u8> {
+    let dictionary = format!("{{'descr': '{kind}', 'fortran_order': False, 'shape': ({rows},), }}");
     let text_bytes = NPY_HEADER_BYTES - 10;
     let mut header = b"\x93NUMPY\x01\x00".to_vec();
     header.extend(u16::try_from(text_bytes).expect("128 bytes").to_le_bytes());
@@ -325,7 +354,7 @@ mod tests {
 
     #[test]
     fn the_header_is_numpys() {
-        let header = npy_header(12_345);
+        let header = npy_header("<i4", 12_345);
         assert_eq!(header.len(), NPY_HEADER_BYTES);
         assert!(header.starts_with(b"\x93NUMPY\x01\x00\x76\x00{'descr': '<i4'"));
         assert_eq!(header.last(), Some(&b'\n'));

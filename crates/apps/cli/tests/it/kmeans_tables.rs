@@ -58,6 +58,29 @@ fn piped_embeddings_are_clustered_by_angle() {
 }
 
 #[test]
+fn each_row_gets_its_distance_on_request() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let read = |name: &str| fs::read_to_string(directory.join("kmeans-out").join(name));
+    let (run, points) = ("run --input - --init first --mappers 2 --k 2", b"0,0\n64,0\nNA,1\n6,8\n");
+    succeeds(kmeans(directory, &format!("{run} --missing skip --distances"), points));
+    assert_eq!(read("centroid-distances.csv").unwrap(), "5\n0\nNaN\n5\n");
+    // The columns are divided by 4 and by 8.
+    succeeds(kmeans(directory, &format!("{run} --scale minmax"), b"0,0\n4,8\n"));
+    assert!(read("centroid-distances.csv").is_err(), "the earlier run's file is removed");
+    succeeds(kmeans(directory, "predict --input - --distances d.npy", b"-12,-32\n4,10\n"));
+    let npy = fs::read(directory.join("d.npy")).unwrap();
+    assert!(npy[10..].starts_with(b"{'descr': '<f8', 'fortran_order': False, 'shape': (2,)"));
+    assert_eq!(npy[128..], [5.0, 0.25].map(f64::to_le_bytes).concat());
+    succeeds(kmeans(
+        directory,
+        &format!("{run} --distance cosine --distances"),
+        b"9,0\n0,5\n2,0\n",
+    ));
+    assert_eq!(read("centroid-distances.csv").unwrap(), "0\n0\n0\n");
+}
+
+#[test]
 fn a_range_of_k_is_compared() {
     let directory = tempfile::tempdir().unwrap();
     let points: String = (0..30).map(|at| format!("{}\n", at % 3 * 100 + at / 3)).collect();

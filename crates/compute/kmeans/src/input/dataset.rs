@@ -212,6 +212,30 @@ impl Dataset {
         self.check_unchanged()
     }
 
+    /// Calls `visit` with the coordinates of every row, or `None` if it is skipped, until that
+    /// returns false. They are filled in and normalized, but neither shifted nor scaled.
+    pub(crate) fn read_points(
+        &self,
+        mut visit: impl FnMut(Option<&[f64]>) -> bool,
+    ) -> Result<(), InputError> {
+        let (mut buffer, mut goes_on) = (vec![0.0; self.dimension()], true);
+        for file in &self.files {
+            read_segment(file, self.transform.width(), self.transform.missing, |row| {
+                goes_on = visit(self.transform.prepare(row, &mut buffer));
+                goes_on
+            })?;
+            if !goes_on {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes [`Self::check_unchanged`] exact, for a job that reads its input again at its end.
+    pub(crate) fn prepare_rereading(&mut self) -> Result<(), InputError> {
+        self.versions.iter_mut().try_for_each(Version::make_exact)
+    }
+
     /// Fails if an input was replaced or rewritten since it was inspected.
     pub(crate) fn check_unchanged(&self) -> Result<(), InputError> {
         self.versions.iter().try_for_each(Version::check)
@@ -228,9 +252,8 @@ impl Dataset {
             Reading { drop: [&reading.drop[..], ids, weight].concat(), ..reading.clone() };
         let (locations, copies) = spool::spool(inputs)?;
         let mut files = mapreduce_data::find_inputs(&locations)?;
-        let versions = files.iter().map(|found| Version::of(found, !ids.is_empty()));
         let mut dataset = Self {
-            versions: versions.collect::<Result<_, _>>()?,
+            versions: files.iter().map(Version::of).collect::<Result<_, _>>()?,
             files: Vec::new(),
             id_places: Vec::new(),
             id_names: Vec::new(),
@@ -240,6 +263,9 @@ impl Dataset {
             scale_hint: None,
             _copies: copies.into(),
         };
+        if !ids.is_empty() {
+            dataset.prepare_rereading()?;
+        }
         if let Some((segments, facts)) = table::inspect(&locations, &files, &reading)? {
             dataset.add(&inputs.join(", "), segments, facts, (ids, weight))?;
             files.clear();
@@ -445,18 +471,11 @@ impl Dataset {
     fn center(&mut self) -> Result<(), InputError> {
         let dimension = self.dimension();
         let limit = SHIFT_ROWS.min(SHIFT_VALUES_MAX / dimension) * dimension;
-        let (mut sample, mut buffer) = (Vec::new(), vec![0.0; dimension]);
-        for file in &self.files {
-            read_segment(file, self.transform.width(), self.transform.missing, |row| {
-                sample.extend_from_slice(
-                    self.transform.prepare(row, &mut buffer).unwrap_or_default(),
-                );
-                sample.len() < limit
-            })?;
-            if sample.len() >= limit {
-                break;
-            }
-        }
+        let mut sample = Vec::new();
+        self.read_points(|point| {
+            sample.extend_from_slice(point.unwrap_or_default());
+            sample.len() < limit
+        })?;
         if sample.is_empty() {
             return Ok(());
         }

@@ -15,6 +15,7 @@ use crate::input::InputError;
 pub(super) struct Version {
     location: String,
     len: u64,
+    is_parquet: bool,
     /// See [`input_mark`].
     mark: Option<u32>,
     /// `None` for an object, whose mark is exact.
@@ -31,18 +32,25 @@ struct Stamp {
 }
 
 impl Version {
-    /// A text file whose ids will be read again is read completely.
-    pub(super) fn of(found: &Found, has_ids: bool) -> Result<Self, InputError> {
+    pub(super) fn of(found: &Found) -> Result<Self, InputError> {
         let Found { location, len, .. } = found;
-        let stamp = Stamp::of(location);
-        let is_exact = has_ids && stamp.is_some() && found.guess().0 != Format::Parquet;
         Ok(Self {
             location: location.clone(),
             len: *len,
+            is_parquet: found.guess().0 == Format::Parquet,
             mark: input_mark(location, *len)?,
-            stamp,
-            digest: is_exact.then(|| digest(location, *len)).transpose()?,
+            stamp: Stamp::of(location),
+            digest: None,
         })
+    }
+
+    /// Reads a file completely, because its rows will be read again after the job. A Parquet file
+    /// cannot be appended to, so it needs no digest.
+    pub(super) fn make_exact(&mut self) -> Result<(), InputError> {
+        if self.digest.is_none() && self.stamp.is_some() && !self.is_parquet {
+            self.digest = Some(digest(&self.location, self.len)?);
+        }
+        Ok(())
     }
 
     /// Fails if the rows that the job reads may have changed. Reading reports an input that is gone.

@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
 use super::staging::write_file;
-use super::write_error;
+use super::{check_rows, write_error};
 use crate::input::Dataset;
 use crate::job::JobError;
 
@@ -38,13 +38,7 @@ pub(super) fn write(
         written.is_ok()
     })?;
     written.and_then(|()| out.flush()).map_err(write_error(path))?;
-    if rows != assigned.len() {
-        let before = assigned.len();
-        return Err(JobError::Refused(format!(
-            "the input changed during the job: it had {before} rows and now has {rows}"
-        )));
-    }
-    Ok(())
+    check_rows(assigned.len(), rows)
 }
 
 fn row(out: &mut impl Write, ids: &[impl AsRef<[u8]>], last: &str) -> io::Result<()> {

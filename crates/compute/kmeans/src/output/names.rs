@@ -3,6 +3,8 @@
 pub(super) const ASSIGNMENTS_CSV: &str = "assignments.csv";
 pub(super) const ASSIGNMENTS_NPY: &str = "assignments.npy";
 pub(super) const BY_ID: &str = "assignments-by-id.csv";
+pub(super) const DISTANCES_CSV: &str = "centroid-distances.csv";
+pub(super) const DISTANCES_NPY: &str = "centroid-distances.npy";
 pub(super) const CENTROIDS: &str = "centroids.csv";
 pub(super) const MODEL: &str = "centroids.model.json";
 pub(super) const ITERATIONS: &str = "iterations.csv";
@@ -14,12 +16,14 @@ pub(super) const ELBOW: &str = "elbow.svg";
 pub(super) const SILHOUETTE: &str = "silhouette.svg";
 
 /// The files that a job with one k may write.
-pub(super) const OF_JOB: [&str; 9] = [
+pub(super) const OF_JOB: [&str; 11] = [
     CENTROIDS,
     MODEL,
     ASSIGNMENTS_CSV,
     ASSIGNMENTS_NPY,
     BY_ID,
+    DISTANCES_CSV,
+    DISTANCES_NPY,
     ITERATIONS,
     SUMMARY,
     CLUSTERS,
@@ -44,7 +48,7 @@ pub(super) fn stale<E>(
     if exists(CONVERGENCE)? {
         stale.extend(OF_JOB);
     } else if is_new(CENTROIDS) {
-        stale.extend([MODEL, BY_ID]);
+        stale.extend([MODEL, BY_ID, DISTANCES_CSV, DISTANCES_NPY]);
     }
     if exists(SILHOUETTE)? {
         stale.extend(OF_SWEEP);

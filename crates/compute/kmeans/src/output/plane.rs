@@ -10,7 +10,15 @@ pub(super) struct Plane {
 }
 
 /// Enough iterations to find a direction to three digits if the eigenvalue gap is 5 %.
-const POWER_ITERATIONS: usize = 100;
+const ITERATIONS_MAX: usize = 100;
+/// A direction that these few do not find shows about as much variance as the one that they do.
+const ITERATIONS_MIN: usize = 12;
+/// Between those limits, the iterations for one direction read about this many values.
+const WORK_VALUES: usize = 1 << 22;
+/// The directions are found from about this many values, which stay in the CPU's cache, but from no
+/// fewer rows than [`FITTED_ROWS_MIN`].
+const FITTED_VALUES: usize = 1 << 18;
+const FITTED_ROWS_MIN: usize = 256;
 
 impl Plane {
     /// Two dimensions stay as they are; one is drawn on a line.
@@ -20,29 +28,45 @@ impl Plane {
         if dimension <= 2 || sample.is_empty() {
             return plane;
         }
-        let rows = (sample.len() / dimension) as f64;
+        let rows = sample.len() / dimension;
         for row in sample.chunks_exact(dimension) {
-            plane.mean.iter_mut().zip(row).for_each(|(mean, x)| *mean += x / rows);
+            plane.mean.iter_mut().zip(row).for_each(|(sum, x)| *sum += x);
         }
-        let mean = plane.mean.clone();
-        let centred: Vec<f64> =
-            sample.iter().zip(mean.iter().cycle()).map(|(x, m)| x - m).collect();
-        let total: f64 = centred.iter().map(|x| x * x).sum();
+        plane.mean.iter_mut().for_each(|sum| *sum /= rows as f64);
+        let fitted = (FITTED_VALUES / dimension).max(FITTED_ROWS_MIN);
+        let mut centred = Vec::new();
+        for at in spread(rows, fitted) {
+            let row = &sample[at * dimension..][..dimension];
+            centred.extend(row.iter().zip(&plane.mean).map(|(x, mean)| x - mean));
+        }
         let first = principal(&centred, dimension, None);
         let second = principal(&centred, dimension, Some(&first));
-        let seen: f64 = [&first, &second].into_iter().map(|axis| variance(&centred, axis)).sum();
-        plane.share = if total > 0.0 { seen / total } else { 1.0 };
         plane.axes = [first, second];
+        let (mut seen, mut total) = (0.0, 0.0);
+        for row in sample.chunks_exact(dimension) {
+            centred.clear();
+            centred.extend(row.iter().zip(&plane.mean).map(|(x, mean)| x - mean));
+            seen += plane.axes.iter().map(|axis| dot(&centred, axis).powi(2)).sum::<f64>();
+            total += dot(&centred, &centred);
+        }
+        plane.share = if total > 0.0 { seen / total } else { 1.0 };
         plane
     }
 
     pub(super) fn project(&self, row: &[f64]) -> [f64; 2] {
-        let along = |axis: &[f64]| {
-            let terms = row.iter().zip(&self.mean).zip(axis);
-            terms.map(|((x, mean), axis)| (x - mean) * axis).sum()
-        };
-        [along(&self.axes[0]), along(&self.axes[1])]
+        let centred: Vec<f64> = row.iter().zip(&self.mean).map(|(x, mean)| x - mean).collect();
+        self.axes.each_ref().map(|axis| dot(&centred, axis))
     }
+}
+
+/// Up to `count` of so many rows, one from each stretch. A fixed stride would meet only some of the
+/// clusters in a table whose rows take turns.
+fn spread(rows: usize, count: usize) -> impl Iterator<Item = usize> {
+    let (count, mut prng) = (count.min(rows), stdx::Prng::from_seed(0));
+    (0..count).map(move |at| {
+        let [start, end] = [at, at + 1].map(|it| it * rows / count);
+        start + prng.index(end - start)
+    })
 }
 
 fn dot(a: &[f64], b: &[f64]) -> f64 {
@@ -58,15 +82,11 @@ fn dot(a: &[f64], b: &[f64]) -> f64 {
     sums.into_iter().chain(rest).sum()
 }
 
-fn variance(centred: &[f64], axis: &[f64]) -> f64 {
-    centred.chunks_exact(axis.len()).map(|row| dot(row, axis).powi(2)).sum()
-}
-
 /// The direction of the largest variance, orthogonal to another: power iteration, from a start
 /// that no symmetry of the data is likely to share.
 fn principal(centred: &[f64], dimension: usize, other: Option<&Vec<f64>>) -> Vec<f64> {
     let mut axis: Vec<f64> = (0..dimension).map(|j| 1.0 + 1.0 / (j as f64 + 2.0)).collect();
-    for _ in 0..POWER_ITERATIONS {
+    for _ in 0..(WORK_VALUES / centred.len()).clamp(ITERATIONS_MIN, ITERATIONS_MAX) {
         let mut next = vec![0.0; dimension];
         for row in centred.chunks_exact(dimension) {
             let along = dot(row, &axis);
@@ -108,6 +128,22 @@ mod tests {
         let [x, y] = plane.project(&[6.0, 6.0, 2.0]);
         assert!((x.abs() - 2f64.sqrt()).abs() < 1e-6, "{x}");
         assert!(y.abs() < 1e-6, "{y}");
+    }
+
+    #[test]
+    fn clusters_in_many_dimensions_stay_apart_although_few_rows_are_fitted() {
+        let (dimension, mut prng) = (1_024, stdx::Prng::from_seed(1));
+        // Four clusters take turns. They are the corners of a rectangle in the first two columns.
+        let mut value = |at: usize| match (at / dimension, at % dimension) {
+            (row, 0) => (row % 2 * 20) as f64,
+            (row, 1) => (row / 2 % 2 * 10) as f64,
+            _ => prng.index(100) as f64 / 100.0,
+        };
+        let sample: Vec<f64> = (0..1_024 * dimension).map(&mut value).collect();
+        let plane = Plane::of(&sample, dimension);
+        assert!(plane.axes[0][0] > 0.99 && plane.axes[1][1] > 0.99);
+        // The rectangle has a variance of 125, and the noise one of 85.
+        assert!((plane.share - 125.0 / 210.0).abs() < 0.01, "{}", plane.share);
     }
 
     #[test]

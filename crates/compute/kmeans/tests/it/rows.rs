@@ -15,7 +15,7 @@ fn ids_that_start_with_a_hash_are_rows() {
     fails(world.fit(ORDERS, 2), "--drop order");
     world.reading.drop = words("1");
     assert_eq!(world.fit(ORDERS, 2).unwrap().1, [0, 0, 1, 1, 1, 0]);
-    for header in ["", "id,x\n", "# exported today\nid,x\n"] {
+    for header in ["", "id,x\n", "# exported today\nid,x\n", "Report 2024\nid,day 1\n"] {
         let rows: String = (0..300).map(|at| format!("#{at},{}\n", at % 2)).collect();
         let (outcome, _) = world.fit(&format!("{header}{rows}"), 2).unwrap();
         assert_eq!(outcome.counts, [150, 150], "{header}");
