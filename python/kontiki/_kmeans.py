@@ -21,7 +21,6 @@ import joblib
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 from scipy.sparse import csr_array, issparse, sparray, spmatrix
-from scipy.spatial.distance import cdist
 from sklearn.base import (
     BaseEstimator,
     ClassNamePrefixFeaturesOutMixin,
@@ -33,7 +32,7 @@ from sklearn.utils import Tags, assert_all_finite, check_array, check_random_sta
 from sklearn.utils._param_validation import Interval, StrOptions
 from sklearn.utils.validation import check_is_fitted, validate_data
 
-from . import _sparse
+from . import _dense, _sparse
 from ._program import KontikiError, program
 from ._sparse import CHUNK_VALUES, Floats
 
@@ -170,7 +169,7 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
         if issparse(points):
             chunks = _sparse.squared_distances(points, self.cluster_centers_)
             return np.concatenate([it.argmin(axis=1).astype(np.int32) for it in chunks])
-        return np.concatenate([labels for _, labels in self._nearest(points)])
+        return _dense.nearest(points, self.cluster_centers_)
 
     def transform(self, X: Input) -> Floats:
         """Returns the Euclidean distance of each row from each centroid."""
@@ -178,8 +177,7 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
         if issparse(points):
             chunks = _sparse.squared_distances(points, self.cluster_centers_)
             return np.concatenate([np.sqrt(it).astype(points.dtype) for it in chunks])
-        distances: Floats = cdist(points, self.cluster_centers_).astype(points.dtype, copy=False)
-        return distances
+        return _dense.distances(points, self.cluster_centers_)
 
     def score(self, X: Input, y: object = None, sample_weight: ArrayLike | None = None) -> float:
         """Returns the negated inertia of `X`, so that higher is better. `y` is ignored."""
@@ -188,10 +186,8 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
             chunks = _sparse.squared_distances(points, self.cluster_centers_)
             squares = [it.min(axis=1) for it in chunks]
         else:
-            squares = [
-                np.square(chunk - self.cluster_centers_[labels]).sum(axis=1)
-                for chunk, labels in self._nearest(points)
-            ]
+            labels = _dense.nearest(points, self.cluster_centers_)
+            squares = [_dense.squares_to(points, self.cluster_centers_, labels)]
         weights = _weights(sample_weight, points.shape[0])
         return -float(np.sum(np.concatenate(squares) * (1 if weights is None else weights)))
 
@@ -217,16 +213,6 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
         norms = np.sqrt(np.einsum("ij,ij->i", points, points, dtype=np.float64))
         unit: Floats = (points / np.where(norms > 0, norms, 1)[:, None]).astype(points.dtype)
         return unit
-
-    def _nearest(self, points: Floats) -> Iterator[tuple[Floats, NDArray[np.int32]]]:
-        # Centering keeps the digits of data that is far from the origin.
-        origin = np.median(self.cluster_centers_.astype(np.float64), axis=0)
-        centers = self.cluster_centers_ - origin
-        halves = np.square(centers).sum(axis=1) / 2
-        step = max(1, CHUNK_VALUES // max(centers.shape))
-        for start in range(0, len(points), step):
-            chunk = points[start : start + step].astype(np.float64, copy=False)
-            yield chunk, (halves - (chunk - origin) @ centers.T).argmin(axis=1).astype(np.int32)
 
     def _fits(self, points: Points, weights: Floats | None) -> Iterator[_Fit]:
         """Yields the result of each run of the program."""

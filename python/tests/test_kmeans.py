@@ -14,6 +14,7 @@ import numpy as np
 import pandas as pd
 from numpy.testing import assert_allclose, assert_array_equal
 from scipy import sparse
+from scipy.spatial.distance import cdist
 from sklearn import cluster
 from sklearn.base import clone
 from sklearn.datasets import make_blobs
@@ -59,6 +60,26 @@ class Results(unittest.TestCase):
             model = KMeans(4, random_state=0, n_jobs=3).fit(points)
             assert_array_equal(model.cluster_centers_, expected.cluster_centers_)
             assert_array_equal(model.labels_, expected.labels_)
+
+    def test_predictions_keep_the_digits_that_a_matrix_product_loses(self) -> None:
+        random = np.random.default_rng(0)
+        for kind, offset, outlier in product([np.float32, np.float64], [0, 1e6], [0, 1e9]):
+            centers = (offset + random.normal(size=(9, 20))).astype(kind)
+            centers[0] += outlier
+            # Random points, the centroids themselves, and points that are almost ties.
+            ties = (centers[1:] + centers[:-1]) / 2 + random.normal(size=(8, 20)) * 1e-5
+            points = np.vstack([offset + random.normal(size=(300, 20)), centers, ties[1:]])
+            points = points.astype(kind)
+            model = KMeans(9, init=centers, max_iter=1).fit(centers)
+            model.cluster_centers_[:] = centers
+            exact = cdist(points, centers)
+            best = exact.min(axis=1)
+            for rows in (slice(None), slice(-12, None), slice(0, 1)):
+                chosen = np.take_along_axis(exact[rows], model.predict(points[rows])[:, None], 1)
+                assert_allclose(chosen[:, 0], best[rows], rtol=1e-12)
+                rtol = 1e-7 if kind is np.float32 else 1e-10
+                assert_allclose(model.transform(points[rows]), exact[rows], rtol=rtol)
+            assert_allclose(model.score(points), -np.square(best).sum())
 
     def test_the_best_start_of_a_callable_is_kept(self) -> None:
         starts = []
