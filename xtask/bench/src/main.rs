@@ -142,6 +142,9 @@ pub(crate) struct BenchArgs {
     /// For `mapreduce --parts corpus`: the size of the input, in files of 2 MB.
     #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(2..))]
     corpus_mb: u64,
+    /// For `mapreduce --parts sweep`: the rows of the largest table.
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
+    table_rows: u64,
     /// For `kmeans`: only the measurements whose name contains one of these. Needs `--dry`.
     #[arg(long, value_delimiter = ',', requires = "dry")]
     shapes: Vec<String>,

@@ -25,6 +25,7 @@ mod queries;
 mod scaling;
 mod sort;
 mod streaming;
+mod sweep;
 mod tables;
 mod words;
 
@@ -60,6 +61,8 @@ pub(crate) enum Part {
     /// Memory and planning time on many files. It runs only if it is named, and needs 1.75 times
     /// `--corpus-mb` of disk.
     Corpus,
+    /// The CPU time of every table job in every format. It runs only if it is named.
+    Sweep,
 }
 
 /// What the parts share.
@@ -89,7 +92,8 @@ impl<'a> Bench<'a> {
 
     /// Whether a part was asked for.
     fn wants(&self, part: Part) -> bool {
-        (self.args.parts.is_empty() && part != Part::Corpus) || self.args.parts.contains(&part)
+        let is_usual = !matches!(part, Part::Corpus | Part::Sweep);
+        (self.args.parts.is_empty() && is_usual) || self.args.parts.contains(&part)
     }
 
     /// A place for one run's output, a file or a directory, where nothing is.
@@ -130,7 +134,7 @@ const AS_ABOVE: &str =
 
 const TWO_CORES: &str = "Each system gets two cores.";
 
-const SECTIONS: [Section; 12] = [
+const SECTIONS: [Section; 13] = [
     Section {
         name: "mapreduce",
         title: "MapReduce",
@@ -208,6 +212,12 @@ const SECTIONS: [Section; 12] = [
         title: "MapReduce: a large corpus",
         method: TWO_CORES,
         parts: &[(Part::Corpus, corpus::corpus_rows, corpus::CORPUS_METHOD)],
+    },
+    Section {
+        name: "mapreduce-sweep",
+        title: "MapReduce: every table job",
+        method: TWO_CORES,
+        parts: &[(Part::Sweep, sweep::rows, sweep::METHOD)],
     },
 ];
 

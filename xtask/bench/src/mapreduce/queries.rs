@@ -18,7 +18,7 @@ pub(super) const PARQUET_METHOD: &str = "\
 *top*: the ten largest orders. *join, then groupby*: orders by their customer's\n\
 segment. *groupby*: a count and a sum of decimals, on 5 million rows per unit of scale.";
 
-const RUN_FILE: &str =
+pub(super) const RUN_FILE: &str =
     "import runpy, sys; sys.argv.pop(0); runpy.run_path(sys.argv[0], run_name='__main__')";
 
 /// Its name in the script and in the table, and the aim as a multiple of DuckDB's speed.

@@ -184,7 +184,7 @@ fn the_sources_pass_ruff_and_mypy() {
         command.args([".", "../xtask/src/schedulers", "../xtask/src/compat"]);
         command.args(["../docs/guide/tpch.py", "../xtask/bench/src/mapreduce/queries.py"]);
         command.args(["../docs/guide/minhash.py", "../docs/guide/topics.py"]);
-        command.arg("../xtask/bench/src/mapreduce/corpus.py");
+        command.args(["corpus", "sweep"].map(|it| format!("../xtask/bench/src/mapreduce/{it}.py")));
         command.env("RUFF_NO_CACHE", "true").env("MYPY_CACHE_DIR", cache.path());
         expect_code(&mut command, 0);
     }
