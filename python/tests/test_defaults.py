@@ -394,7 +394,12 @@ class KeptWork(Job):
             (lambda it: [(0, it["path"])], lambda _, it: [{"n": read(*it)}], {"rows": True}),
             (None, lambda it: {"n": [read(it[0][0].as_py())]}, {"columns": "path"}),
         ]
-        common: Any = {"input": self.dir / "in", "workers": 1, "keep_tasks": True, "overwrite": True}
+        common: Any = {
+            "input": self.dir / "in",
+            "workers": 1,
+            "keep_tasks": True,
+            "overwrite": True,
+        }
         for number, (mapper, reducer, arguments) in enumerate(jobs):
             arguments = common | arguments | {"output": self.dir / f"out{number}"}
             for n in (1, 10):
