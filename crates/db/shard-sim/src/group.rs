@@ -229,6 +229,16 @@ pub(crate) struct Group {
     pub(crate) stopped: Option<usize>,
 }
 
+/// A group that has lost its majority.
+pub(crate) struct LostGroup {
+    pub(crate) survivor: Server,
+    /// The survivor's state at the end of its log.
+    pub(crate) held: Replica,
+    /// The group that succeeds it, once it is abandoned.
+    pub(crate) successor: Option<GroupId>,
+    pub(crate) has_returned: bool,
+}
+
 impl Group {
     pub(crate) fn new() -> Self {
         Self {

@@ -18,7 +18,7 @@ use stdx::{GroupId, NodeId};
 use crate::bank::transaction;
 use crate::change::{command, read};
 use crate::coordinator::retry_until_reply;
-use crate::group::{Group, REPLICAS, Reach, Replica, Server};
+use crate::group::{Group, LostGroup, REPLICAS, Reach, Replica, Server};
 use crate::queues::containers::batch_of;
 use crate::runs::bank_settings;
 use crate::world::{World, nodes, servers_of};
@@ -55,16 +55,6 @@ pub struct RecoverySummary {
     pub emptied: u64,
     /// Those whose lost replicas elected a leader again.
     pub returned: u64,
-}
-
-/// A group that has lost its majority.
-pub(crate) struct LostGroup {
-    survivor: Server,
-    /// The survivor's state at the end of its log.
-    held: Replica,
-    /// The group that succeeds it, once it is abandoned.
-    successor: Option<GroupId>,
-    has_returned: bool,
 }
 
 /// Runs a seed of several workloads, in each of which one or two groups are lost and recovered.

@@ -17,8 +17,7 @@ use stdx::{GroupId, Instant, NodeId, Prng};
 
 use crate::Summary;
 use crate::controls::Controls;
-use crate::group::{Group, REPLICAS, Reach, Server};
-use crate::recovery::LostGroup;
+use crate::group::{Group, LostGroup, REPLICAS, Reach, Server};
 use crate::settings::{Network, Settings};
 
 /// The group that initially owns all slots.
