@@ -1,10 +1,12 @@
 //! Decides whether a follower has fallen behind with applying its log.
 //!
 //! A follower acknowledges entries before it applies them, so its leader cannot tell. Under load it
-//! always lacks a few, so only the age of the oldest one proves anything.
+//! always lacks a few, so only the age of the oldest one proves anything. Its own commit index
+//! never passes the end of its log, so a follower that stores slowly needs the leader's.
 
 use core::time::Duration;
 
+use raft::Message;
 use stdx::{Instant, LogIndex};
 
 /// A follower is behind once an entry has waited for this long.
@@ -19,9 +21,26 @@ pub struct Backlog {
     /// A commit index that is not applied yet, and when it was seen.
     goal: Option<(LogIndex, Instant)>,
     entries: Option<u64>,
+    leader_commit: LogIndex,
 }
 
 impl Backlog {
+    /// Notes the commit index that a message shows.
+    pub fn hear(&mut self, message: &Message) {
+        let commit = match message {
+            Message::AppendEntries(append) => append.commit,
+            Message::InstallSnapshot(install) => install.base.index,
+            _ => return,
+        };
+        self.leader_commit = self.leader_commit.max(commit);
+    }
+
+    /// The highest commit index that a leader has sent.
+    #[must_use]
+    pub const fn leader_commit(&self) -> LogIndex {
+        self.leader_commit
+    }
+
     /// Records the replica's state. Call it about once a second.
     pub fn observe(&mut self, now: Instant, committed: LogIndex, applied: LogIndex) {
         let entries = committed.distance_from(applied);

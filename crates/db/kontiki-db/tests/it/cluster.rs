@@ -20,7 +20,7 @@ pub(crate) struct Cluster {
     pub(crate) flags: String,
     /// Nodes write their logs to the files `log-{id}`, and not to the test's output.
     pub(crate) has_log_files: bool,
-    environment: Environment,
+    pub(crate) environment: Environment,
 }
 
 impl Cluster {
@@ -70,9 +70,15 @@ impl Cluster {
         leader.unwrap()
     }
 
+    /// A node's HTTP response, with its status line.
+    pub(crate) fn page(&self, node: usize, path: &str) -> Option<String> {
+        let request =
+            format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        http::exchange(self.address(node, 2), &request).ok()
+    }
+
     pub(crate) fn metric(&self, node: usize, name: &str) -> Option<f64> {
-        let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-        let page = http::exchange(self.address(node, 2), request).ok()?;
+        let page = self.page(node, "/metrics")?;
         page.split_once(&format!("\nkontiki_{name} "))?.1.lines().next()?.parse().ok()
     }
 

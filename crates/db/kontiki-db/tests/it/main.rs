@@ -11,6 +11,7 @@ mod import;
 mod manual;
 mod recovery;
 mod released;
+mod slow_disk;
 mod status;
 mod stop_wait;
 #[expect(dead_code, reason = "other crates' tests use the rest")]

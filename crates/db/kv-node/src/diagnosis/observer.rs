@@ -22,10 +22,7 @@ pub(crate) async fn run(recorder: Arc<Recorder>, hub: Arc<Hub>, node: NodeHandle
     loop {
         let observation = observe(&node, &hub);
         recorder.timeline.lock().observe(node.home.replica.date_ms(), observation);
-        for replica in node.shared().replicas.all() {
-            let committed = replica.published.snapshot().committed;
-            replica.backlog.lock().observe(clock::now(), committed, replica.published.applied());
-        }
+        observe_backlogs(&node);
         sleep(PERIOD).await;
         recorder.tick();
         let now = cpu_time();
@@ -34,6 +31,20 @@ pub(crate) async fn run(recorder: Arc<Recorder>, hub: Arc<Hub>, node: NodeHandle
             u64::try_from(used.as_micros() * 100 / passed.as_micros().max(1)).ok()
         });
         before = now;
+    }
+}
+
+fn observe_backlogs(node: &NodeHandle) {
+    for replica in node.shared().replicas.all() {
+        let (snapshot, mut backlog) = (replica.published.snapshot(), replica.backlog.lock());
+        // Nothing relies on a new replica yet, and a full disk is reported as such.
+        let must_keep_up =
+            snapshot.membership.voters.contains(&node.id()) && !node.shared().full_disk.is_full();
+        let committed = match must_keep_up {
+            true => snapshot.committed.max(backlog.leader_commit()),
+            false => snapshot.committed,
+        };
+        backlog.observe(clock::now(), committed, replica.published.applied());
     }
 }
 

@@ -63,7 +63,8 @@ pub struct Watch {
 pub enum WatchError {
     /// The requested revisions are no longer retained.
     #[error(
-        "{0}, or ended by a flush, a snapshot or a restore: list the keys, and watch from there"
+        "{0}, or ended by a flush, a snapshot, a restore or a recovery: list the keys, and watch \
+         from there"
     )]
     Gone(#[from] HistoryGone),
     /// The replica has reached its limit of watches.

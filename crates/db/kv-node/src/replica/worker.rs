@@ -255,6 +255,7 @@ impl Worker {
             }
             for (id, message) in received.messages {
                 if let Some(group) = self.groups.wake(id) {
+                    group.host.replica.backlog.lock().hear(&message);
                     group.on_message(now, received.from, message);
                 }
             }
