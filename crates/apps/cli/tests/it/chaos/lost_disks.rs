@@ -132,8 +132,10 @@ async fn write_across(load: Arc<Load>, mut redis: Redis, pairs: Vec<(String, u8)
         redis.run::<()>(&set).await;
         load.pause(&mut prng, 1).await;
     }
-    let is_written = async || redis.run::<()>(&set).await == Answer::Done(());
-    eventually(testkit::DEADLINE, "a write to all groups", is_written).await;
+    let began = Instant::now();
+    while redis.run::<()>(&set).await != Answer::Done(()) {
+        assert!(began.elapsed() < testkit::DEADLINE, "no write to all groups succeeds");
+    }
 }
 
 /// Waits until each list has had further writes.
