@@ -1,7 +1,7 @@
 //! `kontiki recover` with directories: builds a new cluster from them after a permanent loss of
 //! quorum.
 
-mod online;
+pub(crate) mod online;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -47,7 +47,7 @@ After a recovery from directories, move those of the other survivors aside, and 
 with their usual settings. They join the recovered node by themselves.")]
 pub(crate) struct RecoverArgs {
     /// Data directories of the surviving nodes, or the directory of a `kontiki up`
-    #[arg(value_name = "DIR", requires = "target", required_unless_present = "lost")]
+    #[arg(value_name = "DIR", requires = "target")]
     from: Vec<PathBuf>,
     /// The data directory to create for the new cluster's node
     #[arg(long, value_name = "DIR", group = "target", requires = "from")]
@@ -60,7 +60,7 @@ pub(crate) struct RecoverArgs {
     #[arg(long, value_name = "ID", requires = "from", value_parser = clap::value_parser!(u64).range(1..))]
     node_id: Option<u64>,
     /// The members whose data is lost for good. With directories, every other member's must be named
-    #[arg(long, value_name = "ID,..", value_parser = parse_ids)]
+    #[arg(long, value_name = "ID,..", value_parser = parse_ids, required_unless_present = "from")]
     lost: Option<BTreeSet<u64>>,
     /// Afterwards, rename each further DIR to DIR.before-recovery, so that its node starts empty
     #[arg(long, requires = "in_place", conflicts_with = "into")]
@@ -177,15 +177,17 @@ fn account_for_members(survivors: &[Survivor], lost: Option<&BTreeSet<u64>>) -> 
     let newest = survivors.iter().max_by_key(|it| it.rank());
     let members = newest.into_iter().flat_map(Survivor::voters_and_standbys);
     let unnamed = members.filter(|id| survivors.iter().all(|it| it.node() != *id));
-    let unknown = unnamed.map(NodeId::get).filter(|id| lost.is_none_or(|lost| !lost.contains(id)));
-    let ids = Vec::from_iter(unknown.map(|id| id.to_string())).join(",");
+    let unnamed = unnamed.map(NodeId::get).collect::<Vec<_>>();
+    let unknown = unnamed.iter().filter(|id| lost.is_none_or(|lost| !lost.contains(id)));
+    let ids = Vec::from_iter(unknown.map(u64::to_string)).join(",");
+    let all = Vec::from_iter(unnamed.iter().map(u64::to_string)).join(",");
     ensure!(
         ids.is_empty(),
         Hint::new(
             format!("no directory is named for these members: {ids}; nothing was changed"),
             format!(
                 "a survivor may hold acknowledged writes that the others lack, so name its \
-                 directory; pass --lost with the members that are lost for good (--lost {ids})"
+                 directory; pass --lost with the members that are lost for good (--lost {all})"
             ),
         )
     );

@@ -170,7 +170,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
         let reason = reason.as_deref().unwrap_or("no reason was given").to_owned();
         bail!(Hint::new(
             format!("node {id} cannot continue: {reason}"),
-            "its data is intact up to that point"
+            "nothing in its data directory was deleted"
         ));
     }
     // Leadership is transferred while the frontends still answer.

@@ -27,6 +27,7 @@ use tokio::time::{Instant, sleep};
 use crate::client::{ClientArgs, committed};
 use crate::counted::counted;
 use crate::error::Hint;
+use crate::recover;
 
 pub(crate) use progress::Leaving;
 pub(crate) use sizing::{ShownSizing, spread};
@@ -546,7 +547,8 @@ pub(crate) fn about_nodes(configuration: &Configuration) -> Vec<String> {
     });
     let drained = configuration.drained.iter();
     let drained = drained.map(|node| format!("node {node} is drained"));
-    changes.chain(new).chain(drained).collect()
+    let recoveries = configuration.recoveries.iter().filter(|it| !it.done);
+    recoveries.map(recover::online::progress).chain(changes).chain(new).chain(drained).collect()
 }
 
 fn list(nodes: &[u64]) -> String {

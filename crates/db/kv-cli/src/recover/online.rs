@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use cli_base::{note, say};
 use kv::client::{Client, Configuration, Outcome};
 use kv_proto::shard::v1::{LostGroup, RecoverRequest, Recovery};
@@ -25,7 +25,7 @@ pub(super) async fn run(args: &RecoverArgs, lost: &BTreeSet<u64>) -> Result<Exit
     check_leader(&client).await?;
     let (ids, force) = (Vec::from_iter(lost.iter().copied()), args.force);
     let request = |dry_run| RecoverRequest { lost: ids.clone(), force, dry_run };
-    let groups = committed(client.recover(request(true)).await)?.groups;
+    let groups = answer(client.recover(request(true)).await)?.groups;
     if groups.is_empty() {
         say!("no group needs a recovery: each has a majority without these nodes");
     } else {
@@ -43,10 +43,10 @@ pub(super) async fn run(args: &RecoverArgs, lost: &BTreeSet<u64>) -> Result<Exit
     );
     let mut awaited = BTreeSet::new();
     if !groups.is_empty() {
-        let begun = committed(client.recover(request(false)).await)?.groups;
+        let begun = answer(client.recover(request(false)).await)?.groups;
         awaited.extend(begun.iter().map(|it| it.group));
     }
-    wait(&client, awaited, lost).await?;
+    wait(&client, &awaited, lost).await?;
     say!("give each lost node an empty directory, and replace it: kontiki member replace ID");
     Ok(ExitCode::SUCCESS)
 }
@@ -67,6 +67,17 @@ async fn check_leader(client: &Client) -> Result<()> {
     committed(outcome).map(drop)
 }
 
+/// Every request of this command may be repeated.
+fn answer<T>(outcome: Outcome<T>) -> Result<T> {
+    match outcome {
+        Outcome::Unknown(failed) => Err(anyhow!(Hint::new(
+            failed.to_string(),
+            "run the same command again: a recovery that has begun goes on without it"
+        ))),
+        known => committed(known),
+    }
+}
+
 /// What survives of each group, and what may be missing.
 fn preview(groups: &[LostGroup]) -> String {
     let (mut found, mut warnings) = (Vec::new(), Vec::new());
@@ -82,12 +93,17 @@ fn preview(groups: &[LostGroup]) -> String {
                 Date(lost.date_ms)
             ),
         });
-        if survivor != 0 {
+        if lost.abandoned {
+            warnings.push(format!("Writes to group {group} that no survivor has are lost."));
+        } else if survivor != 0 {
             warnings.push(format!("Writes to group {group} after revision {revision} are lost."));
         }
         if !lost.missing.is_empty() {
             let missing = set(&lost.missing);
-            warnings.push(format!("The keys of the slots {missing} are on no surviving node."));
+            warnings.push(format!(
+                "The keys of the slots {missing} are on no surviving node. Only a backup or the \
+                 archive can have them."
+            ));
         }
         if archived > revision && !lost.abandoned {
             warnings.push(format!(
@@ -105,14 +121,16 @@ fn preview(groups: &[LostGroup]) -> String {
 }
 
 /// Reports each step, until the `awaited` groups are recovered and no successor lacks replicas.
-async fn wait(client: &Client, mut awaited: BTreeSet<u64>, lost: &BTreeSet<u64>) -> Result<()> {
-    let mut shown = BTreeSet::new();
+/// Earlier results are repeated, because the command that began them may have been interrupted.
+async fn wait(client: &Client, awaited: &BTreeSet<u64>, lost: &BTreeSet<u64>) -> Result<()> {
+    let (mut shown, mut reported) = (BTreeSet::new(), BTreeSet::new());
     loop {
-        let configuration = committed(client.shards(None).await)?;
+        let configuration = answer(client.shards(None).await)?;
         let mut is_complete = true;
         for recovery in &configuration.recoveries {
-            if recovery.done && awaited.remove(&recovery.group) {
-                say!("{}", result(recovery));
+            if recovery.done && reported.insert(recovery.group) {
+                let when = if awaited.contains(&recovery.group) { "" } else { "earlier: " };
+                say!("{when}{}", result(recovery));
             }
             if let Some(step) = pending_step(&configuration, recovery, lost) {
                 is_complete = false;
@@ -139,23 +157,29 @@ fn result(recovery: &Recovery) -> String {
     text
 }
 
+/// The step of a recovery that is in progress.
+pub(crate) fn progress(recovery: &Recovery) -> String {
+    let Recovery { group, successor, heir, .. } = recovery;
+    match recovery.awaited.first() {
+        Some(node) => format!("the recovery of group {group} waits for node {node}"),
+        None => format!("node {heir} builds group {successor} in the place of group {group}"),
+    }
+}
+
 /// What a recovery is waiting for, if anything.
 fn pending_step(
     configuration: &Configuration,
     recovery: &Recovery,
     lost: &BTreeSet<u64>,
 ) -> Option<String> {
-    let Recovery { group, successor, heir, .. } = recovery;
-    if let Some(node) = recovery.awaited.first() {
-        return Some(format!("group {group}: waiting for node {node} to stop its replica"));
-    }
+    let successor = recovery.successor;
     if !recovery.done {
-        return Some(format!("group {group}: node {heir} copies its replica"));
+        return Some(progress(recovery));
     }
     let group_of = |id: u64| configuration.groups.iter().find(|it| it.id == id);
     let may_host = |it: &&u64| !lost.contains(it) && !configuration.drained.contains(it);
     let hosts = group_of(1)?.nodes.iter().filter(may_host).count();
-    let new = group_of(*successor)?;
+    let new = group_of(successor)?;
     let is_short = new.nodes.len() < hosts.min(new.replicas_wanted as usize);
     (is_short || !new.before.is_empty())
         .then(|| format!("group {successor} is getting its replicas"))
