@@ -107,12 +107,7 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
             }
             while take_replacement(&mut body)?.is_some() {}
         }
-        Kind::Ask => {
-            take_u64(&mut body)?;
-            take_u8(&mut body)?;
-            take_u64(&mut body)?;
-            take_chunk(&mut body)?;
-        }
+        Kind::Ask => take_question(&mut body)?,
         Kind::Answer => {
             decode_answer(body.clone())?;
             decode_standing(body, 0, NodeId::ZERO)?;
@@ -141,13 +136,18 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
             drop(take_revisions(body)?);
         }
         Kind::Follow => {
-            take_u64(&mut body)?;
-            take_u8(&mut body)?;
-            take_u64(&mut body)?;
-            take_chunk(&mut body)?;
+            take_question(&mut body)?;
             decode(Kind::Hello, body)?;
         }
     }
+    Ok(())
+}
+
+fn take_question(body: &mut Bytes) -> Result<(), FrameError> {
+    take_u64(body)?;
+    take_u8(body)?;
+    take_u64(body)?;
+    take_chunk(body)?;
     Ok(())
 }
 

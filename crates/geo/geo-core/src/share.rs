@@ -62,7 +62,9 @@ pub struct Absence {
 
 /// By key, the generations that replaced members and fields stored.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Overwritten(Arc<BTreeMap<Box<[u8]>, BTreeSet<[u8; GENERATION_BYTES]>>>);
+pub struct Overwritten(Arc<BTreeMap<Box<[u8]>, Generations>>);
+
+type Generations = BTreeSet<[u8; GENERATION_BYTES]>;
 
 impl Absence {
     /// Whether an absent region has made a write since it became absent.

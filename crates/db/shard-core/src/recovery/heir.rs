@@ -137,10 +137,10 @@ impl<H: Heir> Succession<'_, H> {
             let is_needed = !migration.slots.is_disjoint(held);
             match migration.phase {
                 Phase::Frozen if is_needed => {
-                    drop(self.shift(migration.id, ShiftStep::Thaw).await?)
+                    drop(self.shift(migration.id, ShiftStep::Thaw).await?);
                 }
                 Phase::Sealed if is_needed => {
-                    drop(self.shift(migration.id, ShiftStep::Take).await?)
+                    drop(self.shift(migration.id, ShiftStep::Take).await?);
                 }
                 _ => self.drop_records(migration.id).await?,
             }
