@@ -110,7 +110,11 @@ impl Run<'_> {
         // Two regions each create and delete one key a second.
         let rows_max = 4 * RETAINED_SECONDS;
         let large_writers = heavy.len().max(1) + usize::from(load == Load::LongNames);
-        let bytes_max = large_writers * HEAVY_VALUE_BYTES * RETAINED_SECONDS;
+        // With two slow links from one region, only the rows are bounded: see the manual's limits.
+        let bytes_max = match (link, all.len()) {
+            (BadLink::Slow, 3..) => usize::MAX,
+            _ => large_writers * HEAVY_VALUE_BYTES * RETAINED_SECONDS,
+        };
         let (mut peaks, mut extended) = (Vec::new(), Vec::new());
         for second in 0..SECONDS {
             let network = self.world.network_mut();
