@@ -82,6 +82,10 @@ fn a_recovered_group_keeps_its_keys_and_its_archive_and_bans_the_lost_nodes() {
     let report = lose(&mut cluster, &[4, 5]);
     assert!(report.contains("group 2 (8,192 slots): node 3 has it up to revision"), "{report}");
     cluster.refuses("recover --lost 4", "node 5 has a replica of group 2, and does not answer");
+    eventually("the end of the last lease", || {
+        let mut pages = (0..3).map(|node| cluster.page(node, "/readyz").unwrap_or_default());
+        pages.all(|page| page.contains("8192 slots are unavailable"))
+    });
     cluster.refuses("member replace 4", "kontiki recover --lost");
     eventually("the deadline", || cluster.now().0 > written.0 + 2_000);
     let said = cluster.run("recover --lost 4,5").unwrap();
