@@ -71,7 +71,7 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
         }
         committed(client.remove_member(id).await)?;
     }
-    committed(client.add_member(id, &address).await)?;
+    add_again(&client, id, &address).await?;
     if is_sharded {
         let refill = Change::Refill(pb::Refill { node: id });
         committed(client.change_shards(refill, false).await)?;
@@ -94,6 +94,18 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
     let role = if is_standby(&client, id).await { "is a standby" } else { "votes again" };
     say!("node {id} is replaced: it has caught up and {role}");
     Ok(())
+}
+
+/// A node that runs with `--join` may have added itself since its removal.
+async fn add_again(client: &Client, id: u64, address: &str) -> Result<()> {
+    let outcome = client.add_member(id, address).await;
+    if matches!(outcome, Outcome::Rejected(_))
+        && let Some(status) = cluster_status(client).await
+        && status.members.iter().any(|it| it.node_id == id && it.address == address)
+    {
+        return Ok(());
+    }
+    committed(outcome)
 }
 
 /// Whether a node that was just promoted has no vote, as most nodes of a large cluster.
