@@ -52,7 +52,7 @@ pub trait Host {
     fn apply(&mut self, entry: &Entry, replies: Option<&mut Vec<Reply>>)
     -> Result<(), Self::Error>;
 
-    /// The rules of new entries. A simulated host begins with earlier ones.
+    /// The rules of new entries, which all replicas must know.
     fn rules(&self) -> Rules {
         Rules::NEWEST
     }

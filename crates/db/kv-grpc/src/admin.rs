@@ -249,7 +249,7 @@ fn describe(handle: &Handle, catching_up: Option<Condition>) -> pb::StatusRespon
         trouble,
         conditions: status.conditions.iter().map(condition).collect(),
         line: line(status.line),
-        doors: frontends(&status.doors),
+        doors: frontends(&status.connections),
         feature_level: levels.enabled,
         feature_level_supported: levels.supported,
         degraded_groups: handle.monitor().health().degraded.iter().map(degraded).collect(),

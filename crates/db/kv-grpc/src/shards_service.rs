@@ -163,7 +163,7 @@ pub(super) fn refused(error: &ShardError, handle: &Handle) -> Status {
             Status::invalid_argument(error.to_string())
         }
         ShardError::Change(_)
-        | ShardError::Stranger(_)
+        | ShardError::NotAMember(_)
         | ShardError::NotLost(_)
         | ShardError::NoMajority
         | ShardError::Missing(_)

@@ -20,7 +20,7 @@ pub(super) fn render(sources: &Sources) -> Exposition {
         frontend.collect(&mut text);
     }
     let status = sources.handle.monitor().status();
-    frontends(&status.doors, &mut text);
+    frontends(&status.connections, &mut text);
     if status.line.address.is_some() {
         line(&status.line, &mut text);
     }

@@ -101,8 +101,8 @@ impl Cluster {
                 watched_drift_ppm: options.drift_ppm_max,
                 planted: options.planted,
                 planted_in_group: options.planted_in_group,
-                pulses_to: (0..options.voters + options.spares)
-                    .filter(|other| options.dozes && *other != number)
+                heartbeats_to: (0..options.voters + options.spares)
+                    .filter(|other| options.quiesces && *other != number)
                     .map(node_id)
                     .collect(),
                 rollout: kv_core::rollout::Rollout::draw(seed),
@@ -128,7 +128,7 @@ impl Cluster {
         let hosts: Vec<_> = self.world.hosts().collect();
         let mut config = self.world.config(node_id(0)).expect("a cluster has a node").clone();
         config.bootstrap = LogBase::default();
-        config.pulses_to = if self.options.dozes { hosts } else { Vec::new() };
+        config.heartbeats_to = if self.options.quiesces { hosts } else { Vec::new() };
         self.world.add_host(id, config);
         self.start(id);
     }

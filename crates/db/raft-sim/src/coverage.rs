@@ -28,7 +28,7 @@ pub struct Coverage {
     /// Processes that ended: crashes, full disks, failed syncs.
     pub deaths: u64,
     /// Leaders that quiesced.
-    pub dozes: u64,
+    pub quiescences: u64,
     /// Entries with more than one submission.
     pub packed: u64,
     /// Membership changes and leadership transfers that were acknowledged.
@@ -39,7 +39,7 @@ impl Coverage {
     /// Counts a node's outputs.
     pub fn hear(&mut self, outputs: &Outputs) {
         self.pulled += outputs.pulled;
-        self.dozes += outputs.dozes;
+        self.quiescences += outputs.quiescences;
         self.packed += outputs.packed;
         let changes = outputs.changes.iter().filter(|(_, end)| end.is_ok());
         self.done += (changes.count() + outputs.transfers.iter().flatten().count()) as u64;
@@ -68,7 +68,7 @@ impl Coverage {
         self.stalls += other.stalls;
         self.lease_waits += other.lease_waits;
         self.deaths += other.deaths;
-        self.dozes += other.dozes;
+        self.quiescences += other.quiescences;
         self.packed += other.packed;
         self.done += other.done;
     }
@@ -86,7 +86,7 @@ impl fmt::Display for Coverage {
             stalls,
             lease_waits,
             deaths,
-            dozes,
+            quiescences,
             packed,
             done,
         } = self;
@@ -94,7 +94,7 @@ impl fmt::Display for Coverage {
             f,
             "{elections} elections, {truncations} truncations, {snapshots} snapshots installed, {pulled} pulled, \
              {changes} member changes, {transfers} transfers, {stalls} disk stalls, \
-             {lease_waits} lease waits, {deaths} deaths, {dozes} times quiesced, {packed} batched entries, \
+             {lease_waits} lease waits, {deaths} deaths, {quiescences} times quiesced, {packed} batched entries, \
              {done} admin requests"
         )
     }

@@ -40,7 +40,7 @@ pub use explore::{Exploration, ExploreOptions, explore, explore_read_leases};
 pub use machine::Machine;
 pub use node::{Appended, Applied, DISK_RESERVE, NodeConfig, Outputs, RaftNode, WriteEnd, is_data};
 pub use options::{Options, SYSTEM_KINDS};
-pub use run::{RunOptions, Summary, draw_plan, run, run_dozing, run_plan, run_seed};
+pub use run::{RunOptions, Summary, draw_plan, run, run_plan, run_quiescing, run_seed};
 pub use sandbox::with_unconfirmed_reads;
 pub use scenario::{ELECTION_TIMEOUT, Scenario};
 pub use snapshots::Snapshots;

@@ -18,7 +18,7 @@ Scenarios other than plain Raft:
   --leases      Leader leases
   --everywhere  Read leases at followers
   --zones       Zone-aware commits and leader placement
-  --quiesce     A mostly idle group that quiesces [alias: --doze]
+  --quiesce     A mostly idle group that quiesces
   --database    Idempotent writes, transactions, locks and watches
 
 Other modes, which take no further option:
@@ -53,7 +53,7 @@ fn main() -> Result<ExitCode, String> {
             "--leases" => Swarm::Leases,
             "--everywhere" => Swarm::Everywhere,
             "--zones" => Swarm::Zones,
-            "--quiesce" | "--doze" => Swarm::Quiescence,
+            "--quiesce" => Swarm::Quiescence,
             "--database" => Swarm::Database,
             _ => return true,
         };

@@ -64,7 +64,7 @@ pub struct NodeConfig {
     /// A planted bug in the group.
     pub planted_in_group: group_core::Planted,
     /// The recipients of this node's heartbeats. Without any, its group never quiesces.
-    pub pulses_to: Vec<NodeId>,
+    pub heartbeats_to: Vec<NodeId>,
     /// The rules of the entries that it proposes.
     pub rollout: Rollout,
     /// Whether most entries are applied on another thread.
@@ -408,7 +408,7 @@ impl Process for RaftNode {
             readers: Vec::new(),
             readers_at: None,
             timer_at: None,
-            heartbeats: (!config.pulses_to.is_empty())
+            heartbeats: (!config.heartbeats_to.is_empty())
                 .then(|| NodeHeartbeats::new(&config.raft, context.now, seed)),
             keepalives: Keepalives::default(),
             long_turn: None,

@@ -23,7 +23,7 @@ pub fn begin(cluster: &mut Cluster, step: &PlanStep, leader: Option<NodeId>) -> 
             true
         }
         // Runs with node heartbeats have everything that the keepalive thread repeats.
-        Fault::Pause(who) if cluster.options().dozes => {
+        Fault::Pause(who) if cluster.options().quiesces => {
             let id = match who {
                 FaultTarget::Leader => leader,
                 FaultTarget::Nth(number) => pick(&hosts(cluster), number),

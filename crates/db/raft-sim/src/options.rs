@@ -101,7 +101,7 @@ pub struct Options {
     /// Whether the core's invariant check counts as a checker.
     pub core_checks: bool,
     /// Whether nodes send node heartbeats, so that the group may quiesce.
-    pub dozes: bool,
+    pub quiesces: bool,
     /// Stop after this many steps of the world.
     pub steps_max: Option<u64>,
 }
@@ -169,7 +169,7 @@ impl Options {
             liveness: timeout * 20 + Duration::from_secs(20),
             heal_quorum_only: !changes_members && prng.chance(1, 2),
             core_checks: true,
-            dozes: false,
+            quiesces: false,
             has_apply_pool: false,
             steps_max: None,
             raft,
@@ -288,13 +288,13 @@ impl Options {
     /// Draws options for groups that quiesce: requests and faults are rare enough to arrive while
     /// the group is quiesced.
     #[must_use]
-    pub fn draw_dozing(seed: u64) -> Self {
+    pub fn draw_quiescing(seed: u64) -> Self {
         let draws = [Self::draw, Self::draw_leases, Self::draw_zones];
         let mut prng = Prng::from_seed(seed ^ 0xd02e);
         let options = draws[prng.index(draws.len())](seed);
         let timeout = options.raft.election_timeout_max;
         Self {
-            dozes: true,
+            quiesces: true,
             clients: prng.range(1..3),
             readers: 0,
             think_max: timeout * 20,

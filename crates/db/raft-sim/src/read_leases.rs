@@ -35,7 +35,7 @@ impl Options {
         options.weights = options.weights.with("zone", prng.below(3));
         if prng.chance(1, 8) {
             let timeout = options.raft.election_timeout_max;
-            options.dozes = true;
+            options.quiesces = true;
             (options.clients, options.readers) = (1, 2);
             options.think_max = timeout * 12;
             options.fault_gap = prng.duration(timeout..timeout * 8);

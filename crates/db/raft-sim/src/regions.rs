@@ -150,7 +150,7 @@ impl Regions {
                 watched_drift_ppm: 500,
                 planted: Planted::default(),
                 planted_in_group: group_core::Planted::default(),
-                pulses_to: Vec::new(),
+                heartbeats_to: Vec::new(),
                 rollout: kv_core::rollout::Rollout::NEWEST,
             };
             world.add_host(id, config);

@@ -92,7 +92,7 @@ pub fn run_seed(seed: u64, run_options: RunOptions) -> Result<Summary, Box<Failu
 /// # Errors
 ///
 /// The violation, with the command that replays it.
-pub fn run_dozing(seed: u64, steps_max: Option<u64>) -> Result<Summary, Box<Failure>> {
+pub fn run_quiescing(seed: u64, steps_max: Option<u64>) -> Result<Summary, Box<Failure>> {
     run_and_shrink(Swarm::Quiescence, seed, steps_max)
 }
 

@@ -71,7 +71,7 @@ impl Interactive for Swarm {
                 "Odd nodes are in the preferred zone a, even ones in b. A commit needs both zones."
             }
             Self::Quiescence => {
-                options.dozes = true;
+                options.quiesces = true;
                 "An idle group stops its heartbeats."
             }
             Self::Database => {

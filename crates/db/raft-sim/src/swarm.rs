@@ -24,7 +24,7 @@ pub enum Swarm {
     Everywhere,
     /// See [`Options::draw_zones`].
     Zones,
-    /// See [`Options::draw_dozing`].
+    /// See [`Options::draw_quiescing`].
     Quiescence,
     /// See [`Options::draw_database`].
     Database,
@@ -38,7 +38,7 @@ impl Swarm {
             Self::Leases => ("leases", Options::draw_leases(seed)),
             Self::Everywhere => ("everywhere", Options::draw_everywhere(seed)),
             Self::Zones => ("zones", Options::draw_zones(seed)),
-            Self::Quiescence => ("doze", Options::draw_dozing(seed)),
+            Self::Quiescence => ("quiesce", Options::draw_quiescing(seed)),
             Self::Database => ("database", Options::draw_database(seed)),
         };
         (name, Options { has_apply_pool: seed & APPLY_POOL_BIT != 0, ..options })

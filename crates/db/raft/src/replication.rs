@@ -404,7 +404,7 @@ impl Role {
         }
         leader.heartbeat_at = next_heartbeat(node.now, node.config.heartbeat_interval);
         leader.start_round(node.now);
-        leader.tend_snapshots(node);
+        leader.supervise_snapshots(node);
         node.snapshots.expire_pulls(node.now, &node.config, true);
         self.tick_transfer(node);
         if let Self::Leader(leader) = self {

@@ -7,7 +7,7 @@ use core::task::Poll;
 ///
 /// Every wake-up polls all unfinished futures, so it also works under the simulator, which has no
 /// wakers.
-pub(crate) async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     let mut futures: Vec<_> = futures.into_iter().map(Box::pin).collect();
     let mut outputs: Vec<_> = futures.iter().map(|_| None).collect();
     poll_fn(|context| {

@@ -31,7 +31,7 @@ pub(super) fn get(handle: &Handle) -> Value {
             "disk_bytes": report.map(|it| it.disk_bytes),
         })
     });
-    let clients = Frontend::ALL.into_iter().zip(status.doors);
+    let clients = Frontend::ALL.into_iter().zip(status.connections);
     let clients = clients.map(|(frontend, counts)| json!([frontend.name(), counts.active]));
     let problems = describe_all(&monitor.problems(), &status);
     let known = monitor.known_shards();

@@ -199,7 +199,7 @@ impl Monitor {
             commit_zones: snapshot.membership.zones.commit,
             conditions: self.conditions(&snapshot),
             line: *self.clients.line.lock(),
-            doors: self.clients.connections.counts(),
+            connections: self.clients.connections.counts(),
         }
     }
 

@@ -88,7 +88,7 @@ pub struct NodeStatus {
     /// The line frontend's counters.
     pub line: LineStatus,
     /// The connection counts of each frontend.
-    pub doors: CountsByFrontend,
+    pub connections: CountsByFrontend,
 }
 
 impl NodeStatus {

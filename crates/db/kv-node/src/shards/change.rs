@@ -96,7 +96,7 @@ impl Controller {
         let groups = next.groups.values().filter(|group| group.takes_part);
         let mut nodes = groups.flat_map(|group| &group.nodes);
         match nodes.find(|node| !members.contains(node)) {
-            Some(node) => Err(ShardError::Stranger(*node)),
+            Some(node) => Err(ShardError::NotAMember(*node)),
             None => Ok(()),
         }
     }

@@ -15,7 +15,7 @@ pub enum ShardError {
     Change(#[from] ChangeError),
     /// The node is not a member of the cluster, so it cannot host a group.
     #[error("node {} is not a member of the cluster", .0.get())]
-    Stranger(NodeId),
+    NotAMember(NodeId),
     /// The latest configuration can't be read.
     #[error(transparent)]
     Read(#[from] ReadError),

@@ -24,7 +24,7 @@ impl RaftNode {
             return;
         };
         if let Some(heartbeat) = heartbeats.on_timeout(context.now) {
-            for to in &self.config.pulses_to {
+            for to in &self.config.heartbeats_to {
                 context.send(*to, Packet::of_heartbeat(&heartbeat));
             }
             self.keepalives.heartbeat = Some(heartbeat);

@@ -90,7 +90,7 @@ impl RaftNode {
             context.send(to, Packet::encode(message));
         }
         if let Some(heartbeat) = &self.keepalives.heartbeat {
-            for to in &self.config.pulses_to {
+            for to in &self.config.heartbeats_to {
                 context.send(*to, Packet::of_heartbeat(heartbeat));
             }
         }

@@ -63,5 +63,5 @@ pub struct Outputs {
     /// Snapshots that this node finished sending on behalf of a leader.
     pub pulled: u64,
     /// How often it quiesced as the leader.
-    pub dozes: u64,
+    pub quiescences: u64,
 }

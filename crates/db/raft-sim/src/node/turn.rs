@@ -58,7 +58,8 @@ impl RaftNode {
         let mut busy = self.do_work(context);
         let was_quiesced = self.group.raft.is_quiesced();
         busy |= self.group.settle(context.now, self.heartbeats.as_mut());
-        self.group.host.outputs.dozes += u64::from(!was_quiesced && self.group.raft.is_quiesced());
+        self.group.host.outputs.quiescences +=
+            u64::from(!was_quiesced && self.group.raft.is_quiesced());
         self.shown = self.group.publish();
         self.group.update_in_flight(&mut self.in_flight);
         self.keepalives.on_published(self.group.id, &self.shown);

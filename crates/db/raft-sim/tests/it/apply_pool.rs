@@ -9,7 +9,7 @@ fn a_state_machine_that_runs_ahead_of_its_group_violates_nothing() {
         Options::draw,
         Options::draw_leases,
         Options::draw_everywhere,
-        Options::draw_dozing,
+        Options::draw_quiescing,
         Options::draw_database,
     ];
     for (draw, seed) in draws.iter().flat_map(|draw| (0..4).map(move |seed| (draw, seed))) {

@@ -12,7 +12,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Three idle nodes, and their leader. They have quiesced if the seed is even.
 fn idle(seed: u64) -> (Scenario, NodeId) {
     let mut options = Scenario::options(3, NetworkOptions::RELIABLE);
-    options.dozes = seed.is_multiple_of(2);
+    options.quiesces = seed.is_multiple_of(2);
     options.raft.disk_stall_timeout = 8 * SECOND;
     let mut story = Scenario::with_options(seed, &options);
     let leader = story.one_leader();
@@ -75,7 +75,7 @@ fn frequent_long_turns_among_other_faults_violate_nothing() {
     let mut writes = 0;
     for draw in [Options::draw, Options::draw_leases, Options::draw_everywhere] {
         for seed in 0..4 {
-            let mut options = Options { dozes: true, ..draw(seed) };
+            let mut options = Options { quiesces: true, ..draw(seed) };
             options.weights = options.weights.with("pause", 16);
             writes += run(seed, &options).unwrap_or_else(|it| panic!("{it}")).served.writes;
         }

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use raft::{Lease, LeaseClock, LeasePolicy, Raft};
-use raft_sim::{Coverage, Options, Scenario, run_dozing};
+use raft_sim::{Coverage, Options, Scenario, run_quiescing};
 use sim::NetworkOptions;
 use stdx::NodeId;
 
@@ -21,7 +21,7 @@ fn all_quiesced(story: &Scenario) -> bool {
 /// Three nodes that have been idle for a while, and their leader.
 fn quiesced(seed: u64, lease_policy: LeasePolicy) -> (Scenario, NodeId) {
     let options =
-        Options { dozes: true, lease_policy, ..Scenario::options(3, NetworkOptions::RELIABLE) };
+        Options { quiesces: true, lease_policy, ..Scenario::options(3, NetworkOptions::RELIABLE) };
     let mut story = Scenario::with_options(seed, &options);
     let leader = story.one_leader();
     story.run(5 * SECOND);
@@ -100,9 +100,9 @@ fn a_returning_follower_catches_up_without_disrupting_the_group() {
 fn drawn_faults_find_groups_that_quiesce() {
     let mut coverage = Coverage::default();
     for seed in 0..30 {
-        let summary = run_dozing(seed, None);
+        let summary = run_quiescing(seed, None);
         coverage.add(summary.unwrap_or_else(|it| panic!("{it}")).coverage);
     }
-    assert!(coverage.dozes > 100, "{coverage}");
+    assert!(coverage.quiescences > 100, "{coverage}");
     assert!(coverage.deaths > 30, "{coverage}");
 }

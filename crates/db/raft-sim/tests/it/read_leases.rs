@@ -34,11 +34,8 @@ fn serves(story: &mut Scenario, id: NodeId) -> bool {
 
 /// Three nodes that all serve reads: the leader, then the holders.
 fn three_holders(quiesces: bool) -> (Scenario, [NodeId; 3]) {
-    let options = Options {
-        lease_policy: LOG,
-        dozes: quiesces,
-        ..Scenario::options(3, NetworkOptions::RELIABLE)
-    };
+    let options =
+        Options { lease_policy: LOG, quiesces, ..Scenario::options(3, NetworkOptions::RELIABLE) };
     let mut story = Scenario::with_options(1, &options.with_holders((0..3).map(node_id)));
     let leader = story.one_leader();
     let nodes = [0, 1, 2].map(|distance| story.after(leader, distance));

@@ -129,7 +129,7 @@ impl Leader {
 
     /// Supervises snapshot transfers: resends what seems lost, and sends this node's own snapshot
     /// if a source does not deliver.
-    pub(crate) fn tend_snapshots(&mut self, node: &mut Node) {
+    pub(crate) fn supervise_snapshots(&mut self, node: &mut Node) {
         let floor = node.log.base().index;
         let timeout = node.config.election_timeout_min;
         for peer in &mut self.peers {

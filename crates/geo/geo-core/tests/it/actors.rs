@@ -76,9 +76,9 @@ fn region() -> Region {
     assert_eq!(tick(&mut region, 110).len(), 2);
     region.on_up(0, report(1, 1, vec![deletion()]));
     region.on_up(1, report(2, 1, Vec::new()));
-    let downs = tick(&mut region, 220);
-    assert!(downs.iter().all(|(_, down)| down.start == 1));
-    let changes = downs.iter().map(|(at, down)| (*at, down.changes.len()));
+    let deliveries = tick(&mut region, 220);
+    assert!(deliveries.iter().all(|(_, down)| down.start == 1));
+    let changes = deliveries.iter().map(|(at, down)| (*at, down.changes.len()));
     assert_eq!(changes.collect::<Vec<_>>(), [(0, 0), (1, 1)]);
     // Both actors get the region's address; the second also the deletion.
     assert_eq!(region.status(moment(220)).told_bytes, (2 * 18 + 17, 0));
@@ -99,12 +99,12 @@ fn a_tombstone_is_collected_when_every_actor_has_it() {
     // Once a second.
     tick(&mut region, 3_999);
     assert_eq!(deleted(&region), 1);
-    let mut downs = tick(&mut region, 4_000);
+    let mut deliveries = tick(&mut region, 4_000);
     assert_eq!(deleted(&region), 0);
-    downs.extend(tick(&mut region, 4_110));
+    deliveries.extend(tick(&mut region, 4_110));
     let change = deletion();
     let drop = (change.key.clone(), change.entry.stamp);
-    let announced = downs.iter().filter(|(_, down)| down.drops == [drop.clone()]);
+    let announced = deliveries.iter().filter(|(_, down)| down.drops == [drop.clone()]);
     assert_eq!(announced.map(|(at, _)| *at).collect::<Vec<_>>(), [0, 1]);
 }
 
@@ -128,8 +128,8 @@ fn actors_have_answered_when_all_have_taken_what_they_were_asked() {
     assert!(region.have_answered());
     region.ask_actors();
     assert!(!region.have_answered());
-    let downs = tick(&mut region, 610);
-    let numbers: Vec<_> = downs.iter().map(|(at, down)| (*at, down.number)).collect();
+    let deliveries = tick(&mut region, 610);
+    let numbers: Vec<_> = deliveries.iter().map(|(at, down)| (*at, down.number)).collect();
     assert_eq!(numbers, [(0, 3), (1, 3)]);
     region.on_up(0, report(1, 3, Vec::new()));
     assert!(!region.have_answered());
@@ -149,8 +149,8 @@ fn a_large_update_comes_in_parts_and_the_last_has_the_vector() {
     let changes = (0..65_540).map(|number| delete(number.to_string()));
     region.on_up(0, report(1, 2, changes.collect()));
     for (ms, taken, count, is_last) in [(330, 3, 65_536, false), (440, 4, 4, true)] {
-        let downs = tick(&mut region, ms);
-        let (_, down) = downs.iter().find(|(at, _)| *at == 1).unwrap();
+        let deliveries = tick(&mut region, ms);
+        let (_, down) = deliveries.iter().find(|(at, _)| *at == 1).unwrap();
         assert_eq!((down.number, down.changes.len()), (taken, count));
         assert_eq!(down.known.is_some(), is_last);
         assert!(tick(&mut region, ms + 1).is_empty(), "it has yet to answer");
@@ -159,13 +159,13 @@ fn a_large_update_comes_in_parts_and_the_last_has_the_vector() {
     // At most ten messages a second, and none to an absent actor.
     region.on_up(0, report(1, 3, vec![delete("more".to_owned())]));
     for (ms, count) in [(500, 0), (549, 0), (550, 1)] {
-        let downs = tick(&mut region, ms);
-        assert_eq!(downs.iter().filter(|(at, _)| *at == 1).count(), count);
+        let deliveries = tick(&mut region, ms);
+        assert_eq!(deliveries.iter().filter(|(at, _)| *at == 1).count(), count);
     }
     // A restarted actor gets the whole table.
     region.on_up(1, report(2, 0, Vec::new()));
-    let downs = tick(&mut region, 660);
-    let (_, down) = downs.iter().find(|(at, _)| *at == 1).unwrap();
+    let deliveries = tick(&mut region, 660);
+    let (_, down) = deliveries.iter().find(|(at, _)| *at == 1).unwrap();
     assert!(down.changes.len() > 65_540 && down.known.is_some());
 }
 

@@ -195,7 +195,7 @@ impl Connection {
         self.stats.losses +=
             self.recovery.on_timeout(now, |flight| retransmits.lose(now, flight, send, mtu));
         self.reschedule(retransmits);
-        self.tend_candidate(now);
+        self.expire_candidate(now);
     }
 
     // spec: LSP2-8.4 LSP2-8.5

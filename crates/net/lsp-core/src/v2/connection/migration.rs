@@ -81,7 +81,7 @@ impl Connection {
     }
 
     /// Abandons a candidate that does not respond, or whose anti-amplification budget is exhausted.
-    pub(super) fn tend_candidate(&mut self, now: Instant) {
+    pub(super) fn expire_candidate(&mut self, now: Instant) {
         let Some(candidate) = &mut self.candidate else {
             return;
         };
