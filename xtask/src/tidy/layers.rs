@@ -18,7 +18,7 @@ const UPWARD: [(&str, &str); 2] = [
 
 /// What a core may use besides other cores. None of these does I/O or reads a clock.
 const PURE: &str = "argon2 base64 bytes chacha20 chacha20poly1305 crc crc32c csv foldhash futures-util \
-    hashbrown hex html-escape jiff libm lz4_flex memchr miner-kernels serde serde_json sha2 smallvec snow \
+    hashbrown hex html-escape jiff libm lz4_flex memchr miner-kernels rpds serde serde_json sha2 smallvec snow \
     strsim thiserror toml unicode-normalization unicode-security xxhash-rust";
 
 /// This simulator runs the actors that a server runs, not only the cores.

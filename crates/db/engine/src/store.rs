@@ -400,14 +400,8 @@ impl Store {
                 self.answers.add(meta, key.bytes.len() + value.len());
                 if old.kind.is_hidden() != meta.kind.is_hidden() {
                     self.record_key(key, (!meta.kind.is_hidden()).then_some(meta.expires_ms));
-                } else if old.expires_ms != meta.expires_ms && !meta.kind.is_hidden() {
-                    self.index.record(key.bytes, Some(meta.expires_ms));
                 }
-                self.counts.expiring.record(key.bytes, old, false);
-                self.counts.expiring.record(key.bytes, meta, true);
-                if old.expires_ms != meta.expires_ms {
-                    self.move_deadline(key.bytes, old.expires_ms, meta.expires_ms);
-                }
+                self.account_deadline(key, old, meta);
             }
             None => self.account_new(key, meta, value),
         }
@@ -525,6 +519,10 @@ impl Table for Store {
 
     fn patch(&mut self, key: Located<'_>, meta: Meta, patch: Patch<'_>) -> Result<(), EngineError> {
         self.patch_string(key, meta, patch)
+    }
+
+    fn retime(&mut self, key: Located<'_>, meta: Meta) -> Result<(), EngineError> {
+        self.retime_record(key, meta)
     }
 
     #[inline]

@@ -45,6 +45,7 @@ mod hash_expiry;
 mod hashes;
 mod hyperloglog;
 mod lists;
+mod members;
 mod multi_set;
 mod sample;
 mod sets;

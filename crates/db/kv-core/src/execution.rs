@@ -76,7 +76,6 @@ impl<T: Table> Execution<'_, T> {
         key: T::Key<'_>,
         current: Meta,
         deadline: NewDeadline,
-        value: &[u8],
     ) -> Result<(), T::Error> {
         if deadline == NewDeadline::Past {
             return self.remove(key).map(drop);
@@ -86,7 +85,10 @@ impl<T: Table> Execution<'_, T> {
             expires_ms: deadline.expires_ms(Some(current)),
             ..current
         };
-        self.put_record(key, next, value)
+        if let Some(versions) = self.versions {
+            versions.reached(next.version);
+        }
+        self.table.retime(key, next)
     }
 
     /// Emits a keyspace event. `class` is its letter in `notify-keyspace-events`.

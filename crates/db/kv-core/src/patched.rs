@@ -1,4 +1,4 @@
-//! The values of large strings after `APPEND`, `SETBIT` and `SETRANGE`, as deltas.
+//! The values of large strings after `APPEND`, `SETBIT`, `SETRANGE` and `EXPIRE`, as deltas.
 //!
 //! A watch gets the whole value after every write, but copying it would make a write of one bit
 //! cost as much as the string is long. So a recording keeps one copy of the string and a chain of
@@ -18,8 +18,8 @@ pub(crate) const PATCHED_BYTES_MIN: usize = 4 << 10;
 /// bounds both the copying per write and the time to build a value.
 const LINK_BYTES: usize = 256;
 
-/// The keys whose chains can be continued.
-const KEYS_MAX: usize = 1_024;
+/// With fewer keys than this, those whose chains have ended are not removed.
+const PRUNED_KEYS_MIN: usize = 1_024;
 
 /// One version of a string.
 pub(crate) struct Patched {
@@ -35,7 +35,11 @@ pub(crate) struct Patched {
 
 /// The latest version of recently patched strings. A chain ends with the last change that has it.
 #[derive(Debug, Default)]
-pub(crate) struct Chains(BTreeMap<Box<[u8]>, Weak<Patched>>);
+pub(crate) struct Chains {
+    latest: BTreeMap<Box<[u8]>, Weak<Patched>>,
+    /// The number of keys after the last removal of ended chains.
+    live: usize,
+}
 
 /// A value that is missing from some encoded changes.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -119,7 +123,7 @@ impl Chains {
         let parts = patch.parts.iter();
         let weight = parts.map(|(_, part)| part.len() + LINK_BYTES / 4);
         let weight = LINK_BYTES + weight.sum::<usize>();
-        let previous = self.0.get(key).and_then(Weak::upgrade);
+        let previous = self.latest.get(key).and_then(Weak::upgrade);
         // Any other write raises the version, too.
         let previous = previous
             .filter(|it| it.version + 1 == version && it.patch_bytes + weight <= value.len());
@@ -142,13 +146,14 @@ impl Chains {
                 length,
             },
         });
-        if let Some(latest) = self.0.get_mut(key) {
+        if let Some(latest) = self.latest.get_mut(key) {
             *latest = Arc::downgrade(&patched);
         } else {
-            if self.0.len() == KEYS_MAX {
-                self.clear();
+            if self.latest.len() >= PRUNED_KEYS_MIN.max(2 * self.live) {
+                self.latest.retain(|_, chain| chain.strong_count() > 0);
+                self.live = self.latest.len();
             }
-            self.0.insert(key.into(), Arc::downgrade(&patched));
+            self.latest.insert(key.into(), Arc::downgrade(&patched));
         }
         patched
     }
@@ -156,13 +161,13 @@ impl Chains {
     /// Must be called when a key is removed: in old logs its versions start again.
     #[inline]
     pub(crate) fn forget(&mut self, key: &[u8]) {
-        if !self.0.is_empty() {
-            self.0.remove(key);
+        if !self.latest.is_empty() {
+            self.latest.remove(key);
         }
     }
 
     pub(crate) fn clear(&mut self) {
-        self.0.clear();
+        *self = Self::default();
     }
 }
 

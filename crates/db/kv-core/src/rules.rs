@@ -1,9 +1,11 @@
 //! Versions of the state machine's semantics. Each log entry names the one that applies to it.
 //!
-//! Nodes write only [`Rules::NEWEST`]. But the logs and archives of earlier releases hold entries
-//! with earlier rules, and replicas would differ if some of them replayed an entry under other
-//! rules than its own. So the number is a stored format. The predicates here are the whole list of
-//! what earlier rules do differently, and no other file compares rules.
+//! Nodes write [`Rules::NEWEST`] once their cluster has the feature level for them. The logs and
+//! archives of earlier releases hold entries with earlier rules, and replicas would differ if some
+//! of them replayed an entry under other rules than its own.
+//!
+//! So the number is a stored format. The predicates here are the whole list of what earlier rules
+//! do differently, and no other file compares rules.
 
 /// The first byte of an entry: the version of the rules that its commands follow.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -22,13 +24,15 @@ pub enum Rules {
     LazyIndex = 6,
     /// Written at feature level 11.
     RecentRemovals = 7,
-    /// Written from feature level 12 on.
+    /// Written at feature level 12.
     Level12 = 8,
+    /// Written from feature level 13 on.
+    Level13 = 9,
 }
 
 impl Rules {
     /// The rules of new entries, and of commands that run outside the log.
-    pub const NEWEST: Self = Self::Level12;
+    pub const NEWEST: Self = Self::Level13;
 
     /// The rules with this number.
     #[must_use]
@@ -42,6 +46,7 @@ impl Rules {
             6 => Some(Self::LazyIndex),
             7 => Some(Self::RecentRemovals),
             8 => Some(Self::Level12),
+            9 => Some(Self::Level13),
             _ => None,
         }
     }
@@ -132,5 +137,9 @@ predicates! {
         has_long_elements,
         /// A large reply is [pinned](crate::pinned).
         pins_replies,
+    }
+    Level13 {
+        /// A large set or sorted set that is computed or restored is built from its leaves up.
+        builds_in_bulk,
     }
 }

@@ -120,7 +120,7 @@ impl SlotSet {
     }
 
     /// Adds the slots from `first` to `last`, both included.
-    fn insert_run(&mut self, first: u16, last: u16) {
+    pub fn insert_run(&mut self, first: u16, last: u16) {
         for at in first / 64..=last / 64 {
             let (mut from, mut to) = (u64::MAX, u64::MAX);
             if at == first / 64 {

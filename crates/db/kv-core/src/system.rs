@@ -6,10 +6,11 @@
 //! Every change has a revision, and a record's version is the revision of its last change. Versions
 //! therefore never repeat, even if a record is deleted and recreated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use rpds::RedBlackTreeMapSync;
 
 use crate::limits::{SYSTEM_BYTES_MAX, SYSTEM_NAME_BYTES_MAX, SYSTEM_VALUE_BYTES_MAX};
 use crate::reply::{Reply, ReplyError};
@@ -20,7 +21,7 @@ use crate::wire::{DecodeError, put_number, put_string, take_number, take_string}
 /// cluster does not inherit.
 pub const SHARDS: &[u8] = b"shards";
 /// The cluster-specific prefix of the nodes' listener addresses.
-pub const DOORS: &[u8] = b"doors/";
+pub const LISTENERS: &[u8] = b"doors/";
 /// The record with the value of `notify-keyspace-events`.
 pub const KEYSPACE_EVENTS: &[u8] = b"doors/notify-keyspace-events";
 /// The record with the value of `standalone-databases`.
@@ -69,19 +70,77 @@ pub struct SystemRecord {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct SystemRecords(Arc<Records>);
 
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Debug, Default)]
 struct Records {
-    by_name: BTreeMap<Bytes, SystemRecord>,
+    /// A change copies only a path of it, however many snapshots share the rest.
+    by_name: RedBlackTreeMapSync<Bytes, SystemRecord>,
     revision: u64,
     bytes: usize,
+    /// The latest changes, without a gap: the revision before each, and the names that it wrote.
+    recent: VecDeque<(u64, Arc<[Bytes]>)>,
 }
 
+/// The changes that a snapshot remembers. An older snapshot is compared with it record by record.
+const RECENT_CHANGES_MAX: usize = 32;
+
+impl PartialEq for Records {
+    fn eq(&self, other: &Self) -> bool {
+        (self.revision, &self.by_name) == (other.revision, &other.by_name)
+    }
+}
+
+impl Eq for Records {}
+
 impl SystemRecords {
-    /// A copy of some records of another state machine, at its revision.
-    #[must_use]
-    pub fn copied(revision: u64, by_name: BTreeMap<Bytes, SystemRecord>) -> Self {
+    /// Some records of another state machine, at its revision.
+    fn copied(revision: u64, records: impl IntoIterator<Item = (Bytes, SystemRecord)>) -> Self {
+        let by_name = RedBlackTreeMapSync::from_iter(records);
         let bytes = by_name.iter().map(|(name, record)| name.len() + record.value.len()).sum();
-        Self(Arc::new(Records { by_name, revision, bytes }))
+        Self(Arc::new(Records { by_name, revision, bytes, recent: VecDeque::new() }))
+    }
+
+    /// Writes or removes records whose versions are given, and moves to a later revision.
+    pub fn advance(
+        &mut self,
+        revision: u64,
+        writes: impl IntoIterator<Item = (Bytes, Option<SystemRecord>)>,
+    ) {
+        let (records, mut names) = (Arc::make_mut(&mut self.0), Vec::new());
+        for (name, record) in writes {
+            let size = |it: Option<&SystemRecord>| it.map_or(0, |it| name.len() + it.value.len());
+            records.bytes =
+                records.bytes + size(record.as_ref()) - size(records.by_name.get(&name));
+            match record {
+                Some(record) => records.by_name.insert_mut(name.clone(), record),
+                None => drop(records.by_name.remove_mut(&name)),
+            }
+            names.push(name);
+        }
+        if records.recent.len() == RECENT_CHANGES_MAX {
+            records.recent.pop_front();
+        }
+        records.recent.push_back((records.revision, names.into()));
+        records.revision = revision;
+    }
+
+    /// The names of the records that differ in another snapshot of the same state machine, or in a
+    /// copy of some of its records. With a copy, names that it does not cover may be missing.
+    #[must_use]
+    pub fn differences(&self, other: &Self) -> BTreeSet<Bytes> {
+        let first = self.0.recent.iter().rposition(|(before, _)| *before == other.revision());
+        let names: BTreeSet<_> = match first {
+            _ if self.revision() == other.revision() => BTreeSet::new(),
+            Some(first) => self.0.recent.range(first..).flat_map(|(_, it)| it.iter()).collect(),
+            None => self.0.by_name.keys().chain(other.0.by_name.keys()).collect(),
+        };
+        let differs = |name: &&Bytes| self.get(name) != other.get(name);
+        names.into_iter().filter(differs).cloned().collect()
+    }
+
+    /// The number of records, and the bytes of their names and values.
+    #[must_use]
+    pub fn size(&self) -> (usize, usize) {
+        (self.0.by_name.size(), self.0.bytes)
     }
 
     /// The number of changes so far: equal revisions mean equal records.
@@ -114,8 +173,7 @@ impl SystemRecords {
     fn filtered(&self, is_kept: impl Fn(&[u8]) -> bool) -> Self {
         let records = self.0.by_name.iter();
         let records = records.filter(|(name, _)| is_kept(name));
-        let by_name: BTreeMap<_, _> =
-            records.map(|(name, it)| (name.clone(), it.clone())).collect();
+        let by_name: Vec<_> = records.map(|(name, it)| (name.clone(), it.clone())).collect();
         if by_name.is_empty() {
             return Self::default();
         }
@@ -132,7 +190,7 @@ impl SystemRecords {
             own.all(|it| is_script(it) || is_cluster_specific(it))
         } else {
             let is_neutral = |name: &[u8]| {
-                [SCRIPTS, DOORS, LEASES, STANDBYS].iter().any(|it| name.starts_with(it))
+                [SCRIPTS, LISTENERS, LEASES, STANDBYS].iter().any(|it| name.starts_with(it))
             };
             !self.0.by_name.is_empty() && own.all(|it| is_neutral(it))
         };
@@ -144,16 +202,9 @@ impl SystemRecords {
         if taken.is_empty() {
             return;
         }
-        let records = Arc::make_mut(&mut self.0);
-        records.revision += 1;
-        let version = records.revision;
-        for (name, record) in taken {
-            let value = record.value.clone();
-            records.bytes += name.len() + value.len();
-            let record = SystemRecord { version, value };
-            let old = records.by_name.insert(name.clone(), record);
-            records.bytes -= old.map_or(0, |old| name.len() + old.value.len());
-        }
+        let version = self.revision() + 1;
+        let record = |it: &SystemRecord| SystemRecord { version, value: it.value.clone() };
+        self.advance(version, taken.iter().map(|(name, it)| (name.clone(), Some(record(it)))));
     }
 
     /// Whether nothing was ever written.
@@ -179,27 +230,20 @@ impl SystemRecords {
         if bytes > SYSTEM_BYTES_MAX && bytes > self.0.bytes {
             return Reply::Error(ReplyError::TooLarge);
         }
-        let records = Arc::make_mut(&mut self.0);
-        records.revision += 1;
-        let version = records.revision;
-        for (name, value) in &change.writes {
-            let old = if let Some(value) = value {
-                let value = Bytes::copy_from_slice(value);
-                let record = SystemRecord { version, value };
-                records.by_name.insert(Bytes::copy_from_slice(name), record)
-            } else {
-                records.by_name.remove(*name)
-            };
-            records.bytes -= old.map_or(0, |old| size(name, &old.value));
-            records.bytes += value.map_or(0, |value| size(name, value));
-        }
+        let version = self.revision() + 1;
+        let record = |value| SystemRecord { version, value: Bytes::copy_from_slice(value) };
+        let writes = change.writes.iter();
+        self.advance(
+            version,
+            writes.map(|(name, it)| (Bytes::copy_from_slice(name), it.map(record))),
+        );
         Reply::Version(version)
     }
 
     /// Appends the binary form: revision, a count, then name, version and value of each.
     pub(crate) fn encode(&self, buf: &mut BytesMut) {
         put_number(buf, self.0.revision);
-        put_number(buf, self.0.by_name.len() as u64);
+        put_number(buf, self.0.by_name.size() as u64);
         for (name, record) in &self.0.by_name {
             put_string(buf, name);
             put_number(buf, record.version);
@@ -217,7 +261,7 @@ impl SystemRecords {
             let value = Bytes::copy_from_slice(take_content(input)?);
             records.bytes += name.len() + value.len();
             let record = SystemRecord { version, value };
-            records.by_name.insert(Bytes::copy_from_slice(name), record);
+            records.by_name.insert_mut(Bytes::copy_from_slice(name), record);
         }
         Ok(Self(Arc::new(records)))
     }
@@ -229,7 +273,7 @@ fn is_setting(name: &[u8]) -> bool {
 }
 
 fn is_cluster_specific(name: &[u8]) -> bool {
-    [SHARDS, DOORS, LEASES, STANDBYS, RESTORES].iter().any(|prefix| name.starts_with(prefix))
+    [SHARDS, LISTENERS, LEASES, STANDBYS, RESTORES].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Encodes a change: the counted names and versions of the expected records, then the counted
@@ -321,6 +365,22 @@ mod tests {
     }
 
     #[test]
+    fn the_differences_between_any_two_snapshots_are_exact() {
+        let (mut prng, mut history) = (stdx::Prng::from_seed(1), vec![SystemRecords::default()]);
+        let names: Vec<_> = (0..40).map(|name| name.to_string()).collect();
+        for _ in 0..100 {
+            let (mut next, name) = (history[history.len() - 1].clone(), &names[prng.index(40)]);
+            next.change(&change(&[], &[(name, prng.chance(3, 4).then_some("value"))]));
+            history.push(next);
+        }
+        for (one, other) in history.iter().flat_map(|one| history.iter().map(move |it| (one, it))) {
+            let names = names.iter().map(|it| Bytes::from(it.clone()));
+            let expected: BTreeSet<_> = names.filter(|it| one.get(it) != other.get(it)).collect();
+            assert_eq!(one.differences(other), expected);
+        }
+    }
+
+    #[test]
     fn there_is_an_end_to_what_the_system_keeps() {
         let mut records = SystemRecords::default();
         let large = "x".repeat(SYSTEM_VALUE_BYTES_MAX);
@@ -342,11 +402,7 @@ mod tests {
             let value = Bytes::from(large.clone());
             (Bytes::from(name.clone()), SystemRecord { version: 1, value })
         });
-        let mut full = SystemRecords(Arc::new(Records {
-            by_name: too_many.collect(),
-            revision: 1,
-            bytes: 40 * (large.len() + 2),
-        }));
+        let mut full = SystemRecords::copied(1, too_many);
         assert!(!is_refused(&mut full, "00", &large));
         assert!(is_refused(&mut full, "40", ""));
         assert_ne!(

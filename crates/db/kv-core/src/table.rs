@@ -215,6 +215,16 @@ pub trait Table {
         self.put(key, meta, &value)
     }
 
+    /// Changes the version and the deadline of an existing record, in place if the table can.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read or written.
+    fn retime(&mut self, key: Self::Key<'_>, meta: Meta) -> Result<(), Self::Error> {
+        let value = self.get(key)?.map_or_else(Vec::new, |record| record.value.to_vec());
+        self.put(key, meta, &value)
+    }
+
     /// Edits an existing page, in place if the table can.
     ///
     /// # Errors

@@ -345,7 +345,12 @@ fn add_to_stamp<V: View>(
     Ok(true)
 }
 
-fn key_stamp<V: View>(view: &V, key: &[u8]) -> Result<[u64; 2], V::Error> {
+/// A stamp that two views of a group share only if a key was not written between them.
+///
+/// # Errors
+///
+/// When storage cannot be read.
+pub fn key_stamp<V: View>(view: &V, key: &[u8]) -> Result<[u64; 2], V::Error> {
     if let Some((meta, _)) = view.record(key, false)? {
         return Ok([1, meta.version]);
     }

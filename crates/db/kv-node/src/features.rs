@@ -7,6 +7,7 @@ use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use core::time::Duration;
 use std::collections::BTreeSet;
 
+use kv_core::batch::Rules;
 use parking_lot::Mutex;
 use stdx::{Instant, NodeId};
 
@@ -166,6 +167,15 @@ impl Features {
             return self.presumes(feature.level());
         }
         feature.level() <= self.enabled.load(Ordering::Acquire)
+    }
+
+    /// The rules of new log entries. Unlike a request, an entry never presumes a level.
+    pub(crate) fn rules(&self) -> Rules {
+        let is_known = !self.is_founding.load(Ordering::Acquire);
+        match is_known && self.enabled.load(Ordering::Acquire) >= Feature::Level13.level() {
+            true => Rules::Level13,
+            false => Rules::Level12,
+        }
     }
 
     /// The feature level in use, and the newest that this node supports.

@@ -410,7 +410,7 @@ mod tests {
         let mut batch = Batch::new();
         batch.put(b"name1", b"Jaggu");
         let (text, note) = shown(KIND_DATA, &payload(&batch));
-        assert_eq!((&*text, &*note), ("SET name1 Jaggu", "1766000000123r8"));
+        assert_eq!((&*text, &*note), ("SET name1 Jaggu", "1766000000123r9"));
         batch.put(b"a key", b"a ; SET b 2 ");
         batch.put(b"", b"");
         batch.put(b"\n", b"\xff");
@@ -419,14 +419,14 @@ mod tests {
             text,
             "SET name1 Jaggu ; SET a\\x20key a \\x3b SET b 2  ; SET   ; SET \\n \\xff"
         );
-        assert_eq!(note, "1766000000123r8");
+        assert_eq!(note, "1766000000123r9");
     }
 
     #[test]
     fn lines_of_the_first_release_are_read_as_they_were_meant() {
         let (kind, payload) = LogLines.parse("SET a 1", "1766000000123").unwrap();
         assert_eq!((kind, payload[0]), (KIND_DATA, Rules::First as u8));
-        assert_eq!(LogLines.parse("SET a 1", "1766000000123r9"), None);
+        assert_eq!(LogLines.parse("SET a 1", "1766000000123r99"), None);
     }
 
     #[test]
@@ -437,7 +437,7 @@ mod tests {
         batch.push(&Command::Put(Put { expiry: Expiry::Keep, ..Put::new(b"k", b"v") }));
         let (text, note) = shown(KIND_DATA, &payload(&batch));
         assert_eq!(text, "DEL a b\\x20c ; INCRBY n -3 ; SET k v KEEPTTL");
-        assert!(note.starts_with("x08"), "{note}");
+        assert!(note.starts_with("x09"), "{note}");
         assert_eq!(shown(KIND_DATA, &payload(&Batch::new())).0, "TICK");
         let mut calendar = BytesMut::new();
         begin_payload_with_calendar(&mut calendar, 7, -3_600_000);
@@ -512,7 +512,7 @@ mod tests {
 
     #[test]
     fn what_is_not_understood_is_left_to_the_log() {
-        assert_eq!(LogLines.render(KIND_DATA, b"\x09nonsense"), None);
+        assert_eq!(LogLines.render(KIND_DATA, b"\x63nonsense"), None);
         assert_eq!(LogLines.render(77, b""), None);
         for (text, note) in [("SET a", "1"), ("DEL a", "1"), ("SET a 1", ""), ("X", "x0g")] {
             assert_eq!(LogLines.parse(text, note), None, "{text} {note}");

@@ -343,7 +343,7 @@ mod tests {
         raft::wire::encode_membership(&membership, &mut payload);
         let shown = render(text, KIND_MEMBERSHIP, &payload);
         assert_eq!(shown.as_deref(), Some("members voters n1 n2"));
-        assert_eq!(text.render(KIND_DATA, b"\x09nonsense"), None);
+        assert_eq!(text.render(KIND_DATA, b"\x63nonsense"), None);
         assert_eq!(text.render(77, b""), None);
     }
 }

@@ -53,6 +53,7 @@ pub use cross_shard::{
     release_part, reserve_keys, run_across,
 };
 pub use error::ChangeError;
+pub use join::join_all;
 pub use known::Known;
 pub use lead::{Configurer, Leader, configure, lead};
 pub use links::LinkTable;

@@ -54,16 +54,45 @@ impl Header {
     }
 }
 
-/// The copy among group 0's records, with the original versions; `None` unless it is complete.
-#[must_use]
-pub fn read(controller: &SystemRecords) -> Option<SystemRecords> {
-    let header = Header::of(controller).filter(|it| it.is_complete)?;
-    let records = controller.list(PREFIX).map(|(name, record)| {
-        let mut name = name.slice(PREFIX.len()..);
-        let version = name.try_get_u64().ok()?;
-        Some((name, SystemRecord { version, value: record.value.clone() }))
-    });
-    Some(SystemRecords::copied(header.revision, records.collect::<Option<_>>()?))
+/// The copy, decoded from a snapshot of group 0's records.
+#[derive(Clone, Debug, Default)]
+pub struct Decoded {
+    controller: SystemRecords,
+    /// With their original names and versions. An incomplete copy has none, and no revision.
+    records: SystemRecords,
+}
+
+impl Decoded {
+    /// Follows group 0 to a later snapshot, at the cost of the records that have changed.
+    pub fn update(&mut self, controller: &SystemRecords) {
+        let before = core::mem::replace(&mut self.controller, controller.clone());
+        let Some(header) = self.header().filter(|it| it.is_complete) else {
+            self.records = SystemRecords::default();
+            return;
+        };
+        // A record's versions are in order, and only its last one may remain.
+        let writes = controller.differences(&before).into_iter().filter_map(|copied| {
+            let mut name = copied.slice_ref(copied.strip_prefix(PREFIX)?);
+            let version = name.try_get_u64().ok()?;
+            let value = controller.get(&copied).map(|it| it.value.clone());
+            Some((name, value.map(|value| SystemRecord { version, value })))
+        });
+        if header.revision > self.records.revision() {
+            self.records.advance(header.revision, writes);
+        }
+    }
+
+    /// The header, if there is one.
+    #[must_use]
+    pub fn header(&self) -> Option<Header> {
+        Header::of(&self.controller)
+    }
+
+    /// The records; `None` unless the copy is complete.
+    #[must_use]
+    pub fn records(&self) -> Option<&SystemRecords> {
+        self.header().is_some_and(|it| it.is_complete).then_some(&self.records)
+    }
 }
 
 /// A conditional write to group 0.
@@ -77,42 +106,51 @@ impl Update {
     /// The next write that brings the copy closer to the first group's records, which must have been
     /// read after group 0's. `None` if the copy is up to date.
     #[must_use]
-    pub fn next(controller: &SystemRecords, home: &SystemRecords) -> Option<Self> {
-        let Some(header) = Header::of(controller) else {
-            return Some(Self::new(controller, 0, None));
+    pub fn next(copy: &Decoded, home: &SystemRecords) -> Option<Self> {
+        let Some(header) = copy.header() else {
+            return Some(Self::new(copy, 0, false, BTreeMap::new()));
         };
-        let records = COPIED.iter().flat_map(|prefix| home.list(prefix));
-        let records = records.map(|(name, record)| {
-            let name = [PREFIX, &record.version.to_be_bytes(), name].concat();
-            (Bytes::from(name), record.value.clone())
-        });
-        (header.revision < home.revision()).then(|| {
-            let records = Some(BTreeMap::from_iter(records)).filter(fits);
-            Self::new(controller, home.revision(), records)
+        if header.revision >= home.revision() {
+            return None;
+        }
+        let (mut writes, (count, bytes)) = (BTreeMap::new(), copy.records.size());
+        let mut bytes = bytes + count * (PREFIX.len() + size_of::<u64>());
+        let names = home.differences(&copy.records).into_iter();
+        for name in names.filter(|name| COPIED.iter().any(|it| name.starts_with(it))) {
+            let copied = |it: &SystemRecord| [PREFIX, &it.version.to_be_bytes(), &name].concat();
+            if let Some(old) = copy.records.get(&name) {
+                bytes -= copied(old).len() + old.value.len();
+                writes.insert(Bytes::from(copied(old)), None);
+            }
+            if let Some(new) = home.get(&name) {
+                bytes += copied(new).len() + new.value.len();
+                writes.insert(Bytes::from(copied(new)), Some(new.value.clone()));
+            }
+        }
+        let fits =
+            bytes <= COPY_BYTES_MAX && writes.keys().all(|it| it.len() <= SYSTEM_NAME_BYTES_MAX);
+        Some(match fits {
+            true => Self::new(copy, home.revision(), true, writes),
+            false => Self::withdrawal(copy, home),
         })
     }
 
     /// The write that makes all nodes read the first group, for a copy that group 0 has no room for.
     #[must_use]
-    pub fn withdrawal(controller: &SystemRecords, home: &SystemRecords) -> Self {
-        Self::new(controller, home.revision(), None)
+    pub fn withdrawal(copy: &Decoded, home: &SystemRecords) -> Self {
+        let removals = copy.controller.list(PREFIX).map(|(name, _)| (name.clone(), None));
+        Self::new(copy, home.revision(), false, removals.collect())
     }
 
     fn new(
-        controller: &SystemRecords,
+        copy: &Decoded,
         revision: u64,
-        records: Option<BTreeMap<Bytes, Bytes>>,
+        is_complete: bool,
+        mut writes: BTreeMap<Bytes, Option<Bytes>>,
     ) -> Self {
-        let header = [&revision.to_le_bytes()[..], &[records.is_some().into()]].concat();
-        let mut missing = records.unwrap_or_default();
-        let mut writes = BTreeMap::from([(Bytes::from_static(HEADER), Some(header.into()))]);
-        for (name, _) in controller.list(PREFIX) {
-            if missing.remove(name).is_none() {
-                writes.insert(name.clone(), None);
-            }
-        }
-        writes.extend(missing.into_iter().map(|(name, value)| (name, Some(value))));
-        Self { header_version: controller.get(HEADER).map_or(0, |it| it.version), writes }
+        let header = [&revision.to_le_bytes()[..], &[is_complete.into()]].concat();
+        writes.insert(Bytes::from_static(HEADER), Some(header.into()));
+        Self { header_version: copy.header().map_or(0, |it| it.version), writes }
     }
 
     /// The change for group 0.
@@ -121,9 +159,4 @@ impl Update {
         let writes = self.writes.iter().map(|(name, value)| (&name[..], value.as_deref()));
         SystemChange { expected: vec![(HEADER, self.header_version)], writes: writes.collect() }
     }
-}
-
-fn fits(records: &BTreeMap<Bytes, Bytes>) -> bool {
-    let bytes: usize = records.iter().map(|(name, value)| name.len() + value.len()).sum();
-    bytes <= COPY_BYTES_MAX && records.keys().all(|it| it.len() <= SYSTEM_NAME_BYTES_MAX)
 }

@@ -31,6 +31,19 @@ impl Store {
         self.move_deadline(key.bytes, 0, meta.expires_ms);
     }
 
+    /// Updates the indexes and counts of deadlines for a record that is replaced.
+    #[inline]
+    pub(super) fn account_deadline(&mut self, key: Located<'_>, old: Meta, meta: Meta) {
+        self.counts.expiring.record(key.bytes, old, false);
+        self.counts.expiring.record(key.bytes, meta, true);
+        if old.expires_ms != meta.expires_ms {
+            if !old.kind.is_hidden() && !meta.kind.is_hidden() {
+                self.index.record(key.bytes, Some(meta.expires_ms));
+            }
+            self.move_deadline(key.bytes, old.expires_ms, meta.expires_ms);
+        }
+    }
+
     pub(super) fn move_deadline(&mut self, key: &[u8], old_ms: u64, new_ms: u64) {
         let before = self.deadlines.dirty_bytes();
         if old_ms != 0 {

@@ -15,22 +15,58 @@ impl Store {
         meta: Meta,
         patch: Patch<'_>,
     ) -> Result<(), EngineError> {
-        self.load(key)?;
-        self.keep_for_snapshot(key);
-        let (epoch, entry) = (self.epoch, self.slots.find_mut(key));
-        // The first write in an epoch copies the entry.
-        if let Some(entry) = entry.filter(|entry| entry.flags() & epoch != 0) {
-            let (old_len, old_bytes) = (entry.len(), entry.memory_bytes());
-            if entry.patch(meta, patch) {
-                let (growth, new_len) = (entry.memory_bytes() - old_bytes, entry.len());
-                self.resident_bytes += growth;
-                self.dirty_bytes += growth;
-                self.account_bytes(key.slot, new_len, old_len);
-                return Ok(());
-            }
+        if self.patch_in_place(key, meta, patch)? {
+            return Ok(());
         }
         let value = patch.applied_to(self.get(key)?.map_or(&[], |record| record.value));
         self.put(key, meta, &value)
+    }
+
+    /// See [`Table::retime`].
+    pub(super) fn retime_record(
+        &mut self,
+        key: Located<'_>,
+        meta: Meta,
+    ) -> Result<(), EngineError> {
+        let Some((old, length)) = self.get(key)?.map(|it| (it.meta, it.value.len())) else {
+            return Ok(());
+        };
+        if !old.kind.is_hidden() && self.patch_in_place(key, meta, Patch { length, parts: &[] })? {
+            self.account_deadline(key, old, meta);
+            return Ok(());
+        }
+        let value = self.get(key)?.map_or_else(Vec::new, |record| record.value.to_vec());
+        self.put(key, meta, &value)
+    }
+
+    /// Returns false if the record must be copied instead.
+    fn patch_in_place(
+        &mut self,
+        key: Located<'_>,
+        meta: Meta,
+        patch: Patch<'_>,
+    ) -> Result<bool, EngineError> {
+        self.load(key)?;
+        self.keep_for_snapshot(key);
+        let (epoch, pending) = (self.epoch, self.pending());
+        let Some(entry) = self.slots.find_mut(key).filter(|it| it.flags() & pending == 0) else {
+            return Ok(false);
+        };
+        let (flags, old_len, old_bytes) = (entry.flags(), entry.len(), entry.memory_bytes());
+        if !entry.patch(meta, patch) {
+            return Ok(false);
+        }
+        entry.set_flags(flags | epoch);
+        let (growth, new_len) = (entry.memory_bytes() - old_bytes, entry.len());
+        self.resident_bytes += growth;
+        if flags & epoch == 0 {
+            self.dirty_bytes += (key.bytes.len() + patch.length) as u64;
+            self.note_changed(Changed::new(key.slot, key.hash));
+        } else {
+            self.dirty_bytes += growth;
+        }
+        self.account_bytes(key.slot, new_len, old_len);
+        Ok(true)
     }
 
     /// See [`Table::edit_page`].

@@ -129,7 +129,7 @@ fn a_gap_in_the_log_poisons_and_a_replay_does_nothing() {
 fn an_entry_that_cannot_be_understood_poisons() {
     let dir = temporary();
     let engine = filled(dir.path());
-    let error = engine.apply(LogIndex::new(201), Term::new(1), b"\x09nonsense", None).unwrap_err();
+    let error = engine.apply(LogIndex::new(201), Term::new(1), b"\x63nonsense", None).unwrap_err();
     assert!(matches!(error, EngineError::Entry(_)));
     assert!(error.source().is_some());
     assert!(matches!(engine.persist(), Err(EngineError::Poisoned)));

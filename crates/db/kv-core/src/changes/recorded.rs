@@ -146,6 +146,28 @@ impl<T: Table> Table for Recorded<'_, T> {
         Ok(())
     }
 
+    fn retime(&mut self, key: Self::Key<'_>, meta: Meta) -> Result<(), T::Error> {
+        self.table.retime(key, meta)?;
+        self.changes.touch(T::slot(key), T::bytes(key));
+        self.changes.settle(T::bytes(key));
+        if meta.kind.is_hidden() || !self.changes.tells(T::slot(key)) {
+            return Ok(());
+        }
+        let (Meta { kind, version, .. }, name) = (meta, T::bytes(key));
+        let value = self.table.get(key)?.map_or(&[][..], |record| record.value);
+        if kind == Kind::String {
+            self.changes.push_patched(
+                name,
+                version,
+                Patch { length: value.len(), parts: &[] },
+                value,
+            );
+        } else {
+            self.changes.push(Change::Put { key: name, value: kind.visible(value), kind, version });
+        }
+        Ok(())
+    }
+
     #[inline]
     fn edit_page(
         &mut self,

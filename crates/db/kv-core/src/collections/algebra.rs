@@ -2,19 +2,19 @@
 //!
 //! One implementation serves both types: the members of a set have the score 1.
 
-use core::cmp::Ordering;
+mod input;
+
 use core::ops::Range;
-use std::collections::{BTreeMap, BTreeSet};
 
 use self::Operator::{Difference, Intersection, Union};
+use self::input::Input;
 use super::arguments::{at_least, key_count};
 use super::budget::Budget;
 use super::dictionary::Dictionary;
+use super::members::Members;
 use super::sample::pairs_if;
-use super::sorted_set::SortedSet;
 use super::{
-    Args, Collection, Direction, Done, Failure, Group, KeySpec, Keyspace, Op, Output, integer, is,
-    sets, sorted_sets,
+    Args, Collection, Done, Failure, Group, KeySpec, Keyspace, Op, Output, integer, is, sorted_sets,
 };
 use crate::number::parse_f64;
 use crate::value::Kind;
@@ -48,14 +48,12 @@ pub(super) const SORTED_SET_OPS: &[Op] = &[
     Op::read(446, "zintercard", -3, zintercard).keys(COUNTED),
 ];
 
-/// The members that are read at a time, between lookups in other inputs.
+/// With a limit, an intersection begins with this many members, and then doubles their number.
 const CHUNK_ELEMENTS: u64 = 128;
 
-/// A difference reads the inputs that are this many times smaller than its first, instead of
-/// looking up every member in each of them.
+/// A difference counts the inputs that are this many times smaller than its first as read once,
+/// instead of counting a lookup of every member in each of them.
 const SMALL_INPUT_RATIO: u64 = 16;
-
-type Members = Vec<(Vec<u8>, f64)>;
 
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Operator {
@@ -64,68 +62,13 @@ enum Operator {
     Difference,
 }
 
-#[derive(Clone, Copy)]
-enum Input {
-    Absent,
-    Set(Dictionary),
-    Sorted(SortedSet),
-}
-
-impl Input {
-    fn open_set(keyspace: &mut Keyspace<'_>, key: &[u8]) -> Result<Self, Failure> {
-        Ok(sets::open(keyspace, key)?.map_or(Self::Absent, Self::Set))
-    }
-
-    fn open_either(keyspace: &mut Keyspace<'_>, key: &[u8]) -> Result<Self, Failure> {
-        match keyspace.kind(key)? {
-            Some(Kind::Set) => Self::open_set(keyspace, key),
-            _ => Ok(SortedSet::open(keyspace, key)?.map_or(Self::Absent, Self::Sorted)),
-        }
-    }
-
-    fn len(self, keyspace: &Keyspace<'_>) -> u64 {
-        match self {
-            Self::Absent => 0,
-            Self::Set(set) => set.len(keyspace),
-            Self::Sorted(set) => set.len(keyspace),
-        }
-    }
-
-    fn score(self, keyspace: &mut Keyspace<'_>, member: &[u8]) -> Result<Option<f64>, Failure> {
-        match self {
-            Self::Absent => Ok(None),
-            Self::Set(set) => Ok(set.contains(keyspace, member)?.then_some(1.0)),
-            Self::Sorted(set) => set.score(keyspace, member),
-        }
-    }
-
-    fn read(
-        self,
-        keyspace: &mut Keyspace<'_>,
-        ranks: Range<u64>,
-        budget: &mut Budget,
-    ) -> Result<Members, Failure> {
-        let mut members = Vec::new();
-        let mut keep = |member: &[u8], score| {
-            members.push((member.to_vec(), score));
-            budget.spend(0, member.len()).is_ok()
-        };
-        match self {
-            Self::Absent => {}
-            Self::Set(set) => set.scan(keyspace, ranks, |member, _| keep(member, 1.0))?,
-            Self::Sorted(set) => set.scan(keyspace, ranks, Direction::Forward, keep)?,
-        }
-        budget.check().map(|()| members)
-    }
-}
-
 /// An operator with its operands and options.
 struct Expression {
     operator: Operator,
     /// Never empty. Each has a weight.
     inputs: Vec<(Input, f64)>,
     aggregate: fn(f64, f64) -> f64,
-    /// An intersection or difference ends with this many members; 0 means no limit.
+    /// [`Self::count`] ends at this many members; 0 means no limit.
     limit: u64,
     with_scores: bool,
 }
@@ -182,89 +125,92 @@ impl Expression {
     }
 
     fn evaluate(&mut self, keyspace: &mut Keyspace<'_>) -> Result<Members, Failure> {
-        // An intersection reads only its smallest input. Sums are rounded in this order in Redis.
-        if self.operator != Difference {
-            self.inputs.sort_by_key(|(input, _)| input.len(keyspace));
-        }
+        self.sort_inputs(keyspace);
         match self.operator {
             Union => self.unite(keyspace),
-            Intersection | Difference => self.filter_first(keyspace),
+            Intersection | Difference => self.filter(keyspace, 0..u64::MAX, &mut Budget::default()),
+        }
+    }
+
+    /// The size of an intersection, up to the limit.
+    fn count(&mut self, keyspace: &mut Keyspace<'_>) -> Result<u64, Failure> {
+        if self.limit == 0 {
+            return Ok(self.evaluate(keyspace)?.len() as u64);
+        }
+        self.sort_inputs(keyspace);
+        let (mut count, mut chunk, mut budget) = (0, 0..CHUNK_ELEMENTS, Budget::default());
+        while count < self.limit && chunk.start < self.inputs[0].0.positions(keyspace) {
+            count += self.filter(keyspace, chunk.clone(), &mut budget)?.len() as u64;
+            chunk = chunk.end..2 * chunk.end;
+        }
+        Ok(count.min(self.limit))
+    }
+
+    /// An intersection begins with its smallest input. Sums are rounded in this order in Redis.
+    fn sort_inputs(&mut self, keyspace: &Keyspace<'_>) {
+        if self.operator != Difference {
+            self.inputs.sort_by_key(|(input, _)| input.len(keyspace));
         }
     }
 
     fn unite(&self, keyspace: &mut Keyspace<'_>) -> Result<Members, Failure> {
-        let (mut scores, mut budget) = (BTreeMap::new(), Budget::default());
+        let (mut members, mut budget) = (Members::default(), Budget::default());
         for (input, _) in &self.inputs {
             budget.spend(input.len(keyspace), 0)?;
         }
         for (input, weight) in &self.inputs {
-            for (member, score) in input.read(keyspace, 0..u64::MAX, &mut budget)? {
-                let score = zero_if_nan(score * weight);
-                let combine = |total: &mut f64| *total = (self.aggregate)(*total, score);
-                scores.entry(member).and_modify(combine).or_insert(score);
-            }
+            input.read(keyspace, (0..u64::MAX, *weight), &mut members, &mut budget)?;
         }
-        Ok(scores.into_iter().collect())
-    }
-
-    /// Keeps the members of the first input that all others have, or that none has.
-    fn filter_first(&mut self, keyspace: &mut Keyspace<'_>) -> Result<Members, Failure> {
-        let (mut kept, mut budget) = (Vec::new(), Budget::default());
-        let excluded = self.take_small_inputs(keyspace, &mut budget)?;
-        let ((first, weight), mut start) = (self.inputs[0], 0);
-        while start < first.len(keyspace) {
-            let chunk = first.read(keyspace, start..start + CHUNK_ELEMENTS, &mut budget)?;
-            start += CHUNK_ELEMENTS;
-            for (member, score) in chunk.into_iter().filter(|it| !excluded.contains(&it.0)) {
-                let score = zero_if_nan(score * weight);
-                let score = self.test(keyspace, &member, score, &mut budget)?;
-                kept.extend(score.map(|score| (member, score)));
-                if self.limit > 0 && kept.len() as u64 == self.limit {
-                    return Ok(kept);
-                }
-            }
-        }
-        Ok(kept)
-    }
-
-    /// Removes the small inputs of a difference, and returns their members.
-    fn take_small_inputs(
-        &mut self,
-        keyspace: &mut Keyspace<'_>,
-        budget: &mut Budget,
-    ) -> Result<BTreeSet<Vec<u8>>, Failure> {
-        let mut members = BTreeSet::new();
-        if self.operator == Difference && keyspace.rules().reads_small_inputs_once() {
-            let len_max = self.inputs[0].0.len(keyspace) / SMALL_INPUT_RATIO;
-            let small = self.inputs.extract_if(1.., |it| it.0.len(keyspace) <= len_max);
-            let small: Vec<_> = small.collect();
-            for (input, _) in small {
-                budget.spend(input.len(keyspace), 0)?;
-                let read = input.read(keyspace, 0..u64::MAX, budget)?;
-                members.extend(read.into_iter().map(|(member, _)| member));
-            }
+        members.unite(self.aggregate);
+        if !members.are_built_in_bulk(keyspace) {
+            members.sort_by_name();
         }
         Ok(members)
     }
 
-    /// The final score of a member of the first input, if it is in the result.
-    fn test(
-        &self,
+    /// The members at some positions of the first input that all others have, or that none has.
+    fn filter(
+        &mut self,
         keyspace: &mut Keyspace<'_>,
-        member: &[u8],
-        mut total: f64,
+        positions: Range<u64>,
         budget: &mut Budget,
-    ) -> Result<Option<f64>, Failure> {
-        budget.spend(1, 0)?;
-        for (input, weight) in &self.inputs[1..] {
-            budget.spend(1, 0)?;
-            match (self.operator, input.score(keyspace, member)?) {
-                (Difference, None) => {}
-                (Difference, Some(_)) | (_, None) => return Ok(None),
-                (_, Some(score)) => total = (self.aggregate)(total, score * weight),
-            }
+    ) -> Result<Members, Failure> {
+        let (mut members, (first, weight)) = (Members::default(), self.inputs[0]);
+        let mut small_len_max = None;
+        if self.operator == Difference && keyspace.rules().reads_small_inputs_once() {
+            small_len_max = Some(first.len(keyspace) / SMALL_INPUT_RATIO);
         }
-        Ok(Some(total))
+        let small = self.inputs.extract_if(1.., |it| Some(it.0.len(keyspace)) <= small_len_max);
+        let small: Vec<_> = small.collect();
+        // Each member of the first input that no small one has is counted below.
+        let excluded_max = small.iter().map(|it| it.0.len(keyspace)).sum();
+        let len = first.len(keyspace).min(positions.end - positions.start);
+        Budget::default().spend(len.saturating_sub(excluded_max), 0)?;
+        budget.spend(excluded_max, 0)?;
+        first.read(keyspace, (positions, weight), &mut members, budget)?;
+        members.sort_by_hash();
+        for (input, _) in small {
+            input.scan(keyspace, 0..u64::MAX, |name, _| {
+                members.search(name).into_iter().for_each(|it| it.is_found = true);
+                budget.spend(0, name.bytes.len()).is_ok()
+            })?;
+            budget.check()?;
+        }
+        members.list.retain(|it| !it.is_found);
+        budget.spend(members.len() as u64, 0)?;
+        for (input, weight) in &self.inputs[1..] {
+            if members.list.is_empty() {
+                break;
+            }
+            budget.spend(members.len() as u64, 0)?;
+            input.find(keyspace, &mut members, |it, score| {
+                (it.is_found, it.score) = (true, (self.aggregate)(it.score, score * weight));
+            })?;
+            let keeps_found = self.operator == Intersection;
+            members.list.retain_mut(|it| core::mem::take(&mut it.is_found) == keeps_found);
+        }
+        members.sort_by_arrival();
+        Ok(members)
     }
 }
 
@@ -330,9 +276,7 @@ fn store_set(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output, by:
         Difference => "sdiffstore",
     };
     if let Some(set) = target(keyspace, args[1], Kind::Set, (b's', event), members.len(), out)? {
-        for (member, _) in &members {
-            sets::add(keyspace, Dictionary(set), member)?;
-        }
+        members.fill_set(keyspace, Dictionary(set))?;
     }
     Ok(())
 }
@@ -349,22 +293,15 @@ fn sintercard(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) ->
     }
     let mut expression = Expression::new(keyspace, Intersection, keys, Input::open_set)?;
     expression.limit = limit;
-    out.count(expression.evaluate(keyspace)?.len() as u64);
+    out.count(expression.count(keyspace)?);
     Ok(())
 }
 
 fn zintercard(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     let words = (args[0], &args[1..]);
     let mut expression = Expression::parse(keyspace, Intersection, words, &["LIMIT"])?;
-    out.count(expression.evaluate(keyspace)?.len() as u64);
+    out.count(expression.count(keyspace)?);
     Ok(())
-}
-
-fn sort_by_score(members: &mut Members) {
-    members.sort_unstable_by(|(a, a_score), (b, b_score)| {
-        let by_score = a_score.partial_cmp(b_score).unwrap_or(Ordering::Equal);
-        by_score.then_with(|| a.cmp(b))
-    });
 }
 
 fn read_sorted(
@@ -376,10 +313,10 @@ fn read_sorted(
     let options = ["WEIGHTS", "AGGREGATE", "WITHSCORES"];
     let mut expression = Expression::parse(keyspace, by, (args[0], &args[1..]), &options)?;
     let mut members = expression.evaluate(keyspace)?;
-    sort_by_score(&mut members);
+    members.sort_by_score();
     out.begin(pairs_if(expression.with_scores));
-    for (member, score) in members {
-        out.bulk(&member);
+    for (member, score) in members.iter() {
+        out.bulk(member);
         if expression.with_scores {
             out.double(score);
         }
@@ -397,11 +334,13 @@ fn store_sorted(
     let options = ["WEIGHTS", "AGGREGATE"];
     let mut expression = Expression::parse(keyspace, by, (args[0], &args[2..]), &options)?;
     let mut members = expression.evaluate(keyspace)?;
-    sort_by_score(&mut members);
+    if !members.are_built_in_bulk(keyspace) {
+        members.sort_by_score();
+    }
     let event = match by {
         Union => "zunionstore",
         Intersection => "zinterstore",
         Difference => "zdiffstore",
     };
-    sorted_sets::store(keyspace, args[1], event, &members, out)
+    sorted_sets::store(keyspace, args[1], event, members, out)
 }

@@ -162,6 +162,16 @@ impl Dictionary {
         Ok(page)
     }
 
+    /// Builds an empty dictionary from elements in hash order.
+    pub(super) fn fill(
+        self,
+        keyspace: &mut Keyspace<'_>,
+        elements: impl Iterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
+    ) -> Done {
+        keyspace.fill(self.map(), elements)?;
+        keyspace.set_header(self.0, HASHED)
+    }
+
     fn rehash(self, keyspace: &mut Keyspace<'_>) -> Done {
         let mut elements = Vec::new();
         self.scan(keyspace, 0..u64::MAX, |name, value| {

@@ -5,6 +5,7 @@ use rdb::{Element, Event, Writer};
 use super::budget::Budget;
 use super::dictionary::Dictionary;
 use super::hash::{Hash, date_ms};
+use super::members::{Members, Name};
 use super::sorted_set::SortedSet;
 use super::streams::payload::{self, Owner};
 use super::{
@@ -247,8 +248,16 @@ fn load(keyspace: &mut Keyspace<'_>, key: &[u8], payload: &[u8], appends: bool) 
         (false, true) => VALUE_BYTES_MAX,
         (false, false) => usize::MAX,
     };
+    let mut collected = (!appends && keyspace.rules().builds_in_bulk()).then(Collected::default);
     let read = rdb::read_payload(payload, bytes_max, &mut |event| {
         outcome = match event {
+            Event::Element(element @ (Element::Member(_) | Element::Scored(..)))
+                if let Some(collected) = &mut collected =>
+            {
+                let fits = budget.spend(1, element.bytes().min(counted_max));
+                let bytes = element.bytes() + ELEMENT_OVERHEAD_BYTES;
+                fits.and_then(|()| keyspace.charge(bytes)).map(|()| collected.push(element))
+            }
             Event::Element(element) => {
                 let fits = budget.spend(cost(element), element.bytes().min(counted_max));
                 let added = fits.and_then(|()| add(keyspace, key, element, &mut owner));
@@ -262,11 +271,51 @@ fn load(keyspace: &mut Keyspace<'_>, key: &[u8], payload: &[u8], appends: bool) 
         outcome.is_ok()
     });
     match read {
-        Ok(()) | Err(rdb::Error::Stopped) => outcome,
+        Ok(()) | Err(rdb::Error::Stopped) => {
+            outcome.and_then(|()| collected.map_or(Ok(()), |it| it.store(keyspace, key)))
+        }
         Err(rdb::Error::Checksum | rdb::Error::Version(_)) => {
             Err(Failure::fixed("ERR DUMP payload version or checksum are wrong"))
         }
         Err(_) => Err(BAD_FORMAT),
+    }
+}
+
+/// The members of a payload's set or sorted set, which is built at once.
+#[derive(Default)]
+struct Collected {
+    members: Members,
+    has_scores: bool,
+}
+
+impl Collected {
+    fn push(&mut self, element: Element<'_>) {
+        match element {
+            Element::Member(member) => self.members.push(Name::of(member), 1.0),
+            Element::Scored(member, score) => {
+                self.has_scores = true;
+                self.members.push(Name::of(member), score);
+            }
+            _ => {}
+        }
+    }
+
+    fn store(self, keyspace: &mut Keyspace<'_>, key: &[u8]) -> Done {
+        let Self { mut members, has_scores } = self;
+        let len = members.len();
+        members.unite(|score, _| score);
+        members.sort_by_arrival();
+        if members.len() < len {
+            Err(BAD_FORMAT)
+        } else if has_scores {
+            let set = SortedSet::open_or_create(keyspace, key)?;
+            members.fill_sorted_set(keyspace, set)
+        } else if len > 0 {
+            let set = Dictionary(keyspace.open_or_create(key, Kind::Set)?);
+            members.fill_set(keyspace, set)
+        } else {
+            Ok(())
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! `HyperLogLog`: commands on strings that hold a sketch.
 
+mod memo;
 mod sketch;
 
 use std::collections::BTreeMap;

@@ -18,7 +18,7 @@ use super::failure::{Done, Failure};
 use super::head::Head;
 use super::lookahead::Lookahead;
 use super::pages::{Pages, is_reserved};
-use super::tree::Tree;
+use super::tree::{Level, Tree};
 use crate::batch::Rules;
 use crate::database::qualify;
 use crate::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX};
@@ -467,6 +467,22 @@ impl<'k> Keyspace<'k> {
     /// Inserts an element before the one at `rank`, or at the end, whatever its key.
     pub fn insert_at(&mut self, map: Map, rank: u64, key: &[u8], value: &[u8]) -> Done {
         self.splice(map, rank..rank, Some((key, value)))
+    }
+
+    /// Builds an empty map from its elements, in their order. That is faster than inserting them,
+    /// and leaves its pages full.
+    pub(super) fn fill(
+        &mut self,
+        map: Map,
+        elements: impl Iterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
+    ) -> Done {
+        let mut leaves = Level::new(0);
+        for (key, value) in elements {
+            self.check_size(key.as_ref(), value.as_ref())?;
+            leaves.push(key.as_ref(), value.as_ref());
+        }
+        self.entries.list[map.0.0].is_dirty = true;
+        self.tree(map)?.build(leaves)
     }
 
     /// Replaces the element at `rank`, whatever its key.

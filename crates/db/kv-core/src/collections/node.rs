@@ -154,7 +154,7 @@ impl Child {
         low.fold(high, |len, byte| len << 7 | u64::from(byte & 0x7f))
     }
 
-    fn encode(self) -> Varints {
+    pub(super) fn encode(self) -> Varints {
         Varints::of([self.page, self.len])
     }
 }
@@ -318,7 +318,7 @@ impl<'n> NodeRef<'n> {
 
     /// The key of its entry in its parent.
     #[inline]
-    fn separator(self) -> &'n [u8] {
+    pub(super) fn separator(self) -> &'n [u8] {
         let first = self.key_after(EntryPosition::FIRST).unwrap_or_default();
         &first[..first.len().min(SEPARATOR_BYTES_MAX)]
     }
@@ -420,6 +420,27 @@ impl<'n> NodeRef<'n> {
 impl Node {
     pub(super) fn empty(level: u8) -> Self {
         Self::copy_of(NodeRef(&[level, 0]))
+    }
+
+    /// An empty node that is going to be filled.
+    pub(super) fn with_room(level: u8) -> Self {
+        let mut bytes = Vec::with_capacity(NODE_BYTES_MAX);
+        bytes.extend([level, 0]);
+        Self(bytes, Cell::default())
+    }
+
+    /// Appends an entry. Returns false instead if it has others, and would be overfull.
+    #[inline]
+    pub(super) fn push(&mut self, key: &[u8], value: &[u8]) -> bool {
+        let lengths = Varints::of([key.len() as u64, value.len() as u64]);
+        let bytes = self.0.len() + lengths.len + key.len() + value.len();
+        let size = Size { bytes, count: self.view().count() + 1 };
+        let fits = size.count == 1 || !size.is_overfull();
+        if fits {
+            [lengths.bytes(), key, value].iter().for_each(|it| self.0.extend_from_slice(it));
+            self.set_count(size.count);
+        }
+        fits
     }
 
     pub(super) fn copy_of(node: NodeRef<'_>) -> Self {

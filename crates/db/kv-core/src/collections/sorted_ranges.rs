@@ -5,6 +5,7 @@ use core::ops::{Range, RangeInclusive};
 use super::Direction::{Backward, Forward};
 use super::arguments::{indexes, ranks_of, window};
 use super::budget::Budget;
+use super::members::{Members, Name};
 use super::sample::pairs_if;
 use super::sorted_set::SortedSet;
 use super::sorted_sets::{store, write_range};
@@ -213,17 +214,17 @@ fn range(
 
 fn zrangestore(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     let query = Query::parse(&args[3..], None, false)?;
-    let (mut members, mut budget) = (Vec::new(), Budget::default());
+    let (mut members, mut budget) = (Members::default(), Budget::default());
     if let Some(set) = SortedSet::open(keyspace, args[2])? {
         let ranks = query.ranks(keyspace, set)?;
         budget.spend(ranks.end - ranks.start, 0)?;
         set.scan(keyspace, ranks, Forward, |member, score| {
-            members.push((member.to_vec(), score));
+            members.push(Name::of(member), score);
             budget.spend(0, member.len()).is_ok()
         })?;
     }
     budget.check()?;
-    store(keyspace, args[1], "zrangestore", &members, out)
+    store(keyspace, args[1], "zrangestore", members, out)
 }
 
 fn count(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output, by: By) -> Done {

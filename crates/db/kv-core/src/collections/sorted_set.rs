@@ -419,6 +419,43 @@ impl SortedSet {
         })
     }
 
+    /// The length of the index, if [`Self::scan_index`] can tell its members without the order.
+    pub(super) fn index_len(self, keyspace: &Keyspace<'_>) -> Option<u64> {
+        Some(keyspace.len(self.index())).filter(|len| *len > 0 && keyspace.len(self.backlog()) == 0)
+    }
+
+    /// Visits the keys and scores of the members in a range of the index, until `visit` returns false.
+    pub(super) fn scan_index(
+        self,
+        keyspace: &mut Keyspace<'_>,
+        ranks: Range<u64>,
+        mut visit: impl FnMut(&[u8], f64) -> bool,
+    ) -> Done {
+        let header = keyspace.header(self.0).to_vec();
+        let window = Window::decode(&header);
+        keyspace.scan(self.index(), ranks, Direction::Forward, |key, value| {
+            window.is_stale(name_of(key), value) || visit(key, split(value).0)
+        })
+    }
+
+    /// Builds the index of an empty set from ascending keys. [`Self::fill_order`] must follow.
+    pub(super) fn fill_index(
+        self,
+        keyspace: &mut Keyspace<'_>,
+        members: impl Iterator<Item = (impl AsRef<[u8]>, f64)>,
+    ) -> Done {
+        keyspace.fill(self.index(), members.map(|(key, score)| (key, encode(score).to_be_bytes())))
+    }
+
+    /// Builds the order from the same members, sorted by score and name.
+    pub(super) fn fill_order<'m>(
+        self,
+        keyspace: &mut Keyspace<'_>,
+        members: impl Iterator<Item = (&'m [u8], f64)>,
+    ) -> Done {
+        keyspace.fill(self.order(), members.map(|(member, score)| (ordered(score, member), [])))
+    }
+
     /// One step of `ZSCAN`, whose values are for [`Self::confirm`]. A compact set is a single page.
     pub(super) fn page(self, keyspace: &mut Keyspace<'_>, scan: &Scan) -> Result<Page, Failure> {
         if !self.is_compact(keyspace) {

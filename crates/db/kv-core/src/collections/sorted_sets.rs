@@ -11,6 +11,7 @@ use super::arguments::{MultiPop, non_negative, window};
 use super::cursor::{Page, Scan, parse_cursor};
 use super::insertable::{IfPresent, Insertion};
 use super::lookahead::{KEYS_MAX, Lookahead};
+use super::members::Members;
 use super::op::Predecessor;
 use super::sample::{Sample, pairs_if};
 use super::sorted_set::SortedSet;
@@ -187,14 +188,12 @@ pub(super) fn store(
     keyspace: &mut Keyspace<'_>,
     key: &[u8],
     event: &'static str,
-    members: &[(Vec<u8>, f64)],
+    members: Members,
     out: &mut Output,
 ) -> Done {
     let (event, len) = ((b'z', event), members.len());
     if let Some(target) = super::algebra::target(keyspace, key, Kind::SortedSet, event, len, out)? {
-        for (member, score) in members {
-            SortedSet(target).replace(keyspace, member, None, *score)?;
-        }
+        members.fill_sorted_set(keyspace, SortedSet(target))?;
     }
     Ok(())
 }

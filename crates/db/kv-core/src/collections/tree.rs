@@ -4,6 +4,7 @@
 //! Both follow from the children alone, so the general mutation, [`Tree::splice_range`], works by
 //! rank and serves sorted maps and lists alike. All leaves have the same depth.
 
+mod build;
 mod filter;
 mod path;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use core::ops::Range;
 
 use smallvec::SmallVec;
 
+pub(super) use self::build::Level;
 pub(super) use self::path::{APPENDED_TO_MIN, Path};
 use super::failure::{Done, Failure};
 use super::head::Head;

@@ -294,19 +294,18 @@ impl<T: Table> Execution<'_, T> {
         if !acts {
             return Ok(Reply::Integer(0));
         }
-        let value = record.value.to_vec();
-        self.retime(key, meta, deadline, &value)?;
+        self.retime(key, meta, deadline)?;
         self.notify_deadline(deadline, key);
         Ok(Reply::Integer(1))
     }
 
     fn persist(&mut self, key: &[u8]) -> Result<Reply, T::Error> {
         let key = self.table.key(key);
-        let (meta, value) = match self.user_record(key)? {
-            Some(record) if record.meta.expires_ms != 0 => (record.meta, record.value.to_vec()),
+        let meta = match self.user_record(key)? {
+            Some(record) if record.meta.expires_ms != 0 => record.meta,
             _ => return Ok(Reply::Integer(0)),
         };
-        self.retime(key, meta, NewDeadline::Never, &value)?;
+        self.retime(key, meta, NewDeadline::Never)?;
         self.notify_deadline(NewDeadline::Never, key);
         Ok(Reply::Integer(1))
     }

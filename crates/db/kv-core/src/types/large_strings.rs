@@ -284,8 +284,8 @@ fn retime<T: Table>(
 ) -> Result<(), T::Error> {
     let key = execution.table.key(key);
     let record = execution.table.get(key)?.filter(|it| deadline.changes(it.meta));
-    if let Some((meta, head)) = record.map(|it| (it.meta, it.value.to_vec())) {
-        execution.retime(key, meta, deadline, &head)?;
+    if let Some(meta) = record.map(|it| it.meta) {
+        execution.retime(key, meta, deadline)?;
         execution.notify_deadline(deadline, key);
     }
     Ok(())

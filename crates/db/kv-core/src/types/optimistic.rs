@@ -325,12 +325,12 @@ fn postpone<T: Table>(
         Ok(record.map(|it| (it.meta, it.value.to_vec())))
     };
     for &key in keys {
-        if let Some((meta, value)) = expiring(execution.table, key)?
+        if let Some((meta, _)) = expiring(execution.table, key)?
             && !meta.kind.is_hidden()
             && !meta.expires_ms.is_multiple_of(POSTPONED_GRID_MS)
             && let Some(at_ms) = expires_ms.checked_next_multiple_of(POSTPONED_GRID_MS)
         {
-            execution.retime(execution.table.key(key), meta, NewDeadline::At(at_ms), &value)?;
+            execution.retime(execution.table.key(key), meta, NewDeadline::At(at_ms))?;
         }
         let (alarm, table) = (alarm_key(key), &mut *execution.table);
         if table.has_pages()

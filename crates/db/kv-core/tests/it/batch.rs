@@ -134,6 +134,7 @@ fn a_payload_header_is_read_as_it_was_written() {
         Rules::LazyIndex,
         Rules::RecentRemovals,
         Rules::Level12,
+        Rules::Level13,
     ] {
         for calendar_ahead_ms in [None, Some(-1), Some(0)] {
             let now_ms = 1 << 40;

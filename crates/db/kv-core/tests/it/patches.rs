@@ -2,7 +2,9 @@
 
 use bytes::BytesMut;
 use kv_core::command::AppendReturning;
-use kv_core::{Change, Command, History, Recorded, Recording, Table, begin_payload};
+use kv_core::{
+    Change, Command, Deadline, ExpireCondition, History, Recorded, Recording, Table, begin_payload,
+};
 use stdx::{ByteSize, LogIndex, Prng};
 
 use crate::calls::{Replica, call};
@@ -71,6 +73,22 @@ fn an_append_retains_little_however_long_the_string_is() {
 }
 
 #[test]
+fn new_deadlines_retain_one_copy_of_each_of_many_strings() {
+    let mut watched = Watched::new(ByteSize::mib(64));
+    let keys = Vec::from_iter((0..1_500_u32).map(u32::to_le_bytes));
+    watched
+        .apply(&Vec::from_iter(keys.iter().map(|key| (&key[..], append(key, &[7; 8_000])))), false);
+    for round in 1..=5 {
+        let (deadline, condition) = (Deadline::After(round * 1_000), ExpireCondition::Always);
+        let expiries =
+            keys.iter().map(|key| (&key[..], Command::Expire { key, deadline, condition }));
+        watched.apply(&expiries.collect::<Vec<_>>(), false);
+    }
+    assert!(watched.history.bytes() < 1_500 * 8_000 * 5 / 2);
+    assert!(watched.values_since(LogIndex::new(6)) == vec![vec![7; 8_000]; 1_500]);
+}
+
+#[test]
 fn only_the_values_under_a_prefix_are_built() {
     let mut watched = Watched::new(ByteSize::mib(1));
     let (long, keys) = ([7; 5_000], [&b"ax"[..], b"bx"]);
@@ -111,6 +129,10 @@ fn a_watch_gets_every_value_from_any_retained_revision() {
                 1 => Command::Delete { keys: vec![key] },
                 2..12 => Command::SetRange { key, offset, value },
                 12..20 => append(key, value),
+                20..26 => {
+                    let deadline = Deadline::After(1_000_000 + offset.cast_signed());
+                    Command::Expire { key, deadline, condition: ExpireCondition::Always }
+                }
                 _ => call(line),
             };
             (key, command)

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use kv_core::restore::IDLE_MS;
 use kv_core::shards::{Decision, PartStep, ShiftStep};
-use kv_core::system::{DOORS, RESTORES, SHARDS};
+use kv_core::system::{LISTENERS, RESTORES, SHARDS};
 use kv_core::{
     Command, LockCommand, Put, Reply, ReplyError, Restore, RestoreStep, SlotSet, StateMachine,
     SystemChange, hash_slot,
@@ -124,7 +124,7 @@ fn what_several_groups_know_becomes_the_state_of_one() {
     migrate_slot(&mut one, &mut two, 1, "key");
     two.put("key", "4");
     two.run(&removal);
-    let names = [SHARDS, DOORS, RESTORES, b"users"];
+    let names = [SHARDS, LISTENERS, RESTORES, b"users"];
     let writes = names.map(|name| (name, Some(&b"x"[..])));
     one.run(&Command::System(Box::new(SystemChange {
         writes: writes.to_vec(),

@@ -6,18 +6,19 @@
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use core::time::Duration;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use accounts::catalogue::Catalogue;
 use accounts::commands::SERVICES as SERVICES_PERMISSION;
 use accounts::rules::{Asked, Databases, Denied, User};
+use bytes::Bytes;
 use kv_core::SystemRecords;
 use kv_core::database::{SERVICES, split};
 use listen::{Identity, Reach, is_here};
 use parking_lot::RwLock;
 use passwords::{Attempt, Busy, Passwords, Proofs, sha256};
+use rpds::RedBlackTreeMapSync;
 use stdx::Instant;
 use tokio::sync::{Mutex, watch};
 
@@ -46,9 +47,13 @@ pub struct Known {
 }
 
 /// A snapshot of all users.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Users {
-    by_name: BTreeMap<Box<[u8]>, Arc<Known>>,
+    by_name: RedBlackTreeMapSync<Box<[u8]>, Arc<Known>>,
+    /// The number of users who can sign in and change users.
+    administrators: usize,
+    /// The records that they were read from.
+    records: SystemRecords,
 }
 
 /// The users and their permissions, shared by all frontends of a node.
@@ -190,49 +195,42 @@ impl Known {
 }
 
 impl Users {
-    /// Reads all users, reusing the unchanged ones from `before`.
-    pub(crate) fn read(
-        catalogue: &Catalogue,
-        records: &SystemRecords,
-        before: Option<&Self>,
-    ) -> Self {
-        let mut by_name = BTreeMap::new();
-        for (key, record) in records.list(PREFIX) {
-            let name = &key[PREFIX.len()..];
-            let old = before.and_then(|before| before.by_name.get(name));
-            let known = if let Some(old) = old.filter(|old| old.version == record.version) {
-                Arc::clone(old)
-            } else {
-                let user = User::parse(catalogue, &record.value);
-                Arc::new(Known::new(catalogue, name, record.version, user))
-            };
-            by_name.insert(name.into(), known);
-        }
-        by_name.entry(DEFAULT_USER.into()).or_insert_with(|| {
-            let user = User::anybody(catalogue);
-            Arc::new(Known::new(catalogue, DEFAULT_USER, 0, user))
-        });
-        Self { by_name }
+    /// The default user alone.
+    fn new(catalogue: &Catalogue) -> Self {
+        let (by_name, records) = Default::default();
+        let mut users = Self { by_name, administrators: 0, records };
+        users.read(catalogue, DEFAULT_USER);
+        users
     }
 
-    /// The users as they would be after these writes.
-    pub(crate) fn with(&self, catalogue: &Catalogue, writes: &[(&[u8], Option<&[u8]>)]) -> Self {
-        let mut by_name = self.by_name.clone();
-        for (key, value) in writes {
-            let Some(name) = key.strip_prefix(PREFIX) else {
-                continue;
-            };
-            let user = match value {
-                Some(value) => User::parse(catalogue, value),
-                None if name == DEFAULT_USER => User::anybody(catalogue),
-                None => {
-                    by_name.remove(name);
-                    continue;
-                }
-            };
-            by_name.insert(name.into(), Arc::new(Known::new(catalogue, name, 0, user)));
-        }
-        Self { by_name }
+    /// Follows other records, at the cost of those that differ. Returns the changed users' names.
+    pub(crate) fn update(&mut self, catalogue: &Catalogue, records: &SystemRecords) -> Vec<Bytes> {
+        let keys = records.differences(&self.records).into_iter();
+        let names: Vec<_> =
+            keys.filter_map(|it| Some(it.slice_ref(it.strip_prefix(PREFIX)?))).collect();
+        self.records = records.clone();
+        names.iter().for_each(|name| self.read(catalogue, name));
+        names
+    }
+
+    fn read(&mut self, catalogue: &Catalogue, name: &[u8]) {
+        let administers = catalogue.find(b"acl|setuser").flatten();
+        let count = |known: &Known| {
+            let may = administers.is_some_and(|it| known.user.check(&Asked::command(it)).is_ok());
+            usize::from(may && known.can_sign_in())
+        };
+        self.administrators -= self.by_name.get(name).map_or(0, |old| count(old));
+        let (version, user) = match self.records.get(&[PREFIX, name].concat()) {
+            Some(record) => (record.version, User::parse(catalogue, &record.value)),
+            None if name == DEFAULT_USER => (0, User::anybody(catalogue)),
+            None => {
+                self.by_name.remove_mut(name);
+                return;
+            }
+        };
+        let known = Known::new(catalogue, name, version, user);
+        self.administrators += count(&known);
+        self.by_name.insert_mut(name.into(), Arc::new(known));
     }
 
     /// The user with this name.
@@ -244,23 +242,19 @@ impl Users {
     /// All users, ordered by name.
     #[must_use]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Known>> {
-        self.by_name.values()
+        self.by_name.iter().map(|(_, known)| known)
     }
 
     /// Whether a user remains who can sign in and change users.
-    pub(crate) fn has_administrator(&self, catalogue: &Catalogue) -> bool {
-        let administers = catalogue.find(b"acl|setuser").flatten();
-        self.iter().any(|known| {
-            let may = administers.is_some_and(|it| known.user.check(&Asked::command(it)).is_ok());
-            may && known.can_sign_in()
-        })
+    pub(crate) const fn has_administrator(&self) -> bool {
+        self.administrators > 0
     }
 }
 
 impl Permissions {
     /// Builds the view from these system records.
     pub(crate) fn new(catalogue: Catalogue, records: &SystemRecords) -> Self {
-        let none = Users::read(&catalogue, &SystemRecords::default(), None);
+        let none = Users::new(&catalogue);
         let permissions = Self {
             catalogue,
             users: RwLock::new(Arc::new(none)),
@@ -290,15 +284,9 @@ impl Permissions {
             return;
         }
         let before = Arc::clone(&present);
-        let users = Users::read(&self.catalogue, records, Some(&before));
-        let is_same = users.by_name.len() == before.by_name.len()
-            && users.iter().zip(before.iter()).all(|(a, b)| Arc::ptr_eq(a, b));
-        // The implicit default user has no record, so it is rebuilt every time.
-        let is_unused = users.by_name.len() == 1 && users.iter().all(|known| known.version == 0);
-        let is_news = !(is_same || is_unused && self.latest.load(Ordering::Relaxed) == 0);
-        if is_news {
-            forget_passwords(&before, &users);
-            *present = Arc::new(users);
+        let changed = Arc::make_mut(&mut present).update(&self.catalogue, records);
+        changed.iter().for_each(|name| forget_passwords(before.get(name), present.get(name)));
+        if !changed.is_empty() {
             let count = self.latest.fetch_add(1, Ordering::Release) + 1;
             self.count.send_replace(count);
         }
@@ -449,17 +437,11 @@ impl Permissions {
     }
 }
 
-/// Drops cached proofs of passwords that no user has any more.
-fn forget_passwords(before: &Users, users: &Users) {
-    for known in before.iter() {
-        let now = users.get(&known.name);
-        if now.is_some_and(|now| Arc::ptr_eq(now, known)) {
-            continue;
-        }
-        let is_kept = |hash| now.is_some_and(|now| now.hashes.contains(hash));
-        let gone = known.hashes.iter().filter(|hash| !is_kept(hash));
-        gone.for_each(|hash| Proofs::shared().forget(hash));
-    }
+/// Drops the cached proofs of the passwords that a user has lost.
+fn forget_passwords(before: Option<&Arc<Known>>, now: Option<&Arc<Known>>) {
+    let is_kept = |hash| now.is_some_and(|now| now.hashes.contains(hash));
+    let gone = before.iter().flat_map(|it| &it.hashes).filter(|hash| !is_kept(hash));
+    gone.for_each(|hash| Proofs::shared().forget(hash));
 }
 
 impl Caller {

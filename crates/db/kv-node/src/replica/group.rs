@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use group_core::{ApplyTask, Host, InFlight, Leadership, Notice, Outcome};
+use kv_core::batch::Rules;
 use kv_core::remap::Remap;
 use kv_core::{Batch, ClusterTime, Effects, Reply, SystemChange};
 use raft::{Committed, Entry, Membership, Payload, Raft};
@@ -132,6 +133,10 @@ impl Host for Shell {
     }
 
     /// On a full disk only deletions are accepted, and `FLUSHALL` must clear the table at once.
+    fn rules(&self) -> Rules {
+        self.replica.node.features.rules()
+    }
+
     fn is_cold(&self) -> bool {
         let node = &self.replica.node;
         self.replica.engine.cold_records().is_some()

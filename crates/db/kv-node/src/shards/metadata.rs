@@ -109,9 +109,9 @@ async fn update_copy(controller: &Controller, revision: u64) -> Result<(), Shard
     let (node, home) = (controller.node(), controller.groups.home()?);
     let mut backoff = Backoff::new(node.config().execute_timeout);
     loop {
-        let copied = controller.certain_records().await?;
-        node.shards.metadata.applied(&copied);
-        match Header::of(&copied) {
+        node.shards.metadata.applied(&controller.certain_records().await?);
+        let copied = node.shards.metadata.latest();
+        match copied.header() {
             Some(header) if header.revision >= revision => return Ok(()),
             _ => home.barrier_of(ReadScope::SystemRecords).await?,
         }

@@ -4,13 +4,13 @@ use core::sync::atomic::{AtomicBool, Ordering};
 
 use kv_core::SystemRecords;
 use parking_lot::Mutex;
-use shard_core::metadata::{self, Header};
+use shard_core::metadata::{Decoded, Header};
 
 /// The decoded copy.
 #[derive(Debug, Default)]
 pub(crate) struct MetadataCopy {
-    /// The version of its header, and the records of the last complete copy.
-    decoded: Mutex<(u64, SystemRecords)>,
+    /// The latest copy, and the records of the last complete one.
+    decoded: Mutex<(Decoded, SystemRecords)>,
     is_complete: AtomicBool,
 }
 
@@ -19,12 +19,18 @@ impl MetadataCopy {
     pub(crate) fn applied(&self, controller: &SystemRecords) -> Option<SystemRecords> {
         let version = Header::of(controller)?.version;
         let mut decoded = self.decoded.lock();
-        if version > decoded.0 {
-            let records = metadata::read(controller);
+        if decoded.0.header().is_none_or(|it| version > it.version) {
+            decoded.0.update(controller);
+            let records = decoded.0.records().cloned();
             self.is_complete.store(records.is_some(), Ordering::Release);
-            *decoded = (version, records.unwrap_or_else(|| decoded.1.clone()));
+            decoded.1 = records.unwrap_or_else(|| decoded.1.clone());
         }
         self.is_complete().then(|| decoded.1.clone())
+    }
+
+    /// The latest copy, complete or not.
+    pub(crate) fn latest(&self) -> Decoded {
+        self.decoded.lock().0.clone()
     }
 
     #[inline]

@@ -100,9 +100,13 @@ pub(super) fn locate<C: Coordinator>(
     commands.for_each(|command| command.for_each_key(&mut see));
     if let Some(scope) = scope {
         let configuration = configuration?;
-        for slot in scope.iter() {
-            let slots = placement.keyspace.entry(configuration.holder(slot));
-            slots.or_default().insert(slot);
+        for (mut first, last) in scope.ranges() {
+            while first <= last {
+                let end = last.min(*configuration.held_with(first).end());
+                let slots = placement.keyspace.entry(configuration.holder(first));
+                slots.or_default().insert_run(first, end);
+                first = end + 1;
+            }
         }
     }
     Some(placement)

@@ -1,14 +1,14 @@
 //! Group 0's copy of the users and the code, under concurrent and failing writers.
 
 use kv_core::{Reply, SystemChange, SystemRecords};
-use shard_core::metadata::{Header, Update, read};
+use shard_core::metadata::{Decoded, Header, Update};
 use stdx::Prng;
 
 /// A node's next step in a change, or in an update for the changes of others.
 enum Step {
     Write,
     ReadCopy { revision: u64 },
-    ReadHome { revision: u64, copied: SystemRecords },
+    ReadHome { revision: u64, copied: Decoded },
     Update { revision: u64, update: Update },
 }
 
@@ -17,8 +17,18 @@ fn write(records: &mut SystemRecords, name: &[u8], value: Option<&[u8]>) {
     assert!(matches!(records.change(&change), Reply::Version(_)));
 }
 
+fn decode(controller: &SystemRecords) -> Decoded {
+    let mut copy = Decoded::default();
+    copy.update(controller);
+    copy
+}
+
+fn read(controller: &SystemRecords) -> Option<SystemRecords> {
+    decode(controller).records().cloned()
+}
+
 fn update(controller: &mut SystemRecords, home: &SystemRecords) {
-    while let Some(update) = Update::next(controller, home) {
+    while let Some(update) = Update::next(&decode(controller), home) {
         assert!(matches!(controller.change(&update.change()), Reply::Version(_)));
     }
 }
@@ -34,6 +44,8 @@ fn a_complete_copy_has_every_acknowledged_change() {
         let (mut prng, mut controller) = (Prng::from_seed(seed), SystemRecords::default());
         let (mut history, mut acknowledged) = (vec![SystemRecords::default()], 0);
         let mut steps = [Step::Write, Step::Write, Step::Write];
+        // Each node follows group 0 only at its own steps.
+        let mut copies = <[Decoded; 3]>::default();
         for turn in 0..200_u64 {
             let (node, mut home) = (prng.index(steps.len()), history.last().unwrap().clone());
             steps[node] = match core::mem::replace(&mut steps[node], Step::Write) {
@@ -53,11 +65,17 @@ fn a_complete_copy_has_every_acknowledged_change() {
                         acknowledged = revision.max(acknowledged);
                         Step::Write
                     } else {
-                        Step::ReadHome { revision, copied: controller.clone() }
+                        copies[node].update(&controller);
+                        assert_eq!(
+                            copies[node].records(),
+                            read(&controller).as_ref(),
+                            "seed {seed}"
+                        );
+                        Step::ReadHome { revision, copied: copies[node].clone() }
                     }
                 }
                 Step::ReadHome { revision, copied } => {
-                    let update = match Header::of(&copied).is_some() && prng.chance(1, 10) {
+                    let update = match copied.header().is_some() && prng.chance(1, 10) {
                         true => Update::withdrawal(&copied, &home),
                         false => Update::next(&copied, &home).unwrap(),
                     };
@@ -84,7 +102,7 @@ fn an_update_writes_only_the_difference_and_a_copy_that_is_too_large_is_withdraw
     (0..10).for_each(|nth| write(&mut home, &name(nth), Some(&script)));
     update(&mut controller, &home);
     write(&mut home, &name(10), Some(&script));
-    assert_eq!(Update::next(&controller, &home).unwrap().change().writes.len(), 2);
+    assert_eq!(Update::next(&decode(&controller), &home).unwrap().change().writes.len(), 2);
     write(&mut home, &name(11), Some(&script));
     update(&mut controller, &home);
     assert_eq!((read(&controller), controller.list(b"").count()), (None, 1));

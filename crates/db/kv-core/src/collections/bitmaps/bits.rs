@@ -46,12 +46,32 @@ pub(super) fn count(bytes: &[u8], range: Range) -> usize {
     let Some((first, last)) = range.bits(bytes.len()) else {
         return 0;
     };
-    let (words, rest) = bytes[first / 8..=last / 8].as_chunks::<8>();
-    let words = words.iter().map(|it| u64::from_ne_bytes(*it).count_ones());
-    let whole: u32 = words.chain(rest.iter().map(|it| it.count_ones())).sum();
+    let whole = count_ones(&bytes[first / 8..=last / 8]);
     let before = bytes[first / 8] & !from_bit(first);
     let after = bytes[last / 8] & !through_bit(last);
-    (whole - before.count_ones() - after.count_ones()) as usize
+    whole - (before.count_ones() + after.count_ones()) as usize
+}
+
+/// The baseline of x86-64 has no instruction for this, so the CPU is asked for a faster one.
+fn count_ones(bytes: &[u8]) -> usize {
+    #[expect(clippy::inline_always, reason = "it is compiled with the features of its caller")]
+    #[inline(always)]
+    fn count(bytes: &[u8]) -> usize {
+        let (words, rest) = bytes.as_chunks::<8>();
+        let words = words.iter().map(|it| u64::from_ne_bytes(*it).count_ones() as usize);
+        words.sum::<usize>() + rest.iter().map(|it| it.count_ones() as usize).sum::<usize>()
+    }
+    #[cfg(target_arch = "x86_64")]
+    if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("popcnt") {
+        #[target_feature(enable = "avx2,popcnt")]
+        fn count_wide(bytes: &[u8]) -> usize {
+            count(bytes)
+        }
+        #[expect(unsafe_code, reason = "a function with CPU features has no safe caller")]
+        // SAFETY: the CPU has both features.
+        return unsafe { count_wide(bytes) };
+    }
+    count(bytes)
 }
 
 /// The position of the first bit in a range that equals `bit`.

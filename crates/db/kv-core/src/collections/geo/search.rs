@@ -4,6 +4,7 @@ use super::geohash::{Point, Shape};
 use super::query::{Details, Query, source};
 use super::{position, write_distance, write_point};
 use crate::collections::budget::Budget;
+use crate::collections::members::{Members, Name};
 use crate::collections::op::Syntax;
 use crate::collections::sorted_set::SortedSet;
 use crate::collections::{Args, Direction, Done, Failure, Keyspace, Output, sorted_sets};
@@ -44,15 +45,16 @@ fn search(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output, syntax
     let Some(target) = query.target else {
         return write(&matches, query.details, out);
     };
-    let scored = matches.into_iter().map(|it| match query.stores_distance {
-        true => (it.member, it.distance),
-        false => (it.member, it.score),
-    });
+    let mut members = Members::default();
+    for it in matches {
+        members
+            .push(Name::of(&it.member), if query.stores_distance { it.distance } else { it.score });
+    }
     let event = match args[0] {
         b"geosearchstore" => "geosearchstore",
         _ => "georadiusstore",
     };
-    sorted_sets::store(keyspace, target, event, &scored.collect::<Vec<_>>(), out)
+    sorted_sets::store(keyspace, target, event, members, out)
 }
 
 /// The matches in the order of the reply, with distances in meters.

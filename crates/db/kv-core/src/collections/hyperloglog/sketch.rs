@@ -172,7 +172,8 @@ impl<'b> Sketch<'b> {
             return cached;
         }
         if self.is_dense() {
-            return estimate(&histogram_of(dense_groups(&self.0)));
+            let count = || estimate(&histogram_of(dense_groups(&self.0)));
+            return super::memo::cardinality(&self.0, count);
         }
         let mut histogram = [0; 64];
         for (_, run, _) in sparse_runs(&self.0) {

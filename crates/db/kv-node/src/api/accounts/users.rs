@@ -163,11 +163,11 @@ async fn write(
     records: &SystemRecords,
     writes: &[(&[u8], Option<&[u8]>)],
 ) -> Result<bool, UserError> {
-    check_administrator(handle, records, writes)?;
     let guard = records.get(GUARD).map_or(0, |record| record.version);
     let mut change =
         SystemChange { expected: vec![(GUARD, guard)], writes: vec![(GUARD, Some(b""))] };
     change.writes.extend_from_slice(writes);
+    check_administrator(handle, records, &change)?;
     let mut batch = Batch::new();
     batch.push(&Command::System(Box::new(change)));
     match handle.database().execute(batch).await?.pop() {
@@ -183,14 +183,15 @@ async fn write(
 fn check_administrator(
     handle: &Handle,
     records: &SystemRecords,
-    writes: &[(&[u8], Option<&[u8]>)],
+    change: &SystemChange<'_>,
 ) -> Result<(), UserError> {
-    let catalogue = &handle.admission().permissions().catalogue;
-    let known = handle.admission().permissions().users();
-    let before = Users::read(catalogue, records, Some(&known));
-    let after = before.with(catalogue, writes);
-    if before.has_administrator(catalogue) && !after.has_administrator(catalogue) {
-        return Err(UserError::NoAdministrator);
+    let permissions = handle.admission().permissions();
+    let (mut users, mut changed) = (Users::clone(&permissions.users()), records.clone());
+    users.update(&permissions.catalogue, records);
+    // A change that is refused here is refused in the log too.
+    if users.has_administrator() && matches!(changed.change(change), Reply::Version(_)) {
+        users.update(&permissions.catalogue, &changed);
+        return users.has_administrator().then_some(()).ok_or(UserError::NoAdministrator);
     }
     Ok(())
 }
