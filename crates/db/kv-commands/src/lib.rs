@@ -37,7 +37,7 @@ pub use commands::strings_write::has_valid_lengths;
 pub use error::CommandError;
 pub use flags::{Flags, Keys};
 pub use listing::{Listing, Method, Walk};
-pub use read::{AccessCounts, Context, Hits, Read, Source, returns_value};
+pub use read::{AccessCounts, Context, Hits, Read, Source};
 pub use reply::{REPLY_BYTES_MAX, Shape, write_list, write_reply};
 pub use role::{LibraryAction, Role, ScriptAction};
 pub use spec::{Control, Handler, ListingHandler, Spec, WriteHandler};

@@ -8,7 +8,7 @@
 use std::borrow::Cow;
 
 use kv_core::collections::{Token, tokens};
-use kv_core::opcode::{KeyAccess, Permission, Records};
+use kv_core::opcode::Records;
 use kv_core::{ClusterTime, Command, Kind, Meta, Reply, Seen};
 use resp::{Encoder, Request};
 
@@ -158,13 +158,6 @@ impl Read {
         let before = out.len();
         (self.format)(&mut results, request, out).inspect_err(|_| out.truncate(before))
     }
-}
-
-/// Returns true if the reply to one of [`Read::commands`] may be as long as the key's value.
-#[must_use]
-pub fn returns_value(command: &Command<'_>) -> bool {
-    let permission = command.describe().map(|it| it.permission);
-    !matches!(permission, Some(Permission::Command(_, KeyAccess::Metadata)))
 }
 
 /// The results of a read's queries.

@@ -33,6 +33,7 @@ mod slot_stats;
 mod staging;
 mod survey;
 mod topology;
+mod unconfirmed_reads;
 mod verification;
 
 use std::sync::{Arc, Weak};
@@ -65,6 +66,7 @@ pub use pipeline::Pipeline;
 pub use reads::{Fallback, PipelineGuard, QueryError, Reads};
 pub use reply_stream::ReplyStream;
 pub use staging::{ScriptLocks, Staging};
+pub use unconfirmed_reads::{Confirmation, KeyViews, UnconfirmedReads};
 
 /// A cloneable handle to a running node.
 #[derive(Clone, Debug)]

@@ -92,6 +92,8 @@ enum Next {
     Stream,
     /// Reads must wait for a read barrier.
     Barrier,
+    /// Reads must be confirmed by the groups of their keys.
+    Confirm,
     /// A read of the whole keyspace must run.
     Listing(Command, ListingHandler),
     /// The queued transaction must run by itself.
@@ -151,7 +153,7 @@ pub(super) struct Connection {
     /// Present if the window has a script.
     job: Option<Job>,
     doubt: Doubt,
-    /// This replica cannot follow the leader, so the reads of the next batch run there.
+    /// This node's replicas cannot answer the next reads, so they run at the leaders.
     reads_at_leader: bool,
     /// The commands queued since `MULTI`.
     transaction: Option<queue::Queue>,
@@ -342,7 +344,11 @@ impl Connection {
             Handler::Read(read) => match self.read_locally(self.freshness()) {
                 Ok(_) => self.output.has_streams().then_some(Next::Stream),
                 Err(Fallback::Wait) => Some(Next::Barrier),
-                Err(Fallback::Route) => self.add_read(command, read),
+                // Only `step` redirects, and the reads before a write share its commit.
+                Err(Fallback::Route) if self.frontend.redirects || self.precedes_write() => {
+                    self.add_read(command, read)
+                }
+                Err(Fallback::Route) => Some(Next::Confirm),
             },
             Handler::Listing(parse) => Some(Next::Listing(command, parse)),
             Handler::Local => self.run_local(command),

@@ -22,6 +22,7 @@ mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kv_core::pinned::{no_op, parts_of};
 use kv_core::{Batch, Command, Compare, Reply, ReplyError, Transaction, hash_slot};
 use stdx::GroupId;
 
@@ -66,6 +67,12 @@ pub trait Router: Coordinator<Error: Clone + Sync> {
 
     /// Whether all groups understand [`Command::Chain`].
     fn may_chain(&self) -> bool {
+        false
+    }
+
+    /// Whether a cross-shard read that is too large for views runs again in the logs, which pin its
+    /// replies. A read before a later write needs that, because its client cannot repeat it.
+    fn logs_large_reads(&self) -> bool {
         false
     }
 
@@ -301,7 +308,7 @@ impl<'a, R: Router> Routing<'_, 'a, R> {
             Step::Wave(groups) => return (groups.len(), self.wave(queue, groups, attempt).await),
             Step::Alone => {
                 let command = &items[queue[0]].command;
-                self.outcomes[queue[0]] = Some(self.one(command, place(command), attempt).await);
+                self.outcomes[queue[0]] = Some(self.alone(command, place(command), attempt).await);
                 1
             }
             Step::Snapshot(count) => {
@@ -401,6 +408,32 @@ impl<'a, R: Router> Routing<'_, 'a, R> {
                 is_needed
             }
         }
+    }
+
+    /// As [`Self::one`], with [`Router::logs_large_reads`].
+    async fn alone(
+        &mut self,
+        command: &Command<'_>,
+        place: Route,
+        attempt: usize,
+    ) -> Result<Reply, R::Error> {
+        let reply = self.one(command, place, attempt).await?;
+        let (Command::Transaction(reads), Some(key)) = (command, command.first_key()) else {
+            return Ok(reply);
+        };
+        let is_cut = parts_of(&reply).contains(&Reply::Error(ReplyError::AnswerTooLarge));
+        let may_log =
+            self.router.logs_large_reads() && command.is_read_only() && is_shareable(command);
+        if !(is_cut && may_log && place == Route::Across) {
+            return Ok(reply);
+        }
+        let mut logged = reads.clone();
+        logged.then.push(no_op(key));
+        let mut reply = self.one(&Command::Transaction(logged), place, attempt).await?;
+        if let Reply::Transaction(done) = &mut reply {
+            done.replies.pop();
+        }
+        Ok(reply)
     }
 
     /// Runs one command by itself.

@@ -173,6 +173,10 @@ impl shard_core::Router for Router {
         self.node().shared().features.supports(Feature::Level13)
     }
 
+    fn logs_large_reads(&self) -> bool {
+        self.logs_large_reads
+    }
+
     async fn share(&self, writes: &Batch) -> Option<Outcome> {
         self.execute_shared(writes, Order::Strict).await
     }

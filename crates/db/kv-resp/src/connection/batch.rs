@@ -10,12 +10,11 @@ use std::time::Instant;
 use bytes::Bytes;
 use engine::ReadView;
 use kv_commands::{
-    Command, Context, Control, Flags, Handler, Read, ReplyWindow, Source, Spec, returns_value,
-    write_reply,
+    Command, Context, Control, Flags, Handler, Read, ReplyWindow, Source, Spec, write_reply,
 };
 use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::pinned::{Handle, parts_of};
-use kv_core::{Kind, Reply, ReplyError, Transaction, hash_slot};
+use kv_core::{Kind, Reply, ReplyError, Transaction};
 use kv_node::api::{Database, Freshness, Pipeline, ReadSet};
 use resp::{Decoder, Request};
 
@@ -127,19 +126,6 @@ pub(super) fn may_take_long(
     !is_bounded && spec.keys_of(request).any(|key| paged_kind(key).is_some_and(is_large))
 }
 
-/// Whether the commands of one read may have a large reply, from more than one group.
-fn returns_values_of_several_slots(reads: &[kv_core::Command<'_>]) -> bool {
-    let (mut first, mut is_spread) = (None, false);
-    for read in reads.iter().filter(|it| returns_value(it)) {
-        read.for_each_key(&mut |key| {
-            let slot = hash_slot(key);
-            is_spread |= *first.get_or_insert(slot) != slot;
-        });
-        is_spread |= read.reads_unnamed_keys();
-    }
-    is_spread
-}
-
 /// The offset of the first request that needs a commit, if only reads and messages precede it.
 fn next_write(frontend: &Frontend, input: &[u8]) -> Option<usize> {
     let (mut decoder, mut at) = (Decoder::new(limits::REQUEST), 0);
@@ -157,6 +143,11 @@ fn next_write(frontend: &Frontend, input: &[u8]) -> Option<usize> {
 }
 
 impl Connection {
+    /// Whether a request that needs a commit follows the reads that the input begins with.
+    pub(super) fn precedes_write(&self) -> bool {
+        next_write(&self.frontend, &self.input[self.done..]).is_some()
+    }
+
     /// Adds the read that the input begins with to the batch, unless the batch must run first.
     pub(super) fn add_read(&mut self, command: Command, read: Read) -> Option<Next> {
         let database = self.frontend.handle.database();
@@ -191,12 +182,9 @@ impl Connection {
         let (at, bytes) = (self.done, request.consumed());
         let is_long = request.len() - 1 > BATCH_COMMANDS_MAX;
         let reads = read.commands(command.spec, &request);
-        // A cross-shard read is pinned only when it runs again, which it cannot after a later write.
-        let must_be_last = database.is_sharded()
-            && reads.as_ref().is_ok_and(|it| returns_values_of_several_slots(it));
         drop(view);
         let are_many = self.budget.reads >= limits::READS_BEHIND_WRITES_MAX && !precedes_write;
-        self.budget.is_sealed |= are_many || may_take_long || must_be_last;
+        self.budget.is_sealed |= are_many || may_take_long;
         match reads {
             Ok(reads) => {
                 match &reads[..] {

@@ -10,14 +10,14 @@ use kv_commands::{Command, CommandTable, Context, Flags, Handler, Lookup, Read, 
 use kv_core::ClusterTime;
 use kv_core::opcode::{Found, Records};
 use kv_node::api::shards::Order;
-use kv_node::api::{Fallback, Freshness, ReadError, ReadSet, ReplyStream};
+use kv_node::api::{Confirmation, Fallback, Freshness, KeyViews, ReadError, ReadSet, ReplyStream};
 use resp::{Decoder, Encoder, Request};
 
 use super::Connection;
 use super::auth::admit;
 use super::long_reads::Timed;
 use super::observe::replied;
-use super::output::Streamed;
+use super::output::{Mark, Streamed};
 use crate::error::{CommandError, FromNode as _};
 use crate::limits::{self, VIEW_TIME_MAX};
 
@@ -38,6 +38,27 @@ impl Records for Applied<'_, '_> {
 
     fn page(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, CommandError> {
         let found = self.0.get_page(key).map_err(CommandError::storage)?;
+        Ok(found.map(|found| (found.meta, found.value)))
+    }
+}
+
+/// The same for the views of several groups.
+struct Spread<'a, 'v>(&'a KeyViews<'v>);
+
+impl Records for Spread<'_, '_> {
+    type Error = CommandError;
+
+    fn time(&self) -> ClusterTime {
+        self.0.time()
+    }
+
+    fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, CommandError> {
+        let found = self.0.of(key).get(key).map_err(CommandError::storage)?;
+        Ok(found.map(|found| (found.meta, found.value)))
+    }
+
+    fn page(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, CommandError> {
+        let found = self.0.of(key).get_page(key).map_err(CommandError::storage)?;
         Ok(found.map(|found| (found.meta, found.value)))
     }
 }
@@ -93,11 +114,49 @@ impl Connection {
             }
             return Ok(stop == Stop::Late);
         }
-        // Discard the unconfirmed replies, so that their requests run again.
+        self.discard_reads(done, written);
+        Err(fallback)
+    }
+
+    /// Answers the leading reads from this node's replicas of any groups, and then has those groups
+    /// confirm them. Otherwise they join the next batch.
+    pub(super) async fn read_and_confirm(&mut self) {
+        let frontend = Arc::clone(&self.frontend);
+        let mut series = frontend.handle.database().unconfirmed_reads();
+        let (done, written) = (self.done, self.output.mark());
+        while let Some(mut reads) = series.take() {
+            reads.prefetch(&upcoming_keys(
+                &frontend.commands,
+                &self.input,
+                done,
+                &mut self.prefetched,
+            ));
+            let stop = self.answer_reads(|spec, read, request, context, encoder| {
+                reads.read(&read_set(spec, request), |views| {
+                    let records = &mut Timed::new(Spread(views), spec);
+                    read.answer(spec, request, Source::Local(records), context, encoder)
+                })
+            });
+            match reads.confirm().await {
+                Confirmation::Current if self.done > done => {
+                    if let Stop::Large(request) = stop {
+                        self.output.stream(Streamed::Read(request));
+                    }
+                    return;
+                }
+                Confirmation::Repeat(again) => series = Some(again),
+                Confirmation::Current | Confirmation::Route => {}
+            }
+            self.discard_reads(done, written);
+        }
+        self.reads_at_leader = true;
+    }
+
+    /// Discards unconfirmed replies, so that their requests run again.
+    fn discard_reads(&mut self, done: usize, written: Mark) {
         self.done = done;
         self.output.rewind(written);
         self.decoder.restart();
-        Err(fallback)
     }
 
     /// Waits for a read barrier, and answers all reads that have arrived.

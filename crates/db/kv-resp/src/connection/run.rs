@@ -112,6 +112,7 @@ async fn run_step(connection: &mut Connection, step: Next) {
         Next::Execute if connection.job.is_some() => Box::pin(connection.run_job()).await,
         Next::Execute => connection.execute().await,
         Next::Barrier => connection.wait_to_read().await,
+        Next::Confirm => Box::pin(connection.read_and_confirm()).await,
         Next::Listing(command, parse) => connection.list(command, parse).await,
         Next::Transaction => run_transaction(connection).await,
         Next::Throttle => Box::pin(connection.frontend.eviction().wait()).await,

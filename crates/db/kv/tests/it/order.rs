@@ -89,12 +89,17 @@ async fn line_requests_and_strict_pipelines_take_effect_in_order_across_groups()
     let length = Client::connect(reader.local_addr()).call(&["LLEN", list]);
     assert_eq!(length, Value::Integer(i64::try_from(5 * ROUNDS).unwrap()));
 
-    // Pipelined reads in the reverse order never find an earlier key behind a later one.
-    let keys = keys("read-");
+    // The reader's node has a replica of every group, and the writer's has not.
+    assert_reads_are_ordered(strict.local_addr(), strict.local_addr(), &keys("routed-"));
+    assert_reads_are_ordered(strict.local_addr(), reader.local_addr(), &keys("local-"));
+}
+
+/// Pipelined reads in the reverse order never find an earlier key behind a later one, and every
+/// acknowledged write is seen at once.
+fn assert_reads_are_ordered(writer: SocketAddr, reader: SocketAddr, keys: &[String; 3]) {
     let pipeline = keys.each_ref().map(|key| format!("APPEND {key} x\r\n")).concat() + "PING\r\n";
     let reads = [2, 1, 0].map(|nth: usize| format!("STRLEN {}\r\n", keys[nth]).repeat(8)).concat();
-    let address = strict.local_addr();
-    let mut stream = TcpStream::connect(address).unwrap();
+    let mut stream = TcpStream::connect(reader).unwrap();
     stream.set_read_timeout(Some(testkit::DEADLINE)).unwrap();
     let mut replies = BufReader::new(stream.try_clone().unwrap()).lines();
     let mut lengths = || -> Vec<usize> {
@@ -102,11 +107,16 @@ async fn line_requests_and_strict_pipelines_take_effect_in_order_across_groups()
         replies.by_ref().take(24).map(|line| line.unwrap()[1..].parse().unwrap()).collect()
     };
     thread::scope(|scope| {
-        let writer = scope.spawn(|| send_rounds(address, &pipeline, "+PONG"));
+        let writer = scope.spawn(|| send_rounds(writer, &pipeline, "+PONG"));
         while !writer.is_finished() {
             let found = lengths();
             assert!(found.is_sorted(), "{found:?}");
         }
     });
     assert_eq!(lengths(), [ROUNDS; 24]);
+    let (mut writer, mut reader) = (Client::connect(writer), Client::connect(reader));
+    for key in keys.iter().cycle().take(3 * ROUNDS) {
+        let length = writer.call(&["APPEND", key, "x"]);
+        assert_eq!(reader.call(&["STRLEN", key]), length, "{key}");
+    }
 }

@@ -1,6 +1,6 @@
 //! A write that has run is answered, however large its reply is.
 
-use std::io::{self, BufRead as _, BufReader, Read as _};
+use std::io::{self, BufRead, BufReader, Read as _};
 
 use kv_core::collections::{Call, Op, Token, tokens};
 use kv_core::pinned::{Handle, no_op};
@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 
 use crate::cluster::{TestCluster, n};
 use crate::frontends::Client;
-use crate::topology::listen;
+use crate::topology::{listen, three_groups};
 
 /// No estimate could foresee these replies: the transaction itself creates the string.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -29,12 +29,7 @@ async fn a_transaction_that_writes_returns_more_than_a_gibibyte() {
         }
         client.send(b"EXEC\r\n");
         let mut input = BufReader::with_capacity(1 << 20, &client.stream);
-        let mut expect = |skipped: u64, expected: &str| {
-            io::copy(&mut input.by_ref().take(skipped), &mut io::sink()).unwrap();
-            let mut line = String::new();
-            input.read_line(&mut line).unwrap();
-            assert_eq!(line.trim_end(), expected);
-        };
+        let mut expect = |skipped, expected: &str| expect(&mut input, skipped, expected);
         expect(0, "*6");
         expect(0, &format!(":{LENGTH}"));
         for _ in 0..4 {
@@ -102,4 +97,41 @@ async fn a_reply_of_many_tiny_elements_is_saved_for_a_retry() {
         let [Reply::Output(output)] = &replies[..] else { panic!("{replies:?}") };
         assert_eq!(tokens(output).filter(|it| *it == Token::Bulk(b"e")).count(), COUNT);
     }
+}
+
+/// The first pipeline is short enough to run step by step, and the second shares a transaction.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_read_of_several_groups_is_answered_before_a_later_write() {
+    const LENGTH: u64 = 3 << 20;
+    let cluster = three_groups(&[1, 2, 3]).await;
+    let server = listen(cluster.handle(n(1)), Options::default());
+    let mut client = Client::connect(server.local_addr());
+    let exchange = move || {
+        let keys = Vec::from_iter((0..12).map(|nth| format!("key{nth}")));
+        for (counts, last) in [(1, 'x'), (12, 'y')] {
+            for key in &keys {
+                client.line(&format!("SETRANGE {key} {} {last}", LENGTH - 1));
+            }
+            let writes = keys[..counts].iter().map(|key| format!("SET other-{key} 1\r\n"));
+            let (writes, all) = (writes.collect::<Vec<_>>().concat(), keys.join(" "));
+            client.send(format!("{writes}MGET {all}\r\nDEL key0\r\n").as_bytes());
+            let mut input = BufReader::with_capacity(1 << 20, &client.stream);
+            (0..counts).for_each(|_| expect(&mut input, 0, "+OK"));
+            expect(&mut input, 0, "*12");
+            for _ in &keys {
+                expect(&mut input, 0, &format!("${LENGTH}"));
+                expect(&mut input, LENGTH - 1, &last.to_string());
+            }
+            expect(&mut input, 0, ":1");
+        }
+    };
+    spawn_blocking(exchange).await.unwrap();
+}
+
+/// Skips some bytes, and checks the rest of the line.
+fn expect(input: &mut impl BufRead, skipped: u64, expected: &str) {
+    io::copy(&mut input.take(skipped), &mut io::sink()).unwrap();
+    let mut line = String::new();
+    input.read_line(&mut line).unwrap();
+    assert_eq!(line.trim_end(), expected);
 }

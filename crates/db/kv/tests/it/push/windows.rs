@@ -99,6 +99,10 @@ impl Application {
                 self.add(&format!("LPOP queue{name}"), &job);
             }
             7 => self.add("GET popular", "nil"),
+            8 => {
+                let reply = format!("[{} {}]", self.get(&key), self.get(&other));
+                self.add(&format!("MGET {key} {other}"), &reply);
+            }
             _ => self.add(&format!("GET {key}"), &self.get(&key)),
         }
     }
