@@ -13,6 +13,7 @@ mod breaker;
 mod clients;
 mod disks;
 mod episodes;
+mod fleet;
 mod frontends;
 mod history;
 mod holders;
@@ -79,7 +80,10 @@ async fn every_answer_can_be_explained_whatever_breaks() {
     }
     let queue = [0, 1, 2].map(|nth| Redis::of(&cluster, "queue", nth));
     let queue = queues::run(Arc::clone(&load), queue, prng.split());
-    let queue = tokio::spawn(queue);
+    let workers = (0..fleet::WORKERS).map(|nth| Redis::of(&cluster, "fleet", nth)).collect();
+    let fleet =
+        fleet::run(Arc::clone(&load), Redis::of(&cluster, "fleet", 0), workers, prng.split());
+    let queue = tokio::spawn(async { <[String; 2]>::from(tokio::join!(queue, fleet)).join(" ") });
 
     let mut breaker = Breaker::new(cluster, groups);
     let episodes = inject(&mut breaker, &load, directory, seed, Duration::from_secs(seconds)).await;
@@ -215,6 +219,8 @@ fn start_clients(cluster: &Cluster, load: &Arc<Load>, prng: &mut Prng) -> JoinSe
     let mut clients = JoinSet::new();
     let pipelining = Redis::of(cluster, "pipeline", 0);
     clients.spawn(pipelines::send_pipelines(Arc::clone(load), pipelining));
+    let mixing = Redis::of(cluster, "mixed", 1);
+    clients.spawn(pipelines::send_mixed_pipelines(Arc::clone(load), mixing, prng.split()));
     for number in 0..2 {
         let redis = |name: &str| Redis::of(cluster, name, number);
         let name = |frontend: &str| format!("{frontend} {number}");
