@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::change::Change;
+use crate::change::{Change, Space};
 use crate::family::{GENERATION_BYTES, collection_of};
 use crate::redis_key::key_of;
 use crate::stamp::{Incarnation, Stamp, Time};
 use crate::table::{Row, Segments, Table};
+use crate::text::split_text;
 use crate::vector::Vector;
 
 /// Accompanies a [`Down`](crate::Down) from [`Region::poll_update`](crate::Region::poll_update) to
@@ -53,18 +54,22 @@ pub struct Absence {
     pub shared: Vector,
     /// The other regions' incarnations. No absent region has their later writes.
     pub present: Vec<Incarnation>,
-    /// What their later writes to sets and hashes stored, if those are no longer in the table.
+    /// What their later writes stored, if those are no longer in the table.
     pub overwritten: Vec<Overwritten>,
     /// Set if they only lag: a time by every clock up to which their writes have arrived, and the
     /// writes that all of them had then.
     pub delivered: Option<(u64, Vector)>,
 }
 
-/// By key, the generations that replaced members and fields stored.
+/// By key, the encoded generations of replaced registers.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Overwritten(Arc<BTreeMap<Box<[u8]>, Generations>>);
+pub struct Overwritten {
+    elements: Arc<BTreeMap<Box<[u8]>, BTreeSet<Generation>>>,
+    /// `SET KEEPTTL` links a string to the one that it replaces. A region has only its latest.
+    strings: Arc<BTreeMap<Box<[u8]>, Generation>>,
+}
 
-type Generations = BTreeSet<[u8; GENERATION_BYTES]>;
+type Generation = [u8; GENERATION_BYTES];
 
 impl Absence {
     /// Whether an absent region has made a write since it became absent.
@@ -75,22 +80,34 @@ impl Absence {
 }
 
 impl Overwritten {
-    /// Records a register that is being replaced, if it is a live member or field.
+    /// Records a register that is being replaced, if it is a live string, member or field.
     pub fn note(&mut self, row: &Row<'_>) {
-        let key = collection_of(row.space, row.name).and_then(|_| key_of(row.space, row.name));
-        let Some((key, value)) = key.zip(row.value) else {
+        let Some((key, value)) = key_of(row.space, row.name).zip(row.value) else {
             return;
         };
-        // Old data stores no generation, which zeros stand for.
-        let generation = value.first_chunk().copied().unwrap_or_default();
-        if !self.0.get(key).is_some_and(|all| all.contains(&generation)) {
-            Arc::make_mut(&mut self.0).entry(key.into()).or_default().insert(generation);
+        if row.space == Space::Value {
+            let deadline_ms = split_text(value).1.unwrap_or(i64::MAX).cast_unsigned();
+            let generation = u128::from(row.stamp.time.raw()) << 64 | u128::from(deadline_ms);
+            Arc::make_mut(&mut self.strings).insert(key.into(), generation.to_be_bytes());
+        } else if collection_of(row.space, row.name).is_some() {
+            // Old data stores no generation, which zeros stand for.
+            let generation = value.first_chunk().copied().unwrap_or_default();
+            if !self.elements.get(key).is_some_and(|all| all.contains(&generation)) {
+                Arc::make_mut(&mut self.elements).entry(key.into()).or_default().insert(generation);
+            }
+        }
+    }
+
+    /// Forgets the string of a key that has none any more.
+    pub(crate) fn forget_string(&mut self, key: &[u8]) {
+        if self.strings.contains_key(key) {
+            Arc::make_mut(&mut self.strings).remove(key);
         }
     }
 
     /// The encoded generations of a key.
     pub fn of(&self, key: &[u8]) -> impl Iterator<Item = &[u8; GENERATION_BYTES]> + use<'_> {
-        self.0.get(key).into_iter().flatten()
+        self.elements.get(key).into_iter().flatten().chain(self.strings.get(key))
     }
 }
 

@@ -107,14 +107,11 @@ impl Run<'_> {
         for region in heavy {
             self.world.act(*region, |it, _| it.throttle = Some(Throttle::new(SLOW_LINK_BYTES)));
         }
-        // Two regions each create and delete one key a second.
-        let rows_max = 4 * RETAINED_SECONDS;
         let large_writers = heavy.len().max(1) + usize::from(load == Load::LongNames);
-        // With two slow links from one region, only the rows are bounded: see the manual's limits.
-        let bytes_max = match (link, all.len()) {
-            (BadLink::Slow, 3..) => usize::MAX,
-            _ => large_writers * HEAVY_VALUE_BYTES * RETAINED_SECONDS,
-        };
+        // A region that is behind two slow links keeps what either of its peers may still need.
+        let retained = RETAINED_SECONDS * if heavy.is_empty() { 1 } else { all.len() - 1 };
+        // Two regions each create and delete one key a second.
+        let (rows_max, bytes_max) = (4 * retained, large_writers * HEAVY_VALUE_BYTES * retained);
         let (mut peaks, mut extended) = (Vec::new(), Vec::new());
         for second in 0..SECONDS {
             let network = self.world.network_mut();
@@ -155,7 +152,8 @@ impl Run<'_> {
         self.pass(Duration::from_mins(4))?;
         for key in extended {
             self.expect(&all, &format!("HLEN {key}"), &[1..=1])?;
-            self.redis(all[0], &format!("DEL {key}"))?;
+            self.expect(&all, &format!("STRLEN {key}s"), &[1..=1])?;
+            self.redis(all[0], &format!("DEL {key} {key}s"))?;
         }
         if link == BadLink::FlappingInOutage {
             self.expect(&all, "HLEN late; TTL late", &[1..=1, -1..=-1])?;
@@ -165,8 +163,8 @@ impl Run<'_> {
         self.wait_until("nothing is left", |run| Ok(run.most_held(&all) == (0, 0)))
     }
 
-    /// The first region overwrites the only field of the second one's hash, and lets it expire. The
-    /// second extends the hash much later. Returns its key if that was concurrent.
+    /// The first region overwrites the second one's string and the only field of its hash, and lets
+    /// both expire. The second extends them much later. Returns the hash's key if that was concurrent.
     fn extend_overwritten(
         &mut self,
         all: &[NodeId],
@@ -177,18 +175,23 @@ impl Run<'_> {
             created.filter(|it| it % 5 == 0).map(|it| format!("overwritten{it}"))
         };
         if let Some(key) = key(0) {
-            self.redis(all[1], &format!("HSET {key} f v"))?;
+            self.redis(all[1], &format!("SET {key}s v; HSET {key} f v"))?;
         }
         // A hash that has not arrived would be created again, with an expiry of its own.
         if let Some(key) = key(2)
             && self.redis(all[0], &format!("HLEN {key}"))? == [1]
         {
+            self.redis(all[0], &format!("SET {key}s w KEEPTTL; PEXPIRE {key}s 100"))?;
             self.redis(all[0], &format!("HSET {key} f w; PEXPIRE {key} 100"))?;
         }
         let Some(key) = key(22) else {
             return Ok(None);
         };
-        Ok((self.redis(all[1], &format!("EXPIRE {key} 5000"))? == [1]).then_some(key))
+        let replies = self.redis(all[1], &format!("EXPIRE {key}s 5000; EXPIRE {key} 5000"))?;
+        if replies[0] != replies[1] {
+            self.redis(all[1], &format!("DEL {key} {key}s"))?;
+        }
+        Ok((replies == [1, 1]).then_some(key))
     }
 
     /// The third region gets a key of the first that only the second knows it to have, and extends it.

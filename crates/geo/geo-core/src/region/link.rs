@@ -102,8 +102,9 @@ impl Peer {
     }
 
     pub(super) fn is_present(&self, now: Instant) -> bool {
-        let is_backlogged =
-            self.out.snapshot.is_some() && now.since(self.link.exposed_at) >= SETTLE;
+        // Before a new session, nothing is sent until the snapshot's last packets have arrived.
+        let gets_nothing_new = self.out.snapshot.is_some() || self.out.needs_session;
+        let is_backlogged = gets_nothing_new && now.since(self.link.exposed_at) >= SETTLE;
         self.is_connected(now) && !is_backlogged
     }
 

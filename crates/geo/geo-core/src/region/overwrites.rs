@@ -1,4 +1,4 @@
-//! The generations that an absent region is known to have, after its elements were overwritten.
+//! The generations that an absent region is known to have, after its writes were overwritten.
 //!
 //! A peer behind a slow link counts as absent, but its own writes still arrive. It may extend the
 //! generations of those, so they must not be evicted without it. Its registers show which these
@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use stdx::Instant;
 
+use crate::change::Space;
 use crate::region::peer::Peer;
 use crate::share::Overwritten;
 use crate::stamp::Incarnation;
@@ -45,6 +46,9 @@ impl Overwrites {
     /// Notes that one row replaces another.
     #[inline]
     pub(super) fn on_replaced(&mut self, winner: &Row<'_>, replaced: &Row<'_>) {
+        if winner.space == Space::Value && winner.value.is_none() {
+            return self.0.values_mut().for_each(|it| it.elements.forget_string(winner.name));
+        }
         let writer = replaced.stamp.origin.life();
         for record in self.0.values_mut().filter(|it| it.incarnations.contains(&writer)) {
             // The peer's own new value shows the generation that it has now.

@@ -44,6 +44,10 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 /// The limit on unacknowledged packets.
 const FLIGHTS_MAX: usize = 12;
 
+/// The same on a link where packets queue for seconds. This region's acknowledgements wait in that
+/// queue too, and so would throttle the opposite direction.
+const QUEUED_FLIGHTS_MAX: usize = 2;
+
 /// After this much silence, a peer's snapshot is dropped, because it keeps old rows in memory.
 const SNAPSHOT_SILENCE: Duration = Duration::from_secs(60);
 
@@ -454,7 +458,8 @@ fn prepare(peer: &mut Peer, now: Instant, collected: &Vector, config: &Config) -
     }
     let out = &mut peer.out;
     let must_restart = out.needs_session && out.snapshot.is_none();
-    if out.flights.len() >= if must_restart { 1 } else { FLIGHTS_MAX } {
+    let flights_max = if out.has_long_queue() { QUEUED_FLIGHTS_MAX } else { FLIGHTS_MAX };
+    if out.flights.len() >= if must_restart { 1 } else { flights_max } {
         return false;
     }
     if must_restart {

@@ -398,6 +398,11 @@ impl Peer {
 }
 
 impl Outgoing {
+    /// Whether the last round trip took longer than any distance explains.
+    pub(super) fn has_long_queue(&self) -> bool {
+        self.trip > ACK_TIMEOUT_MIN
+    }
+
     /// Begins a session. A full resync starts at the beginning of the feed.
     pub(super) fn open(&mut self, now: Instant, full: bool) {
         (self.is_open, self.number, self.full) = (true, 0, full);
@@ -455,7 +460,12 @@ impl Outgoing {
             (self.settled, self.left_out) = (self.confirmed, BTreeSet::new());
         }
         self.left_out.extend(incarnations);
-        self.restart_from(0);
+        if self.full && self.is_open {
+            // It leaves out nothing, and on a slow link a restarted one might never end.
+            self.confirmed = 0;
+        } else {
+            self.restart_from(0);
+        }
     }
 
     /// Whether it has acknowledged an incarnation's write at a position in the feed.

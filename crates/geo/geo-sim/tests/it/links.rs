@@ -78,3 +78,13 @@ fn memory_is_bounded_if_regions_write_the_same_hashes_over_a_link_that_is_slow_b
 fn memory_is_bounded_if_the_names_of_expired_keys_exceed_the_link_to_their_region() {
     check_load(BadLink::Slow, 2, Load::LongNames);
 }
+
+#[test]
+fn memory_is_bounded_if_regions_write_the_same_hashes_over_two_slow_links() {
+    check_load(BadLink::Slow, 3, Load::SameHashes);
+}
+
+#[test]
+fn memory_is_bounded_if_the_names_of_expired_keys_exceed_two_links() {
+    check_load(BadLink::Slow, 3, Load::LongNames);
+}
