@@ -54,6 +54,9 @@ pub use replica::{
 pub use share::{Absence, Horizon, LostWrites, Overwritten, Share};
 pub use stamp::{Clock, Incarnation, Origin, Stamp, Time};
 pub use state::State;
-pub use table::{Applied, Classes, Classify, Kind, Row, Staged, Table, WriteBuffer, reclassify};
+pub use table::{
+    Applied, Classes, Classify, Kind, Overlay, Row, Staged, Table, TableRows, WriteBuffer,
+    reclassify,
+};
 pub use text::{split_text, text_of, text_suffix};
 pub use vector::Vector;

@@ -25,6 +25,15 @@ struct Block {
     ends: Vec<u32>,
 }
 
+/// Names in order.
+#[derive(Debug)]
+pub(crate) struct Listed<'a> {
+    names: &'a Names,
+    /// The block of the next name, and its index there.
+    block: Option<&'a Block>,
+    at: usize,
+}
+
 impl Names {
     /// Adds a name, unless it is present.
     pub(crate) fn insert(&mut self, name: &[u8]) {
@@ -84,24 +93,50 @@ impl Names {
     }
 
     /// The names in order, starting at a bound.
-    pub(crate) fn listed<'a>(
-        &'a self,
-        start: Bound<&[u8]>,
-    ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    #[inline]
+    pub(crate) fn listed(&self, start: Bound<&[u8]>) -> Listed<'_> {
         let (name, is_behind) = match start {
             Bound::Included(name) => (name, false),
             Bound::Excluded(name) => (name, true),
             Bound::Unbounded => (&[][..], false),
         };
         let first = self.blocks.range::<[u8], _>(up_to(name)).next_back();
-        let skipped = first.map_or(0, |(_, block)| match block.find(name) {
-            Ok(at) => at + usize::from(is_behind),
-            Err(at) => at,
+        let found = first.map(|(_, block)| match block.find(name) {
+            Ok(at) => (block, at + usize::from(is_behind)),
+            Err(at) => (block, at),
         });
-        let later = (Bound::Excluded(name), Bound::Unbounded);
-        let later = self.blocks.range::<[u8], _>(later);
-        let first = first.into_iter().flat_map(move |(_, block)| block.names(skipped));
-        first.chain(later.flat_map(|(_, block)| block.names(0)))
+        match found.filter(|(block, at)| *at < block.ends.len()) {
+            Some((block, at)) => Listed { names: self, block: Some(block), at },
+            None => self.blocks_after(name),
+        }
+    }
+
+    /// The names of the blocks whose keys follow a name.
+    fn blocks_after(&self, name: &[u8]) -> Listed<'_> {
+        let later = self.blocks.range::<[u8], _>((Bound::Excluded(name), Bound::Unbounded));
+        let block = later.map(|(_, block)| block).find(|block| !block.ends.is_empty());
+        Listed { names: self, block, at: 0 }
+    }
+}
+
+impl<'a> Listed<'a> {
+    #[inline]
+    pub(crate) fn peek(&self) -> Option<&'a [u8]> {
+        self.block.map(|block| block.name(self.at))
+    }
+}
+
+impl<'a> Iterator for Listed<'a> {
+    type Item = &'a [u8];
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        let (block, name) = self.block.zip(self.peek())?;
+        self.at += 1;
+        if self.at == block.ends.len() {
+            *self = self.names.blocks_after(name);
+        }
+        Some(name)
     }
 }
 
@@ -131,10 +166,6 @@ impl Block {
 
     fn name(&self, at: usize) -> &[u8] {
         &self.bytes[self.start(at)..self.ends[at] as usize]
-    }
-
-    fn names(&self, at: usize) -> impl Iterator<Item = &[u8]> {
-        (at..self.ends.len()).map(|at| self.name(at))
     }
 
     /// A name's index, or its insertion point.

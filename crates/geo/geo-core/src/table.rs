@@ -10,6 +10,7 @@ mod delta;
 mod feed;
 mod index;
 mod kind;
+mod listing;
 mod packing;
 mod partition;
 mod prefetch;
@@ -34,11 +35,12 @@ pub use block::WriteBuffer;
 pub(crate) use block::{Block, Position};
 use cow::CowPartition;
 pub use kind::Kind;
+pub use listing::TableRows;
 pub(crate) use packing::{Adoption, Segments};
 use partition::Partition;
 pub(crate) use prefetch::prefetch;
 pub use row::Row;
-pub use staged::Staged;
+pub use staged::{Overlay, Staged};
 use tally::Tallies;
 pub use tally::{Classes, Classify, reclassify};
 
@@ -74,6 +76,8 @@ struct Keys {
     partitions: Vec<CowPartition>,
     /// The [`fence`] of each partition's start, which decides most searches without a cache miss.
     fences: Vec<u128>,
+    /// The fences of what follows those 16 bytes, for names that have a long common prefix.
+    second_fences: Vec<u128>,
     count: usize,
     deleted: usize,
     /// The length of the names of the tombstones.
@@ -269,35 +273,15 @@ impl Table {
 
     /// The rows of a space whose names begin with `prefix` and follow `after`, in order, including
     /// tombstones.
-    pub fn rows<'table, 'prefix>(
-        &'table self,
-        space: Space,
-        prefix: &'prefix [u8],
-        after: Option<&[u8]>,
-    ) -> impl Iterator<Item = Row<'table>> + use<'table, 'prefix> {
-        let start = match after {
-            Some(after) if after >= prefix => Bound::Excluded(after),
-            _ => Bound::Included(prefix),
-        };
-        let rows = self.starting_at(space, start);
-        rows.take_while(move |row| row.name.starts_with(prefix))
+    #[must_use]
+    pub fn rows(&self, space: Space, prefix: &[u8], after: Option<&[u8]>) -> TableRows<'_> {
+        self.listing(space, prefix, start_of(prefix, after))
     }
 
     /// The rows of a space from a bound on, in order, including tombstones.
-    pub fn starting_at<'a>(
-        &'a self,
-        space: Space,
-        start: Bound<&[u8]>,
-    ) -> impl Iterator<Item = Row<'a>> + use<'a> {
-        let keys = &self.spaces[space.number()];
-        let at = match start {
-            Bound::Included(name) | Bound::Excluded(name) => keys.locate(name),
-            Bound::Unbounded => 0,
-        };
-        let later = keys.partitions[at + 1..].iter();
-        let later = later.flat_map(|partition| partition.rows(&self.hasher, Bound::Unbounded));
-        let rows = keys.partitions[at].rows(&self.hasher, start).chain(later);
-        rows.map(|(row, _)| row)
+    #[must_use]
+    pub fn starting_at(&self, space: Space, start: Bound<&[u8]>) -> TableRows<'_> {
+        self.listing(space, b"", start)
     }
 
     /// As [`rows`](Self::rows), but unpacks their segments.
@@ -407,6 +391,7 @@ impl Keys {
         Self {
             partitions: vec![Partition::empty(space).into()],
             fences: vec![0],
+            second_fences: vec![0],
             count: 0,
             deleted: 0,
             deleted_bytes: 0,
@@ -426,7 +411,13 @@ impl Keys {
         if self.fences[end - 1] < wanted {
             return end - 1;
         }
-        let first = self.fences.partition_point(|fence| *fence < wanted);
+        let first = wanted.checked_sub(1).map_or(0, |it| count_up_to(&self.fences[..end], it));
+        let (seconds, wanted) = (&self.second_fences[first..end], second_fence(name));
+        let count = count_up_to(seconds, wanted);
+        if count == 0 || seconds[count - 1] < wanted {
+            return first + count - 1;
+        }
+        let (first, end) = (first + seconds.partition_point(|it| *it < wanted), first + count);
         let tied = &self.partitions[first..end];
         first + tied.partition_point(|partition| *partition.segment.start <= *name) - 1
     }
@@ -440,6 +431,8 @@ impl Keys {
     fn replace(&mut self, range: Range<usize>, partitions: Vec<Partition>) {
         let fences = partitions.iter().map(|it| fence(&it.segment.start));
         self.fences.splice(range.clone(), fences);
+        let seconds = partitions.iter().map(|it| second_fence(&it.segment.start));
+        self.second_fences.splice(range.clone(), seconds);
         self.partitions.splice(range, partitions.into_iter().map(Into::into));
     }
 }
@@ -466,4 +459,15 @@ fn fence(name: &[u8]) -> u128 {
         padded[..name.len()].copy_from_slice(name);
         padded
     }))
+}
+
+#[inline]
+fn second_fence(name: &[u8]) -> u128 {
+    fence(name.get(size_of::<u128>()..).unwrap_or_default())
+}
+
+/// Where the names that have a prefix and follow `after` begin.
+#[inline]
+fn start_of<'a>(prefix: &'a [u8], after: Option<&'a [u8]>) -> Bound<&'a [u8]> {
+    after.filter(|after| *after >= prefix).map_or(Bound::Included(prefix), Bound::Excluded)
 }

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use geo_core::{CensusRules, Lifespan, Lifespans, Replica, Row, Space, key_of, split_name};
+use geo_core::{
+    CensusRules, Lifespan, Lifespans, Replica, Row, Space, key_of, split_name, split_text,
+};
 
 use crate::hash::split_field_name;
 use crate::keyspace::Keyspace;
@@ -148,6 +150,9 @@ impl View<'_> {
 fn lifespan(replica: &mut Replica, key: &[u8]) -> Lifespan {
     let view = View::at(replica, 0);
     let generations = view.generations(key);
+    if generations.live_string().is_some_and(|it| it.deadline_ms == FOREVER) {
+        return Lifespan::Unlimited;
+    }
     let parts = view.visible_parts(&Counter::of(key), &generations).into_iter();
     let string = parts.map(|it| it.generation).chain(generations.live_string());
     let mut latest_ms = string.map(|it| it.deadline_ms).max();
@@ -174,11 +179,19 @@ fn lifespan(replica: &mut Replica, key: &[u8]) -> Lifespan {
     }
 }
 
-/// Recognizes the usual `INCR`, `HSET` and `SADD` with one lookup: the row replaces a register of
-/// its own generation, and nothing makes the time of either matter.
+/// Recognizes the usual `SET`, `INCR`, `HSET` and `SADD` with few lookups: the row replaces a
+/// register of its own generation, and nothing makes the time of either matter.
 fn keeps_lifespan(replica: &Replica, row: &Row<'_>) -> bool {
     let view = View::at(replica, 0);
     let split = match row.space {
+        Space::Value => {
+            let is_plain =
+                |value: Option<&[u8]>| value.is_some_and(|it| split_text(it).1.is_none());
+            return is_plain(row.value)
+                && view.get(Space::Value, row.name).is_some_and(|it| is_plain(it.value))
+                && !view.has_deadlines(row.name)
+                && view.renewal(row.name).is_none();
+        }
         Space::Count => split_name(row.name),
         Space::Member => split_name(row.name).map(|(key, _)| (key, &[][..])),
         Space::Wish => split_field_name(row.name).map(|(key, _, suffix)| (key, suffix)),

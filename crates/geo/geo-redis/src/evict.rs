@@ -6,7 +6,6 @@
 //! it writes meanwhile. Those are evicted once they have expired in its own view too.
 
 use core::cell::LazyCell;
-use core::ops::Bound;
 use std::collections::{BTreeMap, BTreeSet};
 
 use geo_core::{Absence, Change, Entry, Row, Space, Time, Vector, split_text};
@@ -157,8 +156,7 @@ pub(crate) fn is_key_covered(view: View<'_>, key: &[u8], vector: &Vector) -> boo
     let table = view.replica.table();
     let string = view.staged.row(Space::Value, key).or_else(|| table.row(Space::Value, key));
     let is_covered = |space, prefix: Name| {
-        let rows = view.staged.starting_at(table, space, Bound::Included(&prefix));
-        rows.take_while(|it| it.name.starts_with(&prefix)).all(|it| vector.covers(it.stamp))
+        view.staged.rows(table, space, &prefix, None).all(|it| vector.covers(it.stamp))
     };
     string.is_none_or(|it| vector.covers(it.stamp))
         && view.get_expiry(key).is_none()

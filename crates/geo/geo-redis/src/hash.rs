@@ -197,15 +197,13 @@ fn hash_cells<'a>(
     key: &[u8],
     after: Option<&[u8]>,
 ) -> impl Iterator<Item = (&'a [u8], Cell<'a>)> + use<'a> {
-    let cells = view.has(Kind::Field).then(|| {
-        let prefix = hash_name(key, b"");
-        // No part has so long a run of these bytes.
-        let after = after.map(|field| hash_name(key, &member_name(field, &[0xff; 32])));
-        let length = prefix.len();
-        view.range(Space::Wish, &prefix, after.as_deref()).filter_map(move |cell| {
-            let (field, name) = split_name(&cell.name[length..])?;
-            Some((field, Cell { name, ..cell }))
-        })
-    });
-    cells.into_iter().flatten()
+    let prefix = hash_name(key, b"");
+    // No part has so long a run of these bytes.
+    let after = after.map(|field| hash_name(key, &member_name(field, &[0xff; 32])));
+    let length = prefix.len();
+    let rows = view.rows_if(view.has(Kind::Field), Space::Wish, &prefix, after.as_deref());
+    rows.filter_map(move |row| {
+        let (field, name) = split_name(&row.name[length..])?;
+        Some((field, Cell { name, ..Cell::of(row) }))
+    })
 }

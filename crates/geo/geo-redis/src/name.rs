@@ -2,8 +2,8 @@
 
 use smallvec::SmallVec;
 
-/// The name of a register, or a short value.
-pub(crate) type Name = SmallVec<[u8; 128]>;
+/// The name of a register, or a short value. Moving a larger one would call `memcpy`.
+pub(crate) type Name = SmallVec<[u8; 96]>;
 
 #[inline]
 pub(crate) fn concat(first: &[u8], second: &[u8]) -> Name {

@@ -8,10 +8,13 @@ use geo_core::{Space, split_name};
 use crate::census::RecentCount;
 use crate::hash::{HASH_PREFIX, hash_name};
 use crate::name::{Name, member_name};
-use crate::view::{Content, View};
+use crate::view::{Cell, Content, View};
 
 /// The memory for positions. The oldest cursors become invalid first.
 const CURSOR_BYTES_MAX: usize = 32 << 20;
+
+/// A seek costs about as much as passing this many registers.
+const STEPS_BEFORE_SEEK: usize = 8;
 
 /// A key can turn from a set, hash or counter into a string without ceasing to exist, but not the other
 /// way. In this order, an iteration therefore finds every key that exists throughout.
@@ -129,14 +132,15 @@ fn names<'a>(view: View<'a>, space: Space, after: Option<Bytes>) -> impl Iterato
         if space == Space::Value {
             return cells.next().map(|cell| cell.name);
         }
-        if last.is_some() {
-            cells = seek(last);
-        }
         let previous = last.or(after.as_deref());
-        let mut keys =
-            cells.by_ref().filter_map(|it| Some(split_name(&it.name[prefix.len()..])?.0));
-        let key = keys.find(|key| Some(*key) != previous)?;
-        last = Some(key);
+        let new_key = |cell: Cell<'a>| {
+            Some(split_name(&cell.name[prefix.len()..])?.0).filter(|key| Some(*key) != previous)
+        };
+        let near = cells.by_ref().take(STEPS_BEFORE_SEEK).find_map(new_key);
+        last = Some(near.or_else(|| {
+            cells = seek(previous);
+            cells.find_map(new_key)
+        })?);
         last
     })
 }

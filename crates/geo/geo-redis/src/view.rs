@@ -1,10 +1,9 @@
 //! Reads a replica, overlaid with writes that are not durable yet, as one Redis keyspace.
 
 use core::iter;
-use core::ops::Bound;
 
 pub(crate) use geo_core::EXPIRY_PREFIX;
-use geo_core::{Key, Kind, RENEWAL_PREFIX, Replica, Row, Space, Staged, Time, split_text};
+use geo_core::{Key, Kind, Overlay, RENEWAL_PREFIX, Replica, Row, Space, Staged, Time, split_text};
 use resp::parse_i64;
 use smallvec::SmallVec;
 
@@ -196,7 +195,9 @@ impl<'a> View<'a> {
         after: Option<&'k [u8]>,
     ) -> impl Iterator<Item = (&'a [u8], Generation)> + use<'a, 'k> {
         let fields = self.fields(key, after).map(|(name, (_, generation))| (name, generation));
-        fields.chain(iter::once(()).flat_map(move |()| self.members(key, after)))
+        let mut members = None;
+        let members = move || members.get_or_insert_with(|| self.members(key, after)).next();
+        fields.chain(iter::from_fn(members))
     }
 
     /// Whether a set has an unexpired member, even if a string hides the set.
@@ -229,12 +230,11 @@ impl<'a> View<'a> {
         key: &[u8],
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = Cell<'a>> + use<'a> {
-        let cells = self.has_any(space).then(|| {
-            let (prefix, after) = (member_name(key, b""), after.map(|it| member_name(key, it)));
-            let (cells, length) = (self.range(space, &prefix, after.as_deref()), prefix.len());
-            cells.map(move |cell| Cell { name: &cell.name[length..], ..cell })
-        });
-        cells.into_iter().flatten().filter(|cell| cell.value.is_some())
+        let (prefix, after) = (member_name(key, b""), after.map(|it| member_name(key, it)));
+        let length = prefix.len();
+        let rows = self.rows_if(self.has_any(space), space, &prefix, after.as_deref());
+        let live = rows.filter(|row| row.value.is_some());
+        live.map(move |row| Cell { name: &row.name[length..], ..Cell::of(row) })
     }
 
     /// False only if a space has no live register.
@@ -282,11 +282,23 @@ impl<'a> View<'a> {
         prefix: &[u8],
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = Cell<'a>> + use<'a> {
-        let after = after.filter(|after| *after >= prefix);
-        let start = after.map_or(Bound::Included(prefix), Bound::Excluded);
-        let rows = self.staged.starting_at(self.replica.table(), space, start);
-        let prefix = Name::from_slice(prefix);
-        rows.take_while(move |row| row.name.starts_with(&prefix)).map(Cell::of)
+        self.rows_if(true, space, prefix, after).map(Cell::of)
+    }
+
+    /// The rows of [`range`](Self::range), or none if the caller knows that it wants none.
+    #[inline]
+    pub(crate) fn rows_if(
+        self,
+        is_wanted: bool,
+        space: Space,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+    ) -> Overlay<'a> {
+        if is_wanted {
+            self.staged.rows(self.replica.table(), space, prefix, after)
+        } else {
+            Overlay::default()
+        }
     }
 
     fn cell(self, space: Space, name: &[u8]) -> Option<Cell<'a>> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use foldhash::fast::FixedState;
 
 use crate::change::Space;
-use crate::names::Names;
+use crate::names::{Listed, Names};
 use crate::stamp::Stamp;
 use crate::table::delta::{Delta, Slot};
 use crate::table::index;
@@ -40,6 +40,16 @@ pub(super) struct Partition {
     added: Names,
     /// An estimate of the bytes that packing would free. 0 if nothing has changed.
     pub(super) waste: usize,
+}
+
+/// The rows of a partition in order, with their marks.
+#[derive(Debug)]
+pub(super) struct Rows<'a> {
+    partition: &'a Partition,
+    pub(super) hasher: &'a FixedState,
+    /// That of the next record, or the segment's length.
+    ordinal: u16,
+    added: Listed<'a>,
 }
 
 impl Partition {
@@ -210,31 +220,17 @@ impl Partition {
     }
 
     /// The rows from a bound on, in order, with their marks.
-    pub(super) fn rows<'a>(
-        &'a self,
-        hasher: &'a FixedState,
-        start: Bound<&[u8]>,
-    ) -> impl Iterator<Item = (Row<'a>, u64)> + use<'a> {
-        let ordinals = self.segment.rank(start)..self.segment.len();
-        let mut ordinals = ordinals.filter(|it| !self.removed.contains(it)).peekable();
-        let mut added = self.added.listed(start).peekable();
-        core::iter::from_fn(move || {
-            let record = ordinals.peek().map(|it| (*it, self.segment.row(*it)));
-            let next = added.peek().copied();
-            let name = match record.filter(|(_, row)| next.is_none_or(|next| row.name < next)) {
-                Some((ordinal, row)) => {
-                    ordinals.next();
-                    if !self.is_superseded(ordinal) {
-                        return Some((row, self.record_mark(ordinal)));
-                    }
-                    row.name
-                }
-                None => added.next()?,
-            };
-            let number = self.delta.find(index::hash(hasher, self.segment.space, name), name);
-            let slot = self.delta.slot(number.expect("the delta has superseding and added rows"));
-            Some((self.delta.row(slot), slot.mark()))
-        })
+    pub(super) fn rows<'a>(&'a self, hasher: &'a FixedState, start: Bound<&[u8]>) -> Rows<'a> {
+        let ordinal = self.present_from(self.segment.rank(start));
+        Rows { partition: self, hasher, ordinal, added: self.added.listed(start) }
+    }
+
+    /// As [`rows`](Self::rows) from the prefix of a set or hash, without a search among the
+    /// records. Rows that follow the collection may be left out.
+    pub(super) fn collection<'a>(&'a self, hasher: &'a FixedState, prefix: &[u8]) -> Rows<'a> {
+        let first = self.segment.first_of(hasher, prefix);
+        let ordinal = first.map_or(self.segment.len(), |it| self.present_from(it));
+        Rows { partition: self, hasher, ordinal, added: self.added.listed(Bound::Included(prefix)) }
     }
 
     /// The rows of the delta.
@@ -293,7 +289,54 @@ impl Partition {
         ordinal.filter(|it| !self.removed.contains(it))
     }
 
+    /// The first ordinal from this one on whose key was not dropped.
+    #[inline]
+    fn present_from(&self, mut ordinal: u16) -> u16 {
+        while self.removed.contains(&ordinal) {
+            ordinal += 1;
+        }
+        ordinal
+    }
+
     fn record_mark(&self, ordinal: u16) -> u64 {
         self.marks.get(usize::from(ordinal)).copied().unwrap_or(0)
+    }
+}
+
+impl<'a> Rows<'a> {
+    /// The name of the next row.
+    #[inline]
+    pub(super) fn first_name(&self) -> Option<&'a [u8]> {
+        self.record().map(|row| row.name).into_iter().chain(self.added.peek()).min()
+    }
+
+    #[inline]
+    fn record(&self) -> Option<Row<'a>> {
+        let segment = &self.partition.segment;
+        (self.ordinal < segment.len()).then(|| segment.row(self.ordinal))
+    }
+}
+
+impl<'a> Iterator for Rows<'a> {
+    type Item = (Row<'a>, u64);
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        let Self { partition, hasher, ordinal, .. } = *self;
+        let added = self.added.peek();
+        let name = match self.record().filter(|row| added.is_none_or(|it| row.name < it)) {
+            Some(row) => {
+                self.ordinal = partition.present_from(ordinal + 1);
+                if !partition.is_superseded(ordinal) {
+                    return Some((row, partition.record_mark(ordinal)));
+                }
+                row.name
+            }
+            None => self.added.next()?,
+        };
+        let delta = &partition.delta;
+        let number = delta.find(index::hash(hasher, partition.segment.space, name), name);
+        let slot = delta.slot(number.expect("the delta has superseding and added rows"));
+        Some((delta.row(slot), slot.mark()))
     }
 }

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use foldhash::fast::FixedState;
 
 use crate::change::{Change, Space};
+use crate::family::collection_of;
 use crate::table::index::{self, Index};
 use crate::table::prefetch::{prefetch_item, prefetch_record};
 use crate::table::record::{self, record_bytes};
@@ -31,6 +32,9 @@ pub(super) struct Segment {
     offsets: Box<[u32]>,
     /// Maps hashes to ordinals.
     index: Index,
+    /// The ordinal of the first row of each set or hash, and an index of those by its prefix.
+    firsts: Box<[u16]>,
+    collections: Index,
     large: Vec<Change>,
     /// The size of all rows, including large ones.
     pub(super) bytes: usize,
@@ -56,6 +60,7 @@ impl Segment {
                 large.push(row.to_change());
             }
         }
+        let (firsts, collections) = index_collections(hasher, rows);
         Self {
             space,
             start: start.into(),
@@ -63,6 +68,8 @@ impl Segment {
             records: records.into(),
             offsets: offsets.into(),
             index,
+            firsts,
+            collections,
             large,
             ancestors: Vec::new(),
             unpacked: OnceLock::new(),
@@ -99,6 +106,8 @@ impl Segment {
             records: records.into(),
             offsets: offsets.into(),
             index: self.index.clone(),
+            firsts: self.firsts.clone(),
+            collections: self.collections.clone(),
             large: self.large.clone(),
             ancestors,
             unpacked: OnceLock::new(),
@@ -151,6 +160,14 @@ impl Segment {
     #[inline]
     pub(super) fn prefetch(&self, ordinal: u16) {
         prefetch_record(&self.records, self.offsets[usize::from(ordinal)] as usize);
+    }
+
+    /// The ordinal of the first record of the set or hash that has a prefix.
+    #[inline]
+    pub(super) fn first_of(&self, hasher: &FixedState, prefix: &[u8]) -> Option<u16> {
+        let is_wanted = |number: usize| self.row(self.firsts[number]).name.starts_with(prefix);
+        let number = self.collections.find(index::hash(hasher, self.space, prefix), is_wanted)?;
+        Some(self.firsts[number])
     }
 
     /// The number of records before a bound.
@@ -225,6 +242,20 @@ impl Segment {
             records.extend_from_slice(&self.records[self.extent(ordinals)]);
         }
     }
+}
+
+fn index_collections(hasher: &FixedState, rows: &[Row<'_>]) -> (Box<[u16]>, Index) {
+    let (mut found, mut previous) = (Vec::new(), None);
+    for (ordinal, row) in rows.iter().enumerate() {
+        let prefix = collection_of(row.space, row.name);
+        if let Some(prefix) = prefix.filter(|_| prefix != previous) {
+            found.push((ordinal_of(ordinal), index::hash(hasher, row.space, prefix)));
+        }
+        previous = prefix;
+    }
+    let mut index = Index::with_capacity(found.len());
+    found.iter().enumerate().for_each(|(number, (_, hash))| index.insert(*hash, number));
+    (found.into_iter().map(|(ordinal, _)| ordinal).collect(), index)
 }
 
 #[inline]

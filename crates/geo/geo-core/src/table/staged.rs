@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, VecDeque};
 use foldhash::fast::FixedState;
 
 use crate::change::{Change, Space};
-use crate::table::{Kind, Row, Table, WriteBuffer, index};
+use crate::table::{Kind, Row, Table, TableRows, WriteBuffer, index, start_of};
 
 const BUCKETS_MIN: usize = 256;
 
@@ -51,6 +51,37 @@ struct Link {
     is_latest: bool,
     /// Its name is in `added`.
     is_added: bool,
+}
+
+/// The rows of a table in order, with staged writes in their place.
+#[derive(Debug, Default)]
+pub struct Overlay<'a> {
+    /// `None` if the space has no write.
+    staged: Option<(&'a Staged, Space)>,
+    durable: TableRows<'a>,
+    /// A durable row that follows `added`.
+    pending: Option<Row<'a>>,
+    /// The next name that has no live row in the table.
+    added: Option<&'a [u8]>,
+    prefix_bytes: usize,
+}
+
+impl<'a> Iterator for Overlay<'a> {
+    type Item = Row<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Row<'a>> {
+        let Some((staged, space)) = self.staged else {
+            return self.durable.next();
+        };
+        let row = self.pending.take().or_else(|| self.durable.next());
+        let Some(name) = self.added.filter(|it| row.is_none_or(|row| *it <= row.name)) else {
+            return staged.row(space, row?.name).or(row);
+        };
+        self.pending = row.filter(|it| it.name != name);
+        self.added = staged.first_added(space, &name[..self.prefix_bytes], Bound::Excluded(name));
+        staged.row(space, name)
+    }
 }
 
 impl Default for Staged {
@@ -211,24 +242,31 @@ impl Staged {
         links.filter(|(_, link)| link.is_latest).map(|(at, _)| self.row_at(at))
     }
 
-    /// As [`Table::starting_at`], with these writes in place of the table's rows.
-    pub fn starting_at<'a>(
+    /// As [`Table::rows`], with these writes in place of the table's rows.
+    #[must_use]
+    #[inline]
+    pub fn rows<'a>(
         &'a self,
         table: &'a Table,
         space: Space,
-        start: Bound<&[u8]>,
-    ) -> impl Iterator<Item = Row<'a>> + use<'a> {
-        let added = self.added[space.number()].range::<[u8], _>((start, Bound::Unbounded));
-        let mut added = added.peekable();
-        let mut durable = table.starting_at(space, start).peekable();
-        iter::from_fn(move || {
-            let first = added.peek().map(|name| &name[..]);
-            let Some(row) = durable.next_if(|row| first.is_none_or(|it| row.name <= it)) else {
-                return self.row(space, added.next()?);
-            };
-            added.next_if(|name| name[..] == *row.name);
-            self.row(space, row.name).or(Some(row))
-        })
+        prefix: &[u8],
+        after: Option<&[u8]>,
+    ) -> Overlay<'a> {
+        let start = start_of(prefix, after);
+        Overlay {
+            staged: self.has_space(space).then_some((self, space)),
+            durable: table.listing(space, prefix, start),
+            pending: None,
+            added: self.first_added(space, prefix, start),
+            prefix_bytes: prefix.len(),
+        }
+    }
+
+    #[inline]
+    fn first_added(&self, space: Space, prefix: &[u8], start: Bound<&[u8]>) -> Option<&[u8]> {
+        let added = Some(&self.added[space.number()]).filter(|it| !it.is_empty())?;
+        let name = added.range::<[u8], _>((start, Bound::Unbounded)).next()?;
+        name.starts_with(prefix).then_some(name)
     }
 
     fn len(&self) -> usize {
@@ -339,8 +377,10 @@ mod tests {
         let pair = |row: Row<'_>| (row.name.to_vec(), row.stamp);
         let own: BTreeMap<_, _> = queue.iter().map(Change::row).map(pair).collect();
         let all: BTreeMap<_, _> = table.all().map(pair).chain(own.clone()).collect();
-        let listed = staged.starting_at(table, Space::Count, Bound::Included(probe)).map(pair);
-        assert!(listed.eq(all.into_iter().filter(|it| *it.0 >= *probe)));
+        let listed = staged.rows(table, Space::Count, b"", Some(probe)).map(pair);
+        assert!(listed.eq(all.clone().into_iter().filter(|it| *it.0 > *probe)));
+        let listed = staged.rows(table, Space::Count, &probe[..9], None).map(pair);
+        assert!(listed.eq(all.into_iter().filter(|it| it.0.starts_with(&probe[..9]))));
         assert_eq!(staged.latest().map(pair).collect::<BTreeMap<_, _>>(), own);
         let (prefix, mut family) = (&probe[..9], Vec::new());
         staged.visit_family(Space::Count, prefix, |row| family.push(pair(row)));

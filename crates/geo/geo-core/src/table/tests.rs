@@ -22,13 +22,26 @@ fn draw_family(prng: &mut Prng) -> (Space, &'static [u8]) {
     families[prng.index(4)]
 }
 
+fn draw_collection(prng: &mut Prng) -> (Space, Vec<u8>) {
+    let key = [1, b'a' + u8::try_from(prng.index(6)).unwrap()];
+    let (space, start) = [(Space::Member, &[][..]), (Space::Wish, b"\0\xfa")][prng.index(2)];
+    (space, [start, &key].concat())
+}
+
 fn draw_key(prng: &mut Prng) -> Key {
+    if prng.chance(1, 6) {
+        // The collections range from one element to several segments.
+        let (space, mut name) = draw_collection(prng);
+        let size = 1 << (name[name.len() - 1] - b'a');
+        name.extend([1, u8::try_from(prng.index(size)).unwrap()]);
+        return Key { space, name: name.into() };
+    }
     if prng.chance(1, 6) {
         let (space, prefix) = draw_family(prng);
         return Key { space, name: [prefix, &[b'w'; 20][..prng.index(20)]].concat().into() };
     }
     // Names that differ before, at and after the end of a fence.
-    let prefix = ["", "k", "sixteen bytes: ", "a prefix longer than a fence "][prng.index(4)];
+    let prefix = ["", "k", "sixteen bytes: ", "a prefix as long as two fences "][prng.index(4)];
     let suffix = prng.below(60).checked_sub(1).map(|it| it.to_string());
     Key {
         space: [Space::Value, Space::Member][prng.index(2)],
@@ -90,6 +103,9 @@ fn check(table: &Table, model: &Model, prng: &mut Prng) {
     table.visit_family(space, prefix, |row| family.push(row.to_change()));
     family.sort_by_key(|it| it.key.clone());
     assert!(table.changes(space, prefix, None).eq(&family));
+    let (space, prefix) = draw_collection(prng);
+    let expected = changes().filter(|it| it.key.space == space && it.key.name.starts_with(&prefix));
+    assert!(table.changes(space, &prefix, None).eq(expected));
 }
 
 fn check_feed(table: &Table, model: &Model, prng: &mut Prng) {
