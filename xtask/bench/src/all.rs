@@ -12,7 +12,8 @@ use xtask::sh;
 use crate::report::{Row, STEAL_AT_START, cpu_model, number};
 use crate::summary::{self, Headline};
 use crate::{
-    Bench, BenchArgs, actors, cores, geo_store, kmeans, kv, lsp, mapreduce, market, miner, queues,
+    Bench, BenchArgs, actors, applications, cores, geo_store, kmeans, kv, lsp, mapreduce, market,
+    miner,
 };
 
 /// The share by which a ratio may fall below the committed one.
@@ -97,7 +98,7 @@ fn select(headlines: &[Headline], wanted: &[Bench]) -> Result<Vec<(Bench, Measur
 fn measure_of(bench: Bench) -> Option<Measure> {
     Some(match bench {
         Bench::Kv => kv::headlines,
-        Bench::Queues => |args| Ok(queues::run(args)?.rows),
+        Bench::Applications => |args| Ok(applications::run(args)?.rows),
         Bench::Raft => |args| Ok(cores::run(args)?.rows),
         Bench::Mapreduce => mapreduce::headlines,
         Bench::Kmeans => kmeans::headlines,
@@ -106,7 +107,7 @@ fn measure_of(bench: Bench) -> Option<Measure> {
         Bench::GeoStore => geo_store::headlines,
         Bench::Actors => |args| Ok(actors::run(args)?.rows),
         Bench::Market => market::headlines,
-        Bench::All | Bench::Geo | Bench::Mud | Bench::Shard => return None,
+        Bench::All | Bench::Geo | Bench::Mud | Bench::Shard | Bench::Wide => return None,
     })
 }
 

@@ -182,16 +182,14 @@ fn has_vnni() -> bool {
 pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     let bench = Bench::new()?;
     let mut rows = Vec::new();
-    let is_wanted =
-        |name: &str| args.shapes.is_empty() || args.shapes.iter().any(|part| name.contains(part));
     for (at, shape) in SHAPES.iter().enumerate() {
-        if is_wanted(shape.name) {
+        if args.wants_shape(shape.name) {
             bench.shape(at, shape, args, &mut rows)?;
         }
     }
     for fit @ (shape, kind, _, k, _) in FITS {
         let what = format!("{shape}, k = {k}, {kind}: `KMeans().fit`");
-        if is_wanted(&what) {
+        if args.wants_shape(&what) {
             rows.extend(bench.fit(&what, fit, args)?);
         }
     }

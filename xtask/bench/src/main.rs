@@ -22,6 +22,7 @@ use xtask::sh::{self, build_kontiki};
 
 mod actors;
 mod all;
+mod applications;
 mod chaos;
 mod cores;
 mod encryption;
@@ -40,13 +41,14 @@ mod pgo;
 mod plot;
 mod process;
 mod program;
-mod queues;
 mod report;
 mod rows;
 mod shard;
 mod summary;
+mod sweep;
 mod systems;
 mod valkey_cluster;
+mod wide;
 
 /// The commands that `cargo xtask` passes on.
 #[derive(Debug, Parser)]
@@ -67,8 +69,10 @@ enum Bench {
     All,
     /// The database beside Valkey and etcd.
     Kv,
-    /// Two job queues beside Valkey; installs the frameworks as `compat` does.
-    Queues,
+    /// A web application and two job queues beside Valkey; installs them as `compat` does.
+    Applications,
+    /// The CPU time and memory of every family of the database's commands, beside Valkey.
+    Wide,
     /// MapReduce beside DuckDB, Polars, Spark and GNU sort.
     Mapreduce,
     /// The consensus core beside raft-rs and openraft.
@@ -130,7 +134,7 @@ pub(crate) struct BenchArgs {
     /// written.
     #[arg(long, value_enum, value_delimiter = ',')]
     rows: Vec<rows::Rows>,
-    /// For `kv`: only these systems.
+    /// For `kv` and `wide`: only these systems.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<systems::System>,
     /// Only these parts of `mapreduce`.
@@ -145,7 +149,8 @@ pub(crate) struct BenchArgs {
     /// For `mapreduce --parts sweep`: the rows of the largest table.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     table_rows: u64,
-    /// For `kmeans`: only the measurements whose name contains one of these. Needs `--dry`.
+    /// For `kmeans`, `applications` and the sweeps: only the measurements whose name contains one of
+    /// these. Needs `--dry`.
     #[arg(long, value_delimiter = ',', requires = "dry")]
     shapes: Vec<String>,
     /// Set by `all`: the measurements that it needs.
@@ -166,8 +171,8 @@ pub(crate) struct BenchArgs {
     /// For `mud`: the number of players.
     #[arg(long, default_value_t = 5_000)]
     players: u64,
-    /// The duration of each load of `kv` (3; `large` 30), `geo-store` (2), `mud` (20) and
-    /// `shard` (40).
+    /// The duration of each load of `kv` (3; `large` 30), `applications` (3), `geo-store` (2),
+    /// `mud` (20), `shard` (40) and the sweeps (0.5).
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: Option<u64>,
     /// For `mud`: without Evennia. For `mapreduce`: without Spark and mrjob, which are slow.
@@ -198,7 +203,8 @@ fn run(args: &BenchArgs) -> Result<()> {
     let tables = match args.bench {
         Bench::All => return all::run(args),
         Bench::Kv => kv::run(args)?,
-        Bench::Queues => vec![queues::run(args)?],
+        Bench::Applications => vec![applications::run(args)?],
+        Bench::Wide => wide::run(args)?,
         Bench::Mapreduce => mapreduce::run(args)?,
         Bench::Raft => vec![cores::run(args)?],
         Bench::Lsp => vec![lsp::run(args)?],

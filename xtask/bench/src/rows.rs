@@ -86,6 +86,10 @@ impl BenchArgs {
         self.rows.is_empty() && rows != Rows::Large || self.rows.contains(&rows)
     }
 
+    pub(super) fn wants_shape(&self, name: &str) -> bool {
+        self.shapes.is_empty() || self.shapes.iter().any(|part| name.contains(part))
+    }
+
     /// The command that measures the wanted ones of `rows` once, at the same size.
     pub(super) fn command_once(&self, rows: &[Rows]) -> String {
         let rows = rows.iter().filter(|rows| self.wants(**rows));

@@ -1,48 +1,21 @@
 //! The loads of the sweep over the geo store's commands, on small and on large values.
 
-/// The elements of a large set or hash, and the keys of each type.
-pub(super) const COUNT: u64 = 100_000;
+use crate::sweep::{COUNT, Load, Pace, fill, load};
 
 /// The targets for CPU time relative to Valkey's: of the geometric mean, and of a single load.
 pub(super) const MEAN_RATIO_MAX: f64 = 1.5;
 const SIZE_RATIO_MAX: f64 = 2.0;
 const SCRIPT_RATIO_MAX: f64 = 2.5;
 
-/// The rate limiter, whose digest `DIGEST` stands for.
-pub(super) const SCRIPT: &str = "local n = redis.call('incr', KEYS[1]) \
-    redis.call('expire', KEYS[1], 3600) return {n, redis.call('pttl', KEYS[1])}";
-
-/// One operation: commands that `;` separates. `#` stands for a number below [`COUNT`], and `VALUE`
-/// and `LARGE` for a small and a large value.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Load {
-    pub(super) name: &'static str,
-    pub(super) line: &'static str,
-    pub(super) pace: Pace,
-    /// Its own target, if it has one.
-    pub(super) ratio_max: Option<f64>,
-}
-
-/// How a load is sent.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Pace {
-    /// In pipelines on all connections, for the duration of a load.
-    Pipelined,
-    /// One at a time, because each reply has megabytes.
-    Single,
-    /// In pipelines, once for each number below this. A second removal would find nothing.
-    Once(u64),
-}
-
 /// What the loads find. The large collections have a member or field for every number.
 pub(super) const FILL: [Load; 7] = [
-    once("SET key:# VALUE EX 3600", COUNT),
-    once("HSET hash:# a VALUE b VALUE", COUNT),
-    once("SADD set:# a b c", COUNT),
-    once("HSET big-hash # VALUE", COUNT),
-    once("SADD big-set #", COUNT),
-    once("SADD small-set #", 10),
-    once("SET large LARGE", 1),
+    fill("SET key:# VALUE EX 3600", COUNT),
+    fill("HSET hash:# a VALUE b VALUE", COUNT),
+    fill("SADD set:# a b c", COUNT),
+    fill("HSET big-hash # VALUE", COUNT),
+    fill("SADD big-set #", COUNT),
+    fill("SADD small-set #", 10),
+    fill("SET large LARGE", 1),
 ];
 
 /// `DBSIZE` is the first, so that it would pay for a scan.
@@ -61,7 +34,7 @@ pub(super) const LOADS: [Load; 40] = [
     load("HSET in a large hash", "HSET big-hash # VALUE"),
     load("HSCAN of a large hash", "HSCAN big-hash 0"),
     load("SISMEMBER in a large set", "SISMEMBER big-set #"),
-    load("SADD to a large set", "SADD big-set new:#").paced(Pace::Once(COUNT)),
+    load("SADD to a large set", "SADD big-set new:#").paced(Pace::Once),
     load("EXPIRE of a large hash", "EXPIRE big-hash 3600"),
     load("GET", "GET key:#"),
     load("MGET of three keys", "MGET key:# key:# key:#"),
@@ -83,27 +56,9 @@ pub(super) const LOADS: [Load; 40] = [
     load("SMEMBERS of a small set", "SMEMBERS set:#"),
     load("SUNION of small sets", "SUNION set:# small-set"),
     load("SDIFF of small sets", "SDIFF set:# small-set"),
-    load("HDEL", "HDEL hash:# a").paced(Pace::Once(COUNT)),
-    load("SREM", "SREM set:# a").paced(Pace::Once(COUNT)),
-    load("DEL", "DEL key:#").paced(Pace::Once(COUNT)),
+    load("HDEL", "HDEL hash:# a").paced(Pace::Once),
+    load("SREM", "SREM set:# a").paced(Pace::Once),
+    load("DEL", "DEL key:#").paced(Pace::Once),
     // It is the last, because the checkpoints and rewrites that it causes outlast it.
     load("SET of a large value", "SET large LARGE"),
 ];
-
-const fn load(name: &'static str, line: &'static str) -> Load {
-    Load { name, line, pace: Pace::Pipelined, ratio_max: None }
-}
-
-const fn once(line: &'static str, count: u64) -> Load {
-    load(line, line).paced(Pace::Once(count))
-}
-
-impl Load {
-    const fn at_most(self, ratio_max: f64) -> Self {
-        Self { ratio_max: Some(ratio_max), ..self }
-    }
-
-    const fn paced(self, pace: Pace) -> Self {
-        Self { pace, ..self }
-    }
-}

@@ -1,18 +1,19 @@
-# sidekiq.rb URL SECONDS: runs chains of jobs, and prints the jobs per second and their total.
+# sidekiq.rb URL SECONDS THREADS,CHAINS: runs chains of jobs, each of which enqueues its successor.
+# Prints the jobs per second, the p99 of their wait in milliseconds, and their total.
 
 ENV["REDIS_URL"] = ARGV[0]
 require "sidekiq/cli"
 
-CHAINS = 200
+THREADS, CHAINS = ARGV[2].split(",").map { |number| Integer(number) }
 SECONDS = Float(ARGV[1])
-COMPLETED = Queue.new
+WAITS = Queue.new
 
 class Link
   include Sidekiq::Worker
 
-  def perform
-    Link.perform_async
-    COMPLETED << true
+  def perform(submitted)
+    WAITS << now - submitted
+    Link.perform_async(now)
   end
 end
 
@@ -21,11 +22,13 @@ def now
 end
 
 def measure
-  CHAINS.times { Link.perform_async }
+  CHAINS.times { Link.perform_async(now) }
   sleep 1
-  before, began = COMPLETED.size, now
+  before, began = WAITS.size, now
   sleep SECONDS
-  puts "#{(COMPLETED.size - before) / (now - began)} #{COMPLETED.size}"
+  total, elapsed = WAITS.size, now - began
+  waits = Array.new(total) { WAITS.pop }.drop(before).sort
+  puts "#{waits.size / elapsed} #{1000 * waits[waits.size * 99 / 100]} #{total}"
   $stdout.flush
   exit! 0
 end
@@ -41,5 +44,5 @@ end
 Sidekiq.on(:startup) { Thread.new { measure } }
 # The command line must name a file to load, and this one is loaded already.
 $LOADED_FEATURES << File.expand_path(__FILE__)
-Sidekiq::CLI.instance.parse(["--concurrency", "25", "--require", File.expand_path(__FILE__)])
+Sidekiq::CLI.instance.parse(["--concurrency", THREADS.to_s, "--require", File.expand_path(__FILE__)])
 Sidekiq::CLI.instance.run
