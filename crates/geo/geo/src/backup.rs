@@ -20,7 +20,7 @@ use thiserror::Error;
 use tonic::{Status, Streaming};
 
 use crate::actors::Snapshot;
-use crate::data_dir::{DataDir, PlaceError};
+use crate::data_dir::{self, DataDir, PlaceError};
 use crate::journal::JournalError;
 use crate::proto as pb;
 
@@ -75,6 +75,9 @@ pub enum BackupError {
     /// Saving would destroy a file that the new backup does not stand in for.
     #[error("the file exists and {0}: choose another name, or remove it")]
     Occupied(&'static str),
+    /// The region could take the backup for one of its own files.
+    #[error("it would be in a region's data directory: choose another directory")]
+    InDataDir,
     /// A file could not be read or written.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -145,6 +148,9 @@ pub async fn save(
     mut stream: Streaming<pb::BackupResponse>,
     path: &Path,
 ) -> Result<Summary, BackupError> {
+    if path.with_file_name(data_dir::NAME).is_file() {
+        return Err(BackupError::InDataDir);
+    }
     let mut staged = path.as_os_str().to_owned();
     staged.push(format!(".{}.partial", std::process::id()));
     let mut file = files::open_private(staged.as_ref())?;

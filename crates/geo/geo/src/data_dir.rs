@@ -13,7 +13,7 @@ use thiserror::Error;
 
 use crate::journal::JournalError;
 
-const NAME: &str = "GEO";
+pub(crate) const NAME: &str = "GEO";
 const PROOF_NAME: &str = "place";
 /// What a new file system has, and what a start or a restore writes before the owner's file.
 const UNOWNED_NAMES: [&str; 4] = ["lost+found", "GEO.new", "RESTORING", "state.new"];

@@ -42,6 +42,8 @@ use transport::Transport;
 
 /// The name under which the hub is published to other regions.
 const HUB: &str = "region";
+/// Its name for keepalives. An earlier release drops messages for it, but would not understand them.
+const KEEPALIVES: &str = "keepalives";
 
 /// The most actors in one region.
 pub(crate) const ACTORS_MAX: usize = 256;
@@ -211,16 +213,19 @@ impl Server {
             config.is_copy =
                 !options.is_only_region && data_dir.as_ref().is_some_and(|it| it.is_copy);
             let owner = owner(&options)?;
-            let node = match options.tls.clone() {
-                Some(tls) => Node::with_connect(incarnation, security::connect(tls)),
-                None => Node::new(incarnation),
-            };
-            let node = node.with_metadata(security::sign(owner.clone()));
+            let nodes = [incarnation, random()?].map(|id| {
+                let node = match options.tls.clone() {
+                    Some(tls) => Node::with_connect(id, security::connect(tls)),
+                    None => Node::new(id),
+                };
+                node.with_metadata(security::sign(owner.clone()))
+            });
+            let node = nodes[0].clone();
             let writer = data_dir.as_ref().map_or(writer, |data_dir| data_dir.writer);
             config.writers = (0..options.actors).map(|at| part_of(writer, at)).collect();
             let gauges = Gauges::default();
             let (system, hub, hub_thread, actors) =
-                spawn(&options, config, state, journal, &node, (writer, seed), &gauges);
+                spawn(&options, config, state, journal, nodes, (writer, seed), &gauges);
             let (fails, failed) = oneshot::channel();
             hub.on_end(move |_| drop(fails));
             let mut server = Self {
@@ -540,7 +545,7 @@ fn spawn(
     config: Config,
     state: State,
     journal: Option<Arc<dyn Journal>>,
-    node: &Node,
+    nodes: [Node; 2],
     (writer, seed): (u64, u64),
     gauges: &Gauges,
 ) -> (System, ActorRef<HubMessage>, HubThread, Vec<ActorRef<QueryMessage>>) {
@@ -567,7 +572,8 @@ fn spawn(
         };
         actors.push(system.spawn(Setup::named(&format!("query {}", at + 1)), make));
     }
-    let net = Transport::new(node.clone(), options.data_dir.as_deref());
+    let node = nodes[0].clone();
+    let net = Transport::new(nodes, config.life, options.data_dir.as_deref());
     let (clock, to) = (Arc::clone(&options.clock), actors.clone());
     let thread = HubThread::start();
     let (changes, gauges) = (Arc::clone(&thread.changes), gauges.clone());
@@ -589,6 +595,7 @@ fn spawn(
     let setup = Setup::named("region").room(1 << 15).budget(Budget::NONE);
     let hub = thread.enter(|| system.spawn(setup, make));
     node.publish(HUB, &hub);
+    node.publish(KEEPALIVES, &hub);
     hub_cell.get_or_init(|| hub.clone());
     (system, hub, thread, actors)
 }

@@ -24,9 +24,16 @@ use tokio::time::{Instant, sleep_until};
 pub(crate) struct Relay {
     address: SocketAddr,
     cuts: watch::Sender<(u64, bool)>,
-    carried: Arc<AtomicU64>,
+    meter: Arc<Meter>,
     target: Arc<OnceLock<String>>,
     task: JoinHandle<()>,
+}
+
+#[derive(Debug, Default)]
+struct Meter {
+    carried: AtomicU64,
+    /// The time that each byte takes on its connection.
+    byte_ns: AtomicU64,
 }
 
 impl Relay {
@@ -44,8 +51,8 @@ impl Relay {
         let address = socket.local_addr();
         let mut listener = socket.listener().unwrap();
         let (cuts, cut) = watch::channel((0, false));
-        let carried = Arc::new(AtomicU64::new(0));
-        let count = Arc::clone(&carried);
+        let meter = Arc::<Meter>::default();
+        let count = Arc::clone(&meter);
         let task = tokio::spawn(async move {
             loop {
                 let near = listener.accept().await.stream;
@@ -76,7 +83,7 @@ impl Relay {
                 });
             }
         });
-        Self { address, cuts, carried, target, task }
+        Self { address, cuts, meter, target, task }
     }
 
     /// Sets the target address.
@@ -100,7 +107,12 @@ impl Relay {
 
     /// Total bytes relayed in both directions.
     pub(crate) fn carried(&self) -> u64 {
-        self.carried.load(Ordering::Relaxed)
+        self.meter.carried.load(Ordering::Relaxed)
+    }
+
+    /// Limits the bandwidth of each connection.
+    pub(crate) fn throttle(&self, bytes_per_second: u64) {
+        self.meter.byte_ns.store(1_000_000_000 / bytes_per_second, Ordering::Relaxed);
     }
 }
 
@@ -110,17 +122,12 @@ impl Drop for Relay {
     }
 }
 
-async fn carry(
-    mut from: OwnedReadHalf,
-    mut to: OwnedWriteHalf,
-    delay: Duration,
-    count: &AtomicU64,
-) {
+async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: Duration, meter: &Meter) {
     let (queue, mut queued) = mpsc::channel::<(Instant, Vec<u8>)>(4_096);
     let reading = async move {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
-            count.fetch_add(length as u64, Ordering::Relaxed);
+            meter.carried.fetch_add(length as u64, Ordering::Relaxed);
             let at = Instant::now() + delay;
             if queue.send((at, buffer[..length].to_vec())).await.is_err() {
                 return;
@@ -129,7 +136,9 @@ async fn carry(
     };
     let writing = async move {
         while let Some((at, bytes)) = queued.recv().await {
-            sleep_until(at).await;
+            let transfer_ns = meter.byte_ns.load(Ordering::Relaxed) * bytes.len() as u64;
+            let sent_at = Instant::now() + Duration::from_nanos(transfer_ns);
+            sleep_until(if transfer_ns > 0 { at.max(sent_at) } else { at }).await;
             if to.write_all(&bytes).await.is_err() {
                 return;
             }

@@ -72,6 +72,7 @@ pub(super) struct Peer {
     /// The incarnations from which it receives directly.
     pub(super) hears: Vec<Incarnation>,
     pub(super) last_packet_at: Option<Instant>,
+    pub(super) last_keepalive_at: Option<Instant>,
     pub(super) offsets: OffsetSamples,
     /// Its wall clock in its last packet, and when that arrived.
     pub(super) echo: Option<(u64, Instant)>,
@@ -247,6 +248,11 @@ pub(super) struct Arrival {
 impl Peer {
     pub(super) fn is_reachable(&self, now: Instant) -> bool {
         self.last_packet_at.is_some_and(|at| now.since(at) < SILENCE)
+    }
+
+    /// Whether it is running, and its packets are in flight, although none may have arrived.
+    pub(super) fn is_held_up(&self, now: Instant) -> bool {
+        self.last_keepalive_at.is_some_and(|at| now.since(at) < SILENCE)
     }
 
     /// Whether the process that had this peer's name before may still be running.

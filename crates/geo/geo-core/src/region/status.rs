@@ -139,12 +139,12 @@ impl fmt::Display for Warning {
             Self::OneWay(name) => write!(
                 f,
                 "region {name} does not receive this region's packets, so nothing is replicated \
-                 with it directly: check its --advertise, and the firewall"
+                 with it directly: check its --advertise, the firewall, and the link's bandwidth"
             ),
             Self::Lagging(name) => write!(
                 f,
-                "replication with region {name} is more than 15 s behind: the link or a disk is \
-                 slower than the writes"
+                "replication with region {name} is more than 15 s behind, or is held up: the link or \
+                 a disk is slower than the writes"
             ),
             Self::ClockOff(name) => write!(
                 f,
@@ -181,7 +181,9 @@ impl Region {
         let mut distant = Vec::new();
         for (name, peer) in &self.peers {
             if !peer.is_reachable(moment.now) {
-                warnings.push(Warning::Away(name.clone()));
+                let warning =
+                    if peer.is_held_up(moment.now) { Warning::Lagging } else { Warning::Away };
+                warnings.push(warning(name.clone()));
                 continue;
             }
             let Link { one_way, slow_outbound, slow_inbound, .. } = peer.link;

@@ -37,6 +37,16 @@ async fn balance(region: &Region, account: &'static str) -> u64 {
 }
 
 #[tokio::test]
+async fn no_backup_is_written_into_a_data_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let eu = start("eu", &[], Some(dir.path())).await;
+    let mut stub = eu.client(0).stub().unwrap();
+    let stream = stub.backup(pb::BackupRequest {}).await.unwrap().into_inner();
+    let saved = save(stream, &dir.path().join("state")).await;
+    assert!(matches!(saved, Err(BackupError::InDataDir)), "{saved:?}");
+}
+
+#[tokio::test]
 async fn a_backup_under_load_has_every_acknowledged_write_and_whole_transfers() {
     let root = tempfile::tempdir().unwrap();
     let (file, dir) = (root.path().join("backup"), root.path().join("restored"));

@@ -42,6 +42,24 @@ async fn a_deleted_key_stays_deleted_when_a_region_returns_with_an_old_write() {
     .await;
 }
 
+#[tokio::test]
+async fn a_region_whose_packets_take_long_to_arrive_is_not_forgotten() {
+    testkit::clock::go_virtual();
+    let regions = regions(2, 1).await;
+    regions[0].relay.throttle(25_000);
+    regions[1].client(0).put("large", vec![b'v'; 1_000_000]).await.unwrap();
+    eventually(REMOTE * 5, "no packet arrives", async || {
+        !regions[0].status().await.regions[0].connected
+    })
+    .await;
+    let mut stub = regions[0].client(0).stub().unwrap();
+    let refused = stub.forget(pb::ForgetRequest { region: "b".into() }).await.unwrap_err();
+    assert!(refused.message().contains("is still running"), "{refused}");
+    let warnings = regions[0].status().await.warnings;
+    assert!(warnings.len() == 1 && warnings[0].contains("slower than the writes"), "{warnings:?}");
+    assert_eq!(regions[0].client(0).get("large").await.unwrap(), None);
+}
+
 /// Routes a client from region to region.
 struct Traveller(Vec<String>, std::sync::atomic::AtomicUsize);
 
