@@ -295,7 +295,7 @@ pub(crate) fn put_change(buf: &mut BytesMut, change: &SystemChange<'_>) {
 }
 
 pub(crate) fn take_change<'a>(input: &mut &'a [u8]) -> Result<SystemChange<'a>, DecodeError> {
-    let mut change = SystemChange::default();
+    let (mut change, mut names) = (SystemChange::default(), BTreeSet::new());
     for _ in 0..take_number(input, "expected versions")? {
         change.expected.push((take_name(input)?, take_number(input, "a version")?));
     }
@@ -309,7 +309,7 @@ pub(crate) fn take_change<'a>(input: &mut &'a [u8]) -> Result<SystemChange<'a>, 
                 return Err(DecodeError::Unknown { what, value });
             }
         };
-        if change.writes.iter().any(|(known, _)| *known == name) {
+        if !names.insert(name) {
             let (what, value) = ("record that is written twice", 2);
             return Err(DecodeError::Unknown { what, value });
         }

@@ -72,6 +72,8 @@ pub struct Permissions {
     is_settled: AtomicBool,
     /// The latest barrier for refused clients. It is locked during the next one.
     pub(crate) catch_up: Mutex<Option<CatchUp>>,
+    /// Changes that have lost to another one take turns, so that each node retries one at a time.
+    pub(crate) retries: Mutex<()>,
 }
 
 /// A read barrier that refused clients have shared.
@@ -263,6 +265,7 @@ impl Permissions {
             revision: AtomicU64::new(0),
             is_settled: AtomicBool::new(false),
             catch_up: Mutex::default(),
+            retries: Mutex::default(),
         };
         permissions.applied(records);
         permissions

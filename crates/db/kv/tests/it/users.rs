@@ -173,6 +173,19 @@ async fn the_default_users_password_is_required_of_every_client() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn many_connections_create_users_at_once() {
+    let frontends = Frontends::open().await;
+    let clients = Vec::from_iter((0..60).map(|_| frontends.connect()));
+    std::thread::scope(|scope| {
+        for (number, mut client) in clients.into_iter().enumerate() {
+            scope.spawn(move || talk(&mut client, &format!("ACL SETUSER u{number} on -> +OK")));
+        }
+    });
+    let names = Vec::from_iter((0..60).map(|number| format!("u{number}")));
+    talk(&mut frontends.connect(), &format!("ACL DELUSER {} -> :60", names.join(" ")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn users_are_everywhere_and_stay() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;

@@ -6,6 +6,7 @@ use accounts::rules::{User, stored_rules};
 use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, SystemRecords};
 use passwords::{Busy, Edit, EditError};
 use thiserror::Error;
+use tokio::sync::MutexGuard;
 
 use crate::accounts::permissions::{DEFAULT_USER, Known, PREFIX, Users};
 use crate::api::Handle;
@@ -91,8 +92,9 @@ pub async fn set(
     let edit = Edit::prepare(name, rules).await?;
     let catalogue = &handle.admission().permissions().catalogue;
     let key = [PREFIX, name].concat();
-    for _ in 0..ATTEMPTS {
-        let records = present(handle).await?;
+    let mut attempts = Attempts::new(handle);
+    loop {
+        let records = attempts.begin().await?;
         let record = records.get(&key);
         let user = match (record, scope) {
             (Some(_), Scope::New) => return Err(UserError::Exists),
@@ -111,7 +113,6 @@ pub async fn set(
             return users.get(name).cloned().ok_or(UserError::Contended);
         }
     }
-    Err(UserError::Contended)
 }
 
 /// Removes users, and returns how many existed.
@@ -123,8 +124,9 @@ pub async fn remove(handle: &Handle, names: &[&[u8]]) -> Result<usize, UserError
     if names.contains(&DEFAULT_USER) {
         return Err(UserError::DefaultUser);
     }
-    for _ in 0..ATTEMPTS {
-        let records = present(handle).await?;
+    let mut attempts = Attempts::new(handle);
+    loop {
+        let records = attempts.begin().await?;
         let mut keys: Vec<Vec<u8>> = names.iter().map(|name| [PREFIX, name].concat()).collect();
         keys.retain(|key| records.get(key).is_some());
         keys.sort_unstable();
@@ -139,7 +141,6 @@ pub async fn remove(handle: &Handle, names: &[&[u8]]) -> Result<usize, UserError
             return Ok(keys.len());
         }
     }
-    Err(UserError::Contended)
 }
 
 /// The users among some system records: their names, and the rules that create them.
@@ -150,10 +151,30 @@ pub fn stored(records: &SystemRecords) -> Vec<(Vec<u8>, Vec<Vec<u8>>)> {
     users.collect()
 }
 
-/// Reads the system records linearizably.
-async fn present(handle: &Handle) -> Result<SystemRecords, UserError> {
-    handle.database().read_barrier().await?;
-    Ok(handle.database().node.home.replica.system_records())
+/// The attempts of one change.
+struct Attempts<'h> {
+    handle: &'h Handle,
+    count: usize,
+    turn: Option<MutexGuard<'h, ()>>,
+}
+
+impl<'h> Attempts<'h> {
+    const fn new(handle: &'h Handle) -> Self {
+        Self { handle, count: 0, turn: None }
+    }
+
+    /// Reads the system records linearizably, for another attempt.
+    async fn begin(&mut self) -> Result<SystemRecords, UserError> {
+        if self.count == ATTEMPTS {
+            return Err(UserError::Contended);
+        }
+        if self.count > 0 && self.turn.is_none() {
+            self.turn = Some(self.handle.admission().permissions().retries.lock().await);
+        }
+        self.count += 1;
+        self.handle.database().read_barrier().await?;
+        Ok(self.handle.database().node.home.replica.system_records())
+    }
 }
 
 /// Writes records unless a concurrent change intervened, and waits until this node has applied
