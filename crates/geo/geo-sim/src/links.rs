@@ -111,7 +111,8 @@ impl Run<'_> {
         // A region that is behind two slow links keeps what either of its peers may still need.
         let retained = RETAINED_SECONDS * if heavy.is_empty() { 1 } else { all.len() - 1 };
         // Two regions each create and delete one key a second.
-        let (rows_max, bytes_max) = (4 * retained, large_writers * HEAVY_VALUE_BYTES * retained);
+        let rows_max = 4 * if load == Load::OwnKeys { RETAINED_SECONDS } else { retained };
+        let bytes_max = large_writers * HEAVY_VALUE_BYTES * retained;
         let (mut peaks, mut extended) = (Vec::new(), Vec::new());
         for second in 0..SECONDS {
             let network = self.world.network_mut();
