@@ -46,7 +46,9 @@ pub use old_data::Shift;
 #[cfg(feature = "planted")]
 pub use planted::PlantedBug;
 pub use redis_key::key_of;
-pub use region::{Access, CONTACT_WAIT, Config, GAP, PeerStatus, Region, Removal, Status, Warning};
+pub use region::{
+    Access, CONTACT_WAIT, Config, GAP, Lane, PeerStatus, Region, Removal, Status, Warning,
+};
 pub use replica::{
     AccountError, Balance, CensusRules, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Lifespan,
     Lifespans, Replica, member, prefixed_name, set_of,

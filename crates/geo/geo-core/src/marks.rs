@@ -6,6 +6,7 @@ const CONTESTED: u64 = 1 << 8;
 const ADDRESSEE_SHIFT: u32 = 10;
 const HAS_SLOW_SOURCE: u64 = 1 << 44;
 const BOUNDS_LAG: u64 = 1 << 45;
+const IS_EXPRESS: u64 = 1 << 46;
 const HAS_TRANSACTIONS: u64 = 1 << 61;
 const READS_GENERATIONS: u64 = 1 << 62;
 
@@ -33,6 +34,8 @@ pub(crate) struct Marks {
     pub(crate) has_slow_source: bool,
     /// The lag that the sender reports is never less than the true one.
     pub(crate) bounds_lag: bool,
+    /// The packet takes [`Lane::Express`](crate::Lane::Express).
+    pub(crate) is_express: bool,
 }
 
 /// The sender's progress in joining a store.
@@ -78,6 +81,7 @@ impl Marks {
             | u64::from(self.addressee) << ADDRESSEE_SHIFT
             | if self.has_slow_source { HAS_SLOW_SOURCE } else { 0 }
             | if self.bounds_lag { BOUNDS_LAG } else { 0 }
+            | if self.is_express { IS_EXPRESS } else { 0 }
             | if self.has_transactions { HAS_TRANSACTIONS } else { 0 }
     }
 
@@ -98,8 +102,9 @@ impl Marks {
             is_contested: flags & CONTESTED != 0,
             addressee: u32::from_le_bytes([a, b, c, d]),
             has_slow_source: flags & HAS_SLOW_SOURCE != 0,
-            // Beside a trailer, the bit has another meaning.
+            // Beside a trailer, these bits have another meaning.
             bounds_lag: flags & (BOUNDS_LAG | HAS_TRAILER) == BOUNDS_LAG,
+            is_express: flags & (IS_EXPRESS | HAS_TRAILER) == IS_EXPRESS,
             has_transactions: flags & HAS_TRANSACTIONS != 0,
         })
     }
@@ -123,6 +128,7 @@ mod tests {
                     addressee: u32::MAX,
                     has_slow_source: rejection.is_none(),
                     bounds_lag: stage == Stage::Joining,
+                    is_express: stage == Stage::Established,
                     has_transactions: rejection.is_some(),
                 };
                 let decoded = Packet::decode_marked(&packet.encode_marked(Some(marks)));

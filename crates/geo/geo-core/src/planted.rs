@@ -29,6 +29,8 @@ pub enum PlantedBug {
     TimeNeverGoesBack,
     /// Memory is reclaimed only while every link is healthy or dead.
     StableLinksOnly,
+    /// Acknowledgements and heartbeats wait behind the payloads on a slow link.
+    OneLane,
 }
 
 #[cfg(feature = "planted")]

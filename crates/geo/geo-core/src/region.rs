@@ -59,6 +59,7 @@ use link::Lasting;
 use local::Local;
 pub use members::Removal;
 use members::Takeovers;
+pub use outbox::Lane;
 use outbox::{Effects, LogQueue, Outbox};
 use peer::{Peer, Seed};
 use sessions::Inquiry;
@@ -277,8 +278,8 @@ impl Region {
         self.outbox.updates.pop_front()
     }
 
-    /// The next packet, and its destination address.
-    pub fn poll_packet(&mut self) -> Option<(Box<str>, Bytes)> {
+    /// The next packet, with its destination address and its lane.
+    pub fn poll_packet(&mut self) -> Option<(Box<str>, Lane, Bytes)> {
         self.outbox.packets.pop_front()
     }
 

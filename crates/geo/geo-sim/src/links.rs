@@ -2,7 +2,7 @@
 //!
 //! Every region creates keys that expire or are deleted within a second, for ten minutes. No
 //! replica may ever hold more than a fixed part of them, and a key that one region extends must
-//! survive.
+//! survive. A link that is slow in one direction must not delay any other.
 
 use core::time::Duration;
 
@@ -18,6 +18,7 @@ use crate::scenario::Scenario;
 use crate::throttle::Throttle;
 
 const BOUNDED: &str = "memory is bounded on every link";
+const PROGRESS: &str = "a slow link delays no other";
 
 /// The duration of the load, and the part of it whose writes a replica may hold.
 const SECONDS: usize = 600;
@@ -139,6 +140,9 @@ impl Run<'_> {
             if matches!(load, Load::SameElements | Load::SameHashes) {
                 extended.extend(self.extend_overwritten(&all, second)?);
             }
+            if link == BadLink::Slow {
+                self.check_progress(&all, second)?;
+            }
             self.step_until(end, false)?;
             peaks.extend((second % 20 == 0).then(|| self.most_held(&all)));
             if peaks.last().is_some_and(|(rows, bytes)| *rows > rows_max || *bytes > bytes_max) {
@@ -160,8 +164,24 @@ impl Run<'_> {
             self.expect(&all, "HLEN late; TTL late", &[1..=1, -1..=-1])?;
         }
         self.expect(&all, "HLEN extended; TTL extended", &[1..=1, -1..=-1])?;
-        self.redis(all[0], "DEL extended late online last")?;
+        self.redis(all[0], "DEL extended late online last pulse")?;
         self.wait_until("nothing is left", |run| Ok(run.most_held(&all) == (0, 0)))
+    }
+
+    /// Every 20 s the second region, whose links are fast, makes a write that all must have 5 s later.
+    fn check_progress(&mut self, all: &[NodeId], second: usize) -> Result<(), Violation> {
+        let round = second / 20 + 1;
+        if second % 20 == 10 {
+            self.redis(all[1], &format!("SET pulse {}", "v".repeat(round)))?;
+        }
+        for region in all.iter().filter(|_| second % 20 == 15) {
+            let seen = self.redis(*region, "STRLEN pulse")?[0];
+            if usize::try_from(seen) != Ok(round) {
+                let detail = format!("after {second} s, {region} has write {seen} of {round}");
+                return Err(Violation::new(PROGRESS, detail));
+            }
+        }
+        Ok(())
     }
 
     /// The first region overwrites the second one's string and the only field of its hash, and lets

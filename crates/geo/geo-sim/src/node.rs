@@ -12,7 +12,7 @@ use geo::actors::{
     Answers, Batch, Health, Hub, HubMessage, Journal, Net, Operation, Query, QueryMessage, Receipt,
     Transaction, Unsent, Wall,
 };
-use geo_core::{Config, Identity, Incarnation, Origin, Record, State, Table};
+use geo_core::{Config, Identity, Incarnation, Lane, Origin, Record, State, Table};
 use geo_redis::Pipeline;
 use parking_lot::Mutex;
 use sim::replay::View;
@@ -119,7 +119,7 @@ impl sim::Message for Packet {
 #[derive(Default)]
 struct PendingIo {
     records: Mutex<VecDeque<(Bytes, Receipt)>>,
-    packets: Mutex<Vec<(Box<str>, Bytes)>>,
+    packets: Mutex<Vec<(Box<str>, Lane, Bytes)>>,
 }
 
 impl Journal for PendingIo {
@@ -146,8 +146,8 @@ impl Journal for PendingIo {
 }
 
 impl Net for PendingIo {
-    fn send(&self, address: &str, packet: Bytes) {
-        self.packets.lock().push((address.into(), packet));
+    fn send(&self, address: &str, lane: Lane, packet: Bytes) {
+        self.packets.lock().push((address.into(), lane, packet));
     }
 
     fn set_aside(&self, _: &Bytes, why: &str) {
@@ -324,10 +324,12 @@ impl Node {
             }
         }
         let packets = core::mem::take(&mut *self.io.packets.lock());
-        for (address, packet) in packets {
+        for (address, lane, packet) in packets {
             let to = NodeId::new(address.parse().expect("a region's number"));
             match &mut self.throttle {
-                Some(throttle) => throttle.push(context.now, to, packet.len(), Packet(packet)),
+                Some(throttle) => {
+                    throttle.push(context.now, (to, lane), packet.len(), Packet(packet))
+                }
                 None => context.send(to, Packet(packet)),
             }
         }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
+use geo_core::Lane;
 
 pub use batch::{Answer, Answers, Batch, Collection, Event, Operation, Refusal};
 pub use hub::{Health, Hub, HubMessage, Snapshot};
@@ -84,7 +85,7 @@ pub trait Journal: Send + Sync + 'static {
 /// The transport to other regions.
 pub trait Net: Send + Sync + 'static {
     /// Sends a packet. It may get lost.
-    fn send(&self, address: &str, packet: Bytes);
+    fn send(&self, address: &str, lane: Lane, packet: Bytes);
 
     /// Saves a malformed packet for inspection.
     fn set_aside(&self, packet: &Bytes, why: &str);

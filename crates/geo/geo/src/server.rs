@@ -42,8 +42,8 @@ use transport::Transport;
 
 /// The name under which the hub is published to other regions.
 const HUB: &str = "region";
-/// Its name for keepalives. An earlier release drops messages for it, but would not understand them.
-const KEEPALIVES: &str = "keepalives";
+/// Its name for the express lane. The previous release drops such packets, which it would misread.
+const EXPRESS: &str = "express";
 
 /// The most actors in one region.
 pub(crate) const ACTORS_MAX: usize = 256;
@@ -573,7 +573,7 @@ fn spawn(
         actors.push(system.spawn(Setup::named(&format!("query {}", at + 1)), make));
     }
     let node = nodes[0].clone();
-    let net = Transport::new(nodes, config.life, options.data_dir.as_deref());
+    let net = Transport::new(nodes, options.data_dir.as_deref());
     let (clock, to) = (Arc::clone(&options.clock), actors.clone());
     let thread = HubThread::start();
     let (changes, gauges) = (Arc::clone(&thread.changes), gauges.clone());
@@ -595,7 +595,7 @@ fn spawn(
     let setup = Setup::named("region").room(1 << 15).budget(Budget::NONE);
     let hub = thread.enter(|| system.spawn(setup, make));
     node.publish(HUB, &hub);
-    node.publish(KEEPALIVES, &hub);
+    node.publish(EXPRESS, &hub);
     hub_cell.get_or_init(|| hub.clone());
     (system, hub, thread, actors)
 }

@@ -17,7 +17,7 @@ use crate::message::{Hello, Packet};
 use crate::meta;
 use crate::moment::Moment;
 use crate::region::standing::{Membership, Standing};
-use crate::region::{REGIONS_MAX, Region, standing};
+use crate::region::{Lane, REGIONS_MAX, Region, standing};
 use crate::stamp::Incarnation;
 use crate::vector::Vector;
 
@@ -70,6 +70,10 @@ pub(super) fn admit(hub: &mut Region, moment: Moment, packet: &Packet, marks: Ma
     let peer = hub.peers.get(&packet.from);
     if peer.is_some_and(|peer| peer.incarnation == Some(packet.life)) {
         return true;
+    }
+    // Only the main lane has greetings.
+    if marks.is_express {
+        return false;
     }
     if peer.is_none() && hub.peers.len() >= REGIONS_MAX || is_rival(hub, moment, packet) {
         return false;
@@ -231,7 +235,7 @@ fn reject(
         ..Packet::default()
     };
     let marks = Marks { rejection: Some(why), ..Marks::default() };
-    hub.outbox.packets.push_back((address, packet.encode_marked(Some(marks))));
+    hub.outbox.packets.push_back((address, Lane::Main, packet.encode_marked(Some(marks))));
 }
 
 fn incarnations(vector: &Vector) -> BTreeSet<Incarnation> {

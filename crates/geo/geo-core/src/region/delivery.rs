@@ -82,7 +82,7 @@ impl Delivery {
 /// may have stepped, and its last packet may have been delayed.
 fn has_delivered(peer: &Peer, at: Instant, time_ms: u64) -> bool {
     let lag = Duration::from_millis(peer.lacks.1);
-    peer.echo.is_some_and(|(sent_ms, arrived)| {
+    peer.clock.is_some_and(|(sent_ms, arrived)| {
         let elapsed = Duration::from_millis(sent_ms.saturating_sub(time_ms));
         peer.bounds_lag && arrived >= at && elapsed.min(arrived.since(at)) >= lag + MARGIN
     })

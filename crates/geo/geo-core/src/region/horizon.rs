@@ -131,7 +131,7 @@ impl Horizons {
     /// A key is reclaimed only once it has expired by every clock, so a fast one destroys nothing.
     fn slowest_clock_ms(&mut self, moment: Moment, peers: &Peers) -> u64 {
         let reachable = peers.values().filter(|peer| peer.is_reachable(moment.now));
-        let slowest_ms = reachable.filter_map(|peer| Some(peer.echo?.0)).min();
+        let slowest_ms = reachable.filter_map(|peer| Some(peer.clock?.0)).min();
         if let (None, Some((at, then_ms)), false) = (slowest_ms, self.reading, peers.is_empty()) {
             let elapsed_ms = u64::try_from(moment.now.since(at).as_millis()).unwrap_or(u64::MAX);
             return moment.wall_ms.min(then_ms.saturating_add(elapsed_ms));

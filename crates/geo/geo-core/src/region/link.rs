@@ -86,7 +86,7 @@ impl Peer {
             None => Progress {
                 incarnation: self.incarnation?,
                 known: &self.known,
-                wall_ms: self.echo?.0,
+                wall_ms: self.clock?.0,
             },
         })
     }

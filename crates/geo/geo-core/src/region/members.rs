@@ -19,7 +19,6 @@ use crate::region::peer::{Peer, Seed};
 use crate::region::standing::{CONTACT_WAIT, Standing};
 use crate::region::{Region, barrier};
 use crate::replica::{Parts, account_of};
-use crate::stamp::Incarnation;
 
 /// Accounts that the heir takes over in one log record.
 const ACCOUNTS_PER_RECORD: usize = 64;
@@ -82,13 +81,6 @@ impl Region {
         Removal::Done
     }
 
-    /// Notes that a peer is running, although a slow link holds up its packets.
-    pub fn on_keepalive(&mut self, moment: Moment, incarnation: Incarnation) {
-        for peer in self.peers.values_mut().filter(|it| it.incarnation == Some(incarnation)) {
-            peer.last_keepalive_at = Some(moment.now);
-        }
-    }
-
     /// Whether this region or one of its peers hears a region, or has had no time to.
     fn may_be_running(&self, peer: &Peer, now: Instant) -> bool {
         let others = || self.peers.values().filter(|it| it.is_reachable(now));
@@ -96,7 +88,6 @@ impl Region {
         // This region may never have heard its current incarnation.
         let mut heard = others().flat_map(|it| &it.hears);
         peer.is_reachable(now)
-            || peer.is_held_up(now)
             || heard.any(|life| peer.incarnation == Some(*life) || !is_known(*life))
             || now.since(self.membership.started_at) < CONTACT_WAIT
     }

@@ -30,11 +30,20 @@ pub(super) struct Effects {
     pub(super) packet: Option<Arrival>,
 }
 
+/// One of the two connections to another region. A packet must not wait for the other lane.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Lane {
+    /// Every packet, in order.
+    Main,
+    /// A copy of each packet's header, while payloads hold up the main lane.
+    Express,
+}
+
 /// The messages that the shell has not polled, and their totals.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     pub(super) updates: VecDeque<(usize, Down, Share)>,
-    pub(super) packets: VecDeque<(Box<str>, Bytes)>,
+    pub(super) packets: VecDeque<(Box<str>, Lane, Bytes)>,
     /// Bytes of changes sent to the region's own actors.
     pub(super) update_bytes: u64,
     /// Packets sent to members, and their bytes.
@@ -96,9 +105,9 @@ impl LogQueue {
 
 impl Outbox {
     /// Queues a packet for a member.
-    pub(super) fn send(&mut self, address: Box<str>, packet: Bytes) {
+    pub(super) fn send(&mut self, address: Box<str>, lane: Lane, packet: Bytes) {
         self.packet_count += 1;
         self.packet_bytes += packet.len() as u64;
-        self.packets.push_back((address, packet));
+        self.packets.push_back((address, lane, packet));
     }
 }

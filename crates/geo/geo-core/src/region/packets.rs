@@ -15,6 +15,10 @@
 //! could contain a part of a third region's transaction. A transfer of several packets then reads
 //! a snapshot, so that it ends however fast clients write: see `transfer`. So does a transfer on a
 //! link that is slower than the writes.
+//!
+//! On such a link, payloads hold up the heartbeats and acknowledgements behind them. That would
+//! make the sender look stopped, and stall the opposite direction, so the headers then also take
+//! [`Lane::Express`].
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +37,7 @@ use crate::region::link::SLOW_LAG_MS;
 use crate::region::outbox::Effects;
 use crate::region::peer::{Arrival, End, Flight, Peer, Snapshot};
 use crate::region::standing::Standing;
-use crate::region::{Config, GAP, Region, admission, claims, repair};
+use crate::region::{Config, GAP, Lane, Region, admission, claims, repair};
 use crate::stamp::{Incarnation, Origin, Time};
 use crate::table::{Row, Table};
 use crate::vector::Vector;
@@ -44,8 +48,7 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 /// The limit on unacknowledged packets.
 const FLIGHTS_MAX: usize = 12;
 
-/// The same on a link where packets queue for seconds. This region's acknowledgements wait in that
-/// queue too, and so would throttle the opposite direction.
+/// The same on a link where packets queue for seconds. Their changes only grow stale there.
 const QUEUED_FLIGHTS_MAX: usize = 2;
 
 /// After this much silence, a peer's snapshot is dropped, because it keeps old rows in memory.
@@ -86,19 +89,23 @@ impl Region {
                 seed.is_found |= seed.is_answered_by(hello);
             }
         }
-        peer.observe(moment.now, &packet);
-        peer.link.one_way.observe(moment.now, !hears_us);
+        let is_news = peer.observe(moment.now, &packet, marks);
         peer.knows_us = packet.to == self.config.life;
         let echo = packet.echo.filter(|(left, _)| self.clocks.is_continuous(moment, *left));
-        if let Some(echo) = echo {
-            peer.offsets.measure(moment, packet.wall_ms, echo);
+        if is_news {
+            peer.link.one_way.observe(moment.now, !hears_us);
+            if let Some(echo) = echo {
+                peer.offsets.measure(moment, packet.wall_ms, echo);
+            }
         }
         if !peer.knows_us {
             peer.greet = true;
             return Ok(());
         }
-        let age_ms = echo.and_then(|(left, _)| moment.wall_ms.checked_sub(left));
-        peer.out.echoed = age_ms.map(|ms| (moment.now, Duration::from_millis(ms)));
+        if is_news {
+            let age_ms = echo.and_then(|(left, _)| moment.wall_ms.checked_sub(left));
+            peer.out.echoed = age_ms.map(|ms| (moment.now, Duration::from_millis(ms)));
+        }
         peer.on_receipt(moment.now, packet.ack);
         if let Some(data) = packet.data {
             let is_atomic = marks.has_transactions || has_transactions(&self.table);
@@ -304,7 +311,13 @@ pub(super) fn send(hub: &mut Region, moment: Moment) {
                 addressee: addressee(&name),
                 ..marks(hub)
             };
-            hub.outbox.send(address, packet.encode_marked(Some(marks)));
+            let is_held_up = peer.out.is_held_up(moment.now) && !planted!(hub.config, OneLane);
+            hub.outbox.send(address.clone(), Lane::Main, packet.encode_marked(Some(marks)));
+            if is_held_up {
+                let header = Packet { asks: false, hello: None, data: None, ..packet };
+                let header = header.encode_marked(Some(Marks { is_express: true, ..marks }));
+                hub.outbox.send(address, Lane::Express, header);
+            }
         }
     }
 }
@@ -327,7 +340,7 @@ fn dial(hub: &mut Region, moment: Moment) {
             ..Packet::default()
         };
         let packet = packet.encode_marked(Some(marks(hub)));
-        hub.outbox.packets.push_back((address, packet));
+        hub.outbox.packets.push_back((address, Lane::Main, packet));
         hub.seeds[at].dialed_at = Some(moment.now);
     }
 }

@@ -21,6 +21,9 @@ pub(super) const SILENCE: Duration = Duration::from_secs(3);
 const ACK_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const ACK_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
+/// With a payload unacknowledged for this long, the next heartbeat still arrives within [`SILENCE`].
+const HELD_UP: Duration = Duration::from_millis(900);
+
 /// The limit on conflicts queued for a peer.
 const NOTES_MAX: usize = 256;
 
@@ -72,10 +75,12 @@ pub(super) struct Peer {
     /// The incarnations from which it receives directly.
     pub(super) hears: Vec<Incarnation>,
     pub(super) last_packet_at: Option<Instant>,
-    pub(super) last_keepalive_at: Option<Instant>,
     pub(super) offsets: OffsetSamples,
-    /// Its wall clock in its last packet, and when that arrived.
+    /// Its wall clock in its newest packet, and when that arrived.
+    pub(super) clock: Option<(u64, Instant)>,
+    /// The same for each lane alone. The main lane's is echoed, to tell a loss from congestion.
     pub(super) echo: Option<(u64, Instant)>,
+    express: Option<(u64, Instant)>,
     pub(super) sent_at: Option<Instant>,
     /// It has requested a greeting.
     pub(super) greet: bool,
@@ -250,11 +255,6 @@ impl Peer {
         self.last_packet_at.is_some_and(|at| now.since(at) < SILENCE)
     }
 
-    /// Whether it is running, and its packets are in flight, although none may have arrived.
-    pub(super) fn is_held_up(&self, now: Instant) -> bool {
-        self.last_keepalive_at.is_some_and(|at| now.since(at) < SILENCE)
-    }
-
     /// Whether the process that had this peer's name before may still be running.
     pub(super) fn is_contested(&self, now: Instant) -> bool {
         let rival = self.rival.as_ref();
@@ -293,7 +293,6 @@ impl Peer {
             self.ask();
         }
         self.contests_us = marks.is_contested;
-        self.link.has_slow_source = marks.has_slow_source;
         self.bounds_lag = marks.bounds_lag;
         let Some(hello) = &packet.hello else {
             return;
@@ -322,7 +321,7 @@ impl Peer {
         self.knew = known.clone();
         self.out.restart_from(0);
         (self.out.settled, self.out.left_out) = (0, BTreeSet::new());
-        self.coming = Incoming::default();
+        (self.coming, self.express) = (Incoming::default(), None);
     }
 
     /// Queues a conflict for it.
@@ -378,8 +377,9 @@ impl Peer {
         data.session == self.coming.session && data.number == self.coming.next
     }
 
-    /// Records the sender's state from a packet.
-    pub(super) fn observe(&mut self, now: Instant, packet: &Packet) {
+    /// Records the sender's state from a packet. Returns false if an express packet has overtaken
+    /// it, so that its state is stale.
+    pub(super) fn observe(&mut self, now: Instant, packet: &Packet, marks: Marks) -> bool {
         // A peer that is back need not wait out the backoff of its absence.
         if !self.is_reachable(now) {
             self.link = Link { exposed_at: self.link.exposed_at, ..Link::default() };
@@ -388,10 +388,20 @@ impl Peer {
             self.out.outage = Some((now, ACK_TIMEOUT_MIN.max(self.out.trip * 2)));
         }
         self.last_packet_at = Some(now);
-        self.echo = Some((packet.wall_ms, now));
-        self.lacks = packet.behind;
-        self.root = packet.root;
         self.greet |= packet.asks;
+        let clock = Some((packet.wall_ms, now));
+        if marks.is_express {
+            self.express = clock;
+        } else {
+            self.echo = clock;
+            // The time limit covers a clock that is set back.
+            if self.express.is_some_and(|(ms, at)| packet.wall_ms <= ms && now.since(at) < SILENCE)
+            {
+                return false;
+            }
+        }
+        (self.clock, self.lacks, self.root) = (clock, packet.behind, packet.root);
+        self.link.has_slow_source = marks.has_slow_source;
         // Writes that it no longer receives directly must be forwarded.
         let direct = self.hears.iter().copied();
         let lost: Vec<Incarnation> =
@@ -400,10 +410,16 @@ impl Peer {
             self.out.resend_writes_of(lost);
         }
         self.hears.clone_from(&packet.hears);
+        true
     }
 }
 
 impl Outgoing {
+    /// Whether a payload may be holding up the main lane.
+    pub(super) fn is_held_up(&self, now: Instant) -> bool {
+        self.flights.front().is_some_and(|oldest| now.since(oldest.sent_at) >= HELD_UP)
+    }
+
     /// Whether the last round trip took longer than any distance explains.
     pub(super) fn has_long_queue(&self) -> bool {
         self.trip > ACK_TIMEOUT_MIN
@@ -515,7 +531,7 @@ mod tests {
             let mut peer = Peer::default();
             peer.out.flights.extend([flight(1, 1), flight(2, 20)]);
             for second in (0..=20).filter(|it| !is_silent || it % 20 == 0) {
-                peer.observe(at(second), &Packet::default());
+                peer.observe(at(second), &Packet::default(), Marks::default());
             }
             peer.on_receipt(at(20), (0, 1));
             assert!(!peer.has_lost(at(20 + timeout)));

@@ -128,8 +128,8 @@ impl fmt::Display for Warning {
                  none, run `kontiki geo confirm-alone`",
             ),
             Self::OutOfMemory => f.write_str(
-                "the region has reached its memory limit and refuses writes: delete keys, or raise \
-                 --max-memory",
+                "the region has reached its memory limit and refuses writes: raise --max-memory, \
+                 or delete keys. What is kept for a lagging or unreachable region counts too",
             ),
             Self::DiskStalled => f.write_str(
                 "the disk has not answered for 3 s: writes wait, and other regions see this one \
@@ -139,12 +139,12 @@ impl fmt::Display for Warning {
             Self::OneWay(name) => write!(
                 f,
                 "region {name} does not receive this region's packets, so nothing is replicated \
-                 with it directly: check its --advertise, the firewall, and the link's bandwidth"
+                 with it directly: check its --advertise, and the firewall"
             ),
             Self::Lagging(name) => write!(
                 f,
-                "replication with region {name} is more than 15 s behind, or is held up: the link or \
-                 a disk is slower than the writes"
+                "replication with region {name} is more than 15 s behind: the link or a disk is \
+                 slower than the writes"
             ),
             Self::ClockOff(name) => write!(
                 f,
@@ -181,9 +181,7 @@ impl Region {
         let mut distant = Vec::new();
         for (name, peer) in &self.peers {
             if !peer.is_reachable(moment.now) {
-                let warning =
-                    if peer.is_held_up(moment.now) { Warning::Lagging } else { Warning::Away };
-                warnings.push(warning(name.clone()));
+                warnings.push(Warning::Away(name.clone()));
                 continue;
             }
             let Link { one_way, slow_outbound, slow_inbound, .. } = peer.link;

@@ -120,8 +120,8 @@ impl Pair {
         for change in self.replica.take_back(moment.wall_ms) {
             self.submit(change);
         }
-        while let Some(packet) = self.region.poll_packet() {
-            self.sent.push(packet);
+        while let Some((to, _, packet)) = self.region.poll_packet() {
+            self.sent.push((to, packet));
         }
     }
 

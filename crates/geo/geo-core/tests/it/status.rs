@@ -210,7 +210,7 @@ fn a_region_tells_itself_from_another_of_its_name() {
         [(alone("a", 1, &["a"]), false), (alone("a", 2, &["a"]), true)]
     {
         speaker.on_tick(moment(0));
-        let (_, packet) = speaker.poll_packet().unwrap();
+        let (_, _, packet) = speaker.poll_packet().unwrap();
         region.on_packet(moment(0), &packet).unwrap();
         let status = region.status(moment(0));
         assert_eq!(status.namesake, is_namesake);

@@ -3,6 +3,8 @@
 use geo_core::PlantedBug;
 use geo_sim::{BadLink, Load, Scenario, run_bad_link};
 
+const PACKET_BYTES: usize = 4 << 20;
+
 fn check(link: BadLink, regions: u64) {
     let mut scenario = check_load(link, regions, Load::OwnKeys);
     // The planted bug leaves outages as they are, and with a third region flapping resembles them.
@@ -87,4 +89,32 @@ fn memory_is_bounded_if_regions_write_the_same_hashes_over_two_slow_links() {
 #[test]
 fn memory_is_bounded_if_the_names_of_expired_keys_exceed_two_links() {
     check_load(BadLink::Slow, 3, Load::LongNames);
+}
+
+/// Packets have their real size, so that each takes the link for many seconds.
+fn check_large_packets(link: BadLink, regions: u64) -> Scenario {
+    let mut scenario = Scenario { regions, actors: 1, ..Scenario::draw(regions) };
+    scenario.plant = |region, _| region.packet_bytes = PACKET_BYTES;
+    run_bad_link(&scenario, link, Load::OwnKeys).unwrap_or_else(|it| panic!("{it:?}"));
+    scenario
+}
+
+#[test]
+fn large_packets_on_a_slow_link_do_not_delay_the_opposite_direction() {
+    let mut scenario = check_large_packets(BadLink::Slow, 2);
+    scenario.plant = |region, _| {
+        (region.packet_bytes, region.planted) = (PACKET_BYTES, Some(PlantedBug::OneLane));
+    };
+    let violation = run_bad_link(&scenario, BadLink::Slow, Load::OwnKeys).unwrap_err();
+    assert_eq!(violation.property, "a slow link delays no other");
+}
+
+#[test]
+fn large_packets_on_slow_links_do_not_delay_two_other_regions() {
+    check_large_packets(BadLink::Slow, 3);
+}
+
+#[test]
+fn memory_is_bounded_if_large_packets_fill_a_link_both_ways() {
+    check_large_packets(BadLink::SlowBothWays, 2);
 }

@@ -9,8 +9,8 @@ use actors::remote::Wire;
 use actors::{Actor, ActorRef, Context, Failure, Reply, TellError, Work};
 use bytes::Bytes;
 use geo_core::{
-    Access, Config, Down, GAP, Incarnation, Moment, Note, Record, Region, Removal, Share, Space,
-    State, Status, Up, Vector, Warning, WriteBuffer,
+    Access, Config, Down, GAP, Moment, Note, Record, Region, Removal, Share, Space, State, Status,
+    Up, Vector, Warning, WriteBuffer,
 };
 
 use crate::actors::{Gauges, Journal, Net, QueryMessage, Sequence, Wall};
@@ -52,8 +52,6 @@ pub enum HubMessage {
     Up(usize, Up),
     /// A packet of another region.
     Packet(Bytes),
-    /// Another region's packets are held up by a slow link.
-    Keepalive(Incarnation),
     /// The outcome of a log write.
     Written(u64, Result<(), Arc<str>>),
     /// The periodic timer.
@@ -76,21 +74,17 @@ pub enum HubMessage {
     ConfirmClock(Reply<Result<i64, &'static str>>),
 }
 
-/// Only packets and keepalives are sent between processes. No packet is as short as a keepalive.
+/// Only packets are sent between processes.
 impl Wire for HubMessage {
     fn encode(&self) -> Bytes {
         match self {
             Self::Packet(packet) => packet.clone(),
-            Self::Keepalive(incarnation) => incarnation.raw().to_le_bytes().to_vec().into(),
             _ => Bytes::new(),
         }
     }
 
     fn decode(bytes: Bytes) -> Result<Self, String> {
-        Ok(match bytes[..].try_into() {
-            Ok(raw) => Self::Keepalive(Incarnation::new(u64::from_le_bytes(raw))),
-            Err(_) => Self::Packet(bytes),
-        })
+        Ok(Self::Packet(bytes))
     }
 }
 
@@ -240,10 +234,10 @@ impl Hub {
                 *stuck = Some((down, share, access));
             }
         }
-        while let Some((address, packet)) = self.region.poll_packet() {
+        while let Some((address, lane, packet)) = self.region.poll_packet() {
             // A peer that takes this region for up to date would reclaim keys under its writes.
             if !self.is_stalled() {
-                self.net.send(&address, packet);
+                self.net.send(&address, lane, packet);
             }
         }
     }
@@ -365,7 +359,6 @@ impl Actor for Hub {
                     return Err(format!("quarantined a malformed packet: {error}").into());
                 }
             }
-            HubMessage::Keepalive(incarnation) => self.region.on_keepalive(moment, incarnation),
             HubMessage::Written(ticket, outcome) => self.on_written(ticket, outcome.is_ok()),
             HubMessage::Tick => {
                 self.pauses = false;

@@ -1,94 +1,65 @@
 //! The network transport to other regions.
-//!
-//! On a slow link, one large packet holds up the heartbeats behind it, and its sender would look
-//! stopped. So while packets wait, keepalives take a second connection. They are no packets,
-//! because a heartbeat that overtakes a payload makes that count as lost.
 
-use core::time::Duration;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use actors::remote::{Node, RemoteRef};
 use bytes::Bytes;
-use geo_core::Incarnation;
+use geo_core::Lane;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::time::Instant;
 
 use crate::actors::{HubMessage, Net};
-use crate::server::{HUB, KEEPALIVES};
+use crate::server::{EXPRESS, HUB};
 
-/// The limit on packets queued for one region. Further ones are dropped.
+/// The limit on packets queued on one lane to a region. Further ones are dropped.
 const PACKETS_MAX: usize = 24;
-
-/// While packets wait this long, a keepalive is sent at this interval.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(900);
 
 /// Malformed packets that are kept for inspection.
 const ASIDE_MAX: u64 = 100;
 
+type Routes = Mutex<BTreeMap<Box<str>, RemoteRef<HubMessage>>>;
+
 pub(super) struct Transport {
-    /// One for packets, and one for keepalives.
-    nodes: [Node; 2],
-    incarnation: Incarnation,
+    /// Each lane has its own node, because a node has one connection to each address.
+    main: (Node, Routes),
+    express: (Node, Routes),
     /// The server's runtime. The hub's has no I/O driver.
     runtime: Handle,
-    routes: Mutex<BTreeMap<Box<str>, Route>>,
     aside: Option<PathBuf>,
     count: Mutex<u64>,
 }
 
-struct Route {
-    packets: RemoteRef<HubMessage>,
-    keepalives: Option<RemoteRef<HubMessage>>,
-    /// The last time at which no packet was waiting, or a keepalive was due.
-    checked_at: Instant,
-}
-
 impl Transport {
-    pub(super) fn new(nodes: [Node; 2], incarnation: Incarnation, data_dir: Option<&Path>) -> Self {
+    pub(super) fn new([main, express]: [Node; 2], data_dir: Option<&Path>) -> Self {
         Self {
-            nodes,
-            incarnation,
+            main: (main, Routes::default()),
+            express: (express, Routes::default()),
             runtime: Handle::current(),
-            routes: Mutex::default(),
             aside: data_dir.map(|dir| dir.join("aside")),
             count: Mutex::default(),
         }
     }
-
-    fn keep_alive(&self, address: &str, route: &mut Route) {
-        if route.packets.waiting() > 0 {
-            if route.checked_at.elapsed() < KEEPALIVE_INTERVAL {
-                return;
-            }
-            let open = || self.nodes[1].remote(address, KEEPALIVES).ok();
-            route.keepalives = route.keepalives.take().or_else(open);
-            if let Some(to) = route.keepalives.as_ref().filter(|it| it.waiting() < PACKETS_MAX)
-                && let Err(error) = to.tell(&HubMessage::Keepalive(self.incarnation))
-            {
-                tracing::debug!("dropped a keepalive for {address}: {error}");
-            }
-        }
-        route.checked_at = Instant::now();
-    }
 }
 
 impl Net for Transport {
-    fn send(&self, address: &str, packet: Bytes) {
-        let (mut routes, _runtime) = (self.routes.lock(), self.runtime.enter());
+    fn send(&self, address: &str, lane: Lane, packet: Bytes) {
+        let ((node, routes), name) = match lane {
+            Lane::Main => (&self.main, HUB),
+            Lane::Express => (&self.express, EXPRESS),
+        };
+        let mut routes = routes.lock();
         if !routes.contains_key(address) {
-            let Ok(packets) = self.nodes[0].remote(address, HUB) else {
+            let _runtime = self.runtime.enter();
+            let Ok(route) = node.remote(address, name) else {
                 return tracing::warn!("too many regions: not connecting to {address}");
             };
-            let route = Route { packets, keepalives: None, checked_at: Instant::now() };
             routes.insert(address.into(), route);
         }
-        let route = routes.get_mut(address).expect("it was inserted");
-        self.keep_alive(address, route);
+        let route = &routes[address];
         // A packet that is not being read would arrive stale, so it is dropped and resent later.
-        if route.packets.waiting() < PACKETS_MAX
-            && let Err(error) = route.packets.tell(&HubMessage::Packet(packet))
+        if route.waiting() < PACKETS_MAX
+            && let Err(error) = route.tell(&HubMessage::Packet(packet))
         {
             tracing::debug!("dropped a packet for {address}: {error}");
         }

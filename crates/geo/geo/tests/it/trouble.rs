@@ -43,20 +43,27 @@ async fn a_deleted_key_stays_deleted_when_a_region_returns_with_an_old_write() {
 }
 
 #[tokio::test]
-async fn a_region_whose_packets_take_long_to_arrive_is_not_forgotten() {
+async fn a_region_behind_a_saturated_link_gets_writes_and_is_not_forgotten() {
     testkit::clock::go_virtual();
     let regions = regions(2, 1).await;
     regions[0].relay.throttle(25_000);
     regions[1].client(0).put("large", vec![b'v'; 1_000_000]).await.unwrap();
-    eventually(REMOTE * 5, "no packet arrives", async || {
-        !regions[0].status().await.regions[0].connected
-    })
-    .await;
+    for region in &regions {
+        eventually(Duration::from_secs(25), "the lag is reported", async || {
+            let warnings = region.status().await.warnings;
+            assert!(
+                warnings.iter().all(|it| it.contains("slower than the writes")),
+                "{warnings:?}"
+            );
+            !warnings.is_empty()
+        })
+        .await;
+    }
     let mut stub = regions[0].client(0).stub().unwrap();
     let refused = stub.forget(pb::ForgetRequest { region: "b".into() }).await.unwrap_err();
     assert!(refused.message().contains("is still running"), "{refused}");
-    let warnings = regions[0].status().await.warnings;
-    assert!(warnings.len() == 1 && warnings[0].contains("slower than the writes"), "{warnings:?}");
+    regions[0].client(0).put("small", "v").await.unwrap();
+    all_see(&[regions[1].client(0)], "small", "v", REMOTE).await;
     assert_eq!(regions[0].client(0).get("large").await.unwrap(), None);
 }
 
