@@ -26,6 +26,7 @@ mod faults;
 mod geo;
 mod geo_upgrade;
 mod geo_users;
+mod haproxy;
 mod import;
 mod import_sources;
 mod kmeans;
