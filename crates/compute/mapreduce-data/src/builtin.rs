@@ -14,6 +14,8 @@ mod grep;
 mod groupby;
 mod index;
 mod join;
+#[cfg(feature = "parquet")]
+mod parquet;
 mod scan;
 mod sort;
 mod tables;
@@ -26,13 +28,16 @@ use arguments::Arguments;
 pub(crate) use tables::{delimiters, list};
 pub(crate) use words::{WordTable, Words};
 
+/// The argument in which a job that writes Parquet records its footer's metadata, as JSON.
+const METADATA: &str = "metadata";
+
 /// Creates a job from its arguments.
 type Factory = fn(&Arguments<'_>) -> Result<Arc<dyn Job>, SpecError>;
 
 /// Each job's name, accepted arguments and factory.
 const JOBS: &[(&str, &[&str], Factory)] = &[
-    ("convert", &["delimiter", "null", "output", convert::TYPES, convert::METADATA], convert::make),
-    ("distinct", &[], distinct::make),
+    ("convert", &["delimiter", "null", "output"], convert::make),
+    ("distinct", &["output"], distinct::make),
     ("grep", &["pattern"], grep::make),
     ("groupby", &["agg", "by", "delimiter", "null", "output"], groupby::make),
     ("inverted-index", &["words"], index::make),
@@ -59,6 +64,7 @@ pub(crate) fn resolve(name: &str, args: &Args) -> Result<Arc<dyn Job>, SpecError
         settings::MAP_ONLY,
         settings::NEXT_GROUPBY,
         settings::SCAN_BYTES,
+        METADATA,
     ];
     let of_tables = [settings::SCHEMA, settings::DECIMAL, settings::TOTALS];
     if !known.contains(&"null") && of_tables.iter().any(|name| args.contains_key(*name)) {
@@ -71,5 +77,13 @@ pub(crate) fn resolve(name: &str, args: &Args) -> Result<Arc<dyn Job>, SpecError
         let reason = format!("it has no such argument; it has [{}]", known.join(", "));
         return Err(SpecError::argument(job, unknown, &reason));
     }
-    factory(&Arguments { job, args })
+    let arguments = Arguments { job, args };
+    let job = factory(&arguments)?;
+    match arguments.value("output") {
+        #[cfg(feature = "parquet")]
+        Some("parquet") => Ok(Arc::new(parquet::ParquetOutput::new(job, &arguments)?)),
+        #[cfg(not(feature = "parquet"))]
+        Some("parquet") => Err(arguments.error("output", "this build lacks the feature `parquet`")),
+        _ => Ok(job),
+    }
 }

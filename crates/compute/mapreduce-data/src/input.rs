@@ -21,7 +21,7 @@ pub use blocks::{Block, Reader};
 pub use encoding::Encoding;
 pub(crate) use hive::partitions;
 pub use mark::input_mark;
-pub use numbers::{NextList, NumberGroup, NumberTable, Table, TableColumn, VisitTexts};
+pub use numbers::{NextList, NumberGroup, Table, TableColumn, VisitTexts};
 pub(crate) use packing::unpack;
 pub(crate) use plan::cut_text;
 pub use plan::{Found, absolute_input, check_input, find_inputs, len_now, plan_files};

@@ -60,8 +60,8 @@ pub use function::{
     Record, Reducer, TaskContext, Values,
 };
 pub use input::{
-    Block, Contents, Encoding, Found, NextList, NumberGroup, NumberTable, Place, Reader, Table,
-    TableColumn, VisitTexts, absolute_input, check_input, find_inputs, find_record, group_splits,
+    Block, Contents, Encoding, Found, NextList, NumberGroup, Place, Reader, Table, TableColumn,
+    VisitTexts, absolute_input, check_input, find_inputs, find_record, group_splits,
     group_splits_into, input_digest, input_mark, len_now, open_range, parquet_metadata,
     parquet_size, plan_files, plan_splits, read_columns_like,
 };

@@ -242,8 +242,8 @@ impl Reading<'_> {
         #[cfg(feature = "parquet")]
         if self.split.format == Format::Parquet
             && let Some(names) = mapper.batch_columns()
-            && let Some(batches) = input::Batches::open(self.split, names)?
         {
+            let batches = input::Batches::open(self.split, names)?;
             return self.by_batches(batches, mapper, collector, state);
         }
         #[cfg(feature = "parquet")]

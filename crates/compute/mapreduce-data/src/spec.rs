@@ -114,7 +114,8 @@ impl FunctionSpec {
     /// Whether the job's output files are Parquet instead of lines.
     #[must_use]
     pub fn writes_parquet(&self) -> bool {
-        self.has_batches() || (self.is_convert() && self.setting("output") == Some("parquet"))
+        self.has_batches()
+            || (matches!(self, Self::Builtin { .. }) && self.setting("output") == Some("parquet"))
     }
 
     /// Whether this is a streaming job whose programs exchange batches.

@@ -5,7 +5,7 @@
 //! columns by name into a [`Schema`]. In a map task, a [`Decoder`] turns the records of one split
 //! into [`Row`]s in the schema's column order. [`Dialect`] writes rows as CSV or JSON Lines.
 //!
-//! Values keep their text. A column's [`Kind`] decides how they compare and how they are written as
+//! Values of Parquet files keep their binary form until they are written. Others keep their text. A column's [`Kind`] decides how they compare and how they are written as
 //! JSON, so `007` and a 30-digit identifier come out as they went in. A column also has the exact
 //! type that its files or the user declare, which a job passes on to its output.
 
@@ -24,6 +24,7 @@ mod layout;
 mod manifest;
 mod mapper;
 pub(crate) mod number;
+pub(crate) mod packed;
 pub(crate) mod refine;
 mod sample;
 mod scan;
@@ -31,6 +32,7 @@ pub(crate) mod temporal;
 pub(crate) mod time;
 mod types;
 mod value;
+mod writer;
 
 use core::str::FromStr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,14 +44,14 @@ use crate::error::SpecError;
 pub use batch::Batch;
 #[cfg(feature = "parquet")]
 pub(crate) use batch::Texts;
-pub(crate) use batch::{Dictionary, Entries, Vector};
+pub(crate) use batch::{Array, Dictionary, Entries, Vector};
 pub(crate) use cell::LONE_EMPTY_TEXTS;
 pub use cell::{Cell, Dialect, Row};
 pub use decoder::Decoder;
+#[cfg(feature = "parquet")]
+pub(crate) use digits::plain_digits;
 pub use field::Field;
 pub(crate) use fractions::Fractions;
-#[cfg(feature = "parquet")]
-pub(crate) use json::cell as json_cell;
 #[cfg(feature = "parquet")]
 pub(crate) use json::suggested_kind;
 pub(crate) use keys::{KeyCheck, SMALL_BYTES_MAX};
@@ -66,6 +68,7 @@ pub(crate) use temporal::Temporals;
 pub(crate) use types::DECIMAL_DIGITS_MAX;
 pub(crate) use types::{Type, parse_declarations};
 pub(crate) use value::{Value, has_bare_numbers};
+pub(crate) use writer::{OutputColumn, RowWriter};
 
 /// The type of a column or of a value.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -121,6 +124,12 @@ pub struct Schema {
     /// The columns whose values are converted to their type as they are read.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     casts: BTreeSet<usize>,
+    /// The columns whose files differ in their type.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    mixed: BTreeSet<usize>,
+    /// For Parquet output, the type in which each column is stored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) stored: Vec<Type>,
     /// The [literal](Field::is_literal) columns.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     literals: BTreeSet<usize>,

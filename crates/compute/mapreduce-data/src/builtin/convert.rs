@@ -6,43 +6,25 @@ use crate::builtin::Arguments;
 use crate::builtin::tables::{HeaderLine, TableArgs, TablePlan, unplanned};
 use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{
-    Emit, InputPlan, Job, Mapper, Output, Partitioner, Record, Reducer, TaskContext, Values,
+    Emit, InputPlan, Job, Mapper, Output, Partitioner, Reducer, TaskContext, Values,
 };
-use crate::progress::Cancel;
 use crate::spec::Args;
 use crate::split::Split;
 use crate::streaming::{TaskRanges, Verbatim, map_tasks};
-use crate::table::{Decoder, Field, Layout};
+use crate::table::{Decoder, Dialect, Field, Layout, RowMapper, RowView, RowWriter, TableMapper};
 
-#[cfg(feature = "parquet")]
-mod parquet;
-#[cfg(feature = "parquet")]
-mod writer;
-
-/// The argument in which [`Job::prepare`] records the Parquet type of each column.
-pub(super) const TYPES: &str = "types";
-
-/// The argument in which it records the footer's key-value metadata, as JSON.
-pub(super) const METADATA: &str = "metadata";
+/// Consecutive rows of about this size are one value in the shuffle.
+const VALUE_BYTES: usize = 16 << 10;
 
 pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
-    let Some(output) = arguments.value("output") else {
+    if arguments.value("output").is_none() {
         let reason = "it is missing: add --arg output=csv, tsv, jsonl or parquet";
         return Err(arguments.error("output", reason));
-    };
-    let is_parquet = output == "parquet";
-    if is_parquet && !cfg!(feature = "parquet") {
-        return Err(arguments.error("output", "this build lacks the feature `parquet`"));
     }
-    let mut args = arguments.args.clone();
-    args.retain(|name, _| !is_parquet || name != "output");
     Ok(Arc::new(Convert {
-        table: TableArgs::parse(&Arguments { job: arguments.job, args: &args })?,
+        table: TableArgs::parse(arguments)?,
         plan: TablePlan::read(arguments)?,
-        maps: map_tasks(&args)?.unwrap_or(1),
-        #[cfg(feature = "parquet")]
-        metadata: arguments.value(METADATA).unwrap_or("{}").to_owned(),
-        types: is_parquet.then(|| arguments.value(TYPES).unwrap_or_default().to_owned()),
+        maps: map_tasks(arguments.args)?.unwrap_or(1),
     }))
 }
 
@@ -51,11 +33,6 @@ struct Convert {
     table: TableArgs,
     plan: Option<Arc<TablePlan>>,
     maps: u32,
-    /// The argument [`TYPES`], if the output is Parquet.
-    types: Option<String>,
-    /// The argument [`METADATA`].
-    #[cfg(feature = "parquet")]
-    metadata: String,
 }
 
 impl Job for Convert {
@@ -68,27 +45,19 @@ impl Job for Convert {
         split: &Split,
         context: &TaskContext,
     ) -> Result<Box<dyn Mapper>, TaskError> {
-        let plan = self.plan.clone();
-        let plan = plan.ok_or_else(|| TaskError::user(unplanned()))?;
-        Ok(Box::new(Rows {
-            decoder: Decoder::open(Arc::new(plan.schema.clone()), split)?,
-            plan,
+        let plan = self.plan.as_ref().ok_or_else(|| TaskError::user(unplanned()))?;
+        let rows = Rows {
+            writer: RowWriter::new(&plan.schema, plan.dialect),
+            has_lines: plan.dialect != Dialect::Packed,
             key: context.task.to_be_bytes(),
-            is_parquet: self.types.is_some(),
-        }))
+            value: Vec::new(),
+        };
+        let decoder = Decoder::open(Arc::new(plan.schema.clone()), split)?;
+        Ok(Box::new(TableMapper::new(rows, decoder, |_| true)))
     }
 
     fn reducer(&self, context: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
         let plan = self.plan.as_ref().ok_or_else(unplanned)?;
-        #[cfg(feature = "parquet")]
-        if let Some(types) = &self.types {
-            let metadata = serde_json::from_str(&self.metadata)
-                .map_err(|error| UserError::Failed(format!("the metadata is invalid: {error}")))?;
-            return Ok(Box::new(writer::Writer::new(
-                parquet::columns(&plan.schema, types)?,
-                metadata,
-            )?));
-        }
         let header = plan.dialect.header(plan.schema.names());
         let header = header.filter(|_| plan.schema.is_named());
         Ok(Box::new(Lines(HeaderLine::new(header, context))))
@@ -99,8 +68,7 @@ impl Job for Convert {
     }
 
     fn output_layout(&self) -> Option<Layout> {
-        let plan = self.plan.as_ref().filter(|_| self.types.is_none())?;
-        Some(plan.layout())
+        Some(self.plan.as_ref()?.layout())
     }
 
     fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
@@ -108,52 +76,40 @@ impl Job for Convert {
     }
 
     fn output_fields(&self) -> Option<Vec<Field>> {
-        let plan = self.plan.as_ref().filter(|_| self.types.is_none())?;
-        Some(plan.schema.fields())
-    }
-
-    fn prepare(&self, splits: &[Split], _: u32, cancel: &Cancel) -> Result<Args, TaskError> {
-        #[cfg(feature = "parquet")]
-        if let (Some(plan), Some(_)) = (&self.plan, &self.types) {
-            let (schema, types) = parquet::infer_types(&plan.schema, splits, cancel)?;
-            let (dialect, metadata) = (plan.dialect, parquet::shared_metadata(&schema, splits)?);
-            let mut args = crate::spec::plan_args(&TablePlan { schema, dialect });
-            args.insert(TYPES.to_owned(), types);
-            args.insert(METADATA.to_owned(), serde_json::json!(metadata).to_string());
-            return Ok(args);
-        }
-        let _ = (splits, cancel);
-        Ok(Args::new())
+        Some(self.plan.as_ref()?.schema.output_fields())
     }
 }
 
-/// Emits every row under the task's number.
+/// Emits the rows under the task's number.
 struct Rows {
-    plan: Arc<TablePlan>,
-    decoder: Decoder,
+    writer: RowWriter,
+    has_lines: bool,
     key: [u8; 4],
-    is_parquet: bool,
+    value: Vec<u8>,
 }
 
-impl Mapper for Rows {
-    fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
-        let row = self.decoder.decode(record.position, record.bytes);
-        let Some(row) = row.map_err(UserError::Input)? else {
-            return Ok(());
-        };
-        let value = match self.is_parquet {
-            #[cfg(feature = "parquet")]
-            true => writer::encode(&row),
-            _ => {
-                self.plan.dialect.count_ambiguous(&row, out);
-                self.plan.dialect.row(self.plan.schema.names(), &row)
-            }
-        };
-        Ok(out.emit(&self.key, &value.map_err(UserError::Input)?)?)
+impl Rows {
+    fn emit(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
+        // The reducer ends the last line.
+        out.emit(&self.key, &self.value[..self.value.len() - usize::from(self.has_lines)])?;
+        self.value.clear();
+        Ok(())
+    }
+}
+
+impl RowMapper for Rows {
+    const COPIES_ROWS: bool = true;
+
+    #[inline]
+    fn map_row(&mut self, _: u64, row: &impl RowView, out: &mut dyn Emit) -> Result<(), UserError> {
+        self.writer.write(row, &mut self.value).map_err(UserError::Input)?;
+        self.value.extend(self.has_lines.then_some(b'\n'));
+        if self.value.len() >= VALUE_BYTES { self.emit(out) } else { Ok(()) }
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        self.decoder.finish(out)
+        self.writer.finish(out);
+        if self.value.is_empty() { Ok(()) } else { self.emit(out) }
     }
 }
 

@@ -13,7 +13,12 @@ use crate::spec::{Args, plan_args, read_plan};
 use crate::split::{Format, Split};
 use crate::table::{Decoder, Dialect, Field, Layout, are_recorded};
 
+mod packed;
+
 pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
+    if arguments.value("output").is_some() {
+        return packed::make(arguments);
+    }
     Ok(Arc::new(Distinct { table: read_plan(arguments.args)? }))
 }
 

@@ -29,6 +29,9 @@ use state::State;
 const SUFFIX: &str = "_agg";
 
 pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
+    if arguments.value("output") == Some("parquet") {
+        return Err(arguments.error("output", tables::NEEDS_CONVERT));
+    }
     let aggregates = parse_aggregates(arguments.value("agg").unwrap_or("count"));
     let reason = "must be a comma-separated list of count, count(COLUMN), sum(COLUMN), \
                   mean(COLUMN), min(COLUMN) and max(COLUMN)";

@@ -21,8 +21,8 @@ use crate::sniff::Totals;
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::{Format, Split};
 use crate::table::{
-    Cell, Decoder, Dialect, Field, Header, KeyCheck, Kind, Layout, Row, RowMapper, RowOf, RowView,
-    Rows, Schema, TableMapper, Value,
+    Cell, Decoder, Dialect, Field, Header, KeyCheck, Kind, Layout, OutputColumn, Row, RowMapper,
+    RowOf, RowView, Rows, Schema, TableMapper, Value,
 };
 
 mod buffer;
@@ -189,25 +189,6 @@ impl Mapper for LineMapper {
     }
 }
 
-/// A column of an input as it is written to the output.
-struct OutputColumn {
-    index: usize,
-    kind: Kind,
-    separator: Vec<u8>,
-    /// The output is JSON, and a value may be a code: see [`Schema::is_code`].
-    quotes_codes: bool,
-}
-
-impl OutputColumn {
-    /// Writes a value that is no key, after its separator.
-    #[inline(always)]
-    fn write(&self, value: Value<'_>, dialect: Dialect, out: &mut Vec<u8>) {
-        let is_code = self.quotes_codes && value.cell(Kind::Text).may_be_code();
-        dialect.write_separator(&self.separator, out);
-        value.write(if is_code { Kind::Text } else { self.kind }, dialect, out);
-    }
-}
-
 /// How both inputs' values of a key column are compared.
 #[derive(Clone, Copy)]
 enum Comparison {
@@ -263,14 +244,8 @@ struct JoinMapper {
 impl JoinMapper {
     fn new(plan: &Arc<JoinPlan>, side: usize) -> Self {
         let own = &plan.sides[side];
-        let columns = own.schema.as_ref().map_or(&[][..], |schema| schema.columns());
-        let output = |index: usize, name: &str| OutputColumn {
-            index,
-            kind: columns.get(index).map_or(Kind::Text, |column| column.kind),
-            separator: plan.dialect.separator(name),
-            quotes_codes: plan.dialect == Dialect::Json
-                && own.schema.as_ref().is_some_and(|it| it.may_have_codes(index)),
-        };
+        let output =
+            |index, name: &str| OutputColumn::new(own.schema.as_ref(), index, name, plan.dialect);
         let checks = own.keys.iter().zip(&plan.keys);
         let checks =
             checks.map(|(at, key)| KeyCheck::new(own.schema.as_ref()?, *at, &key.name, key.kind));
@@ -389,7 +364,7 @@ impl RowMapper for JoinMapper {
         out: &mut dyn Emit,
     ) -> Result<(), UserError> {
         let (dialect, mut has_null) = (self.plan.dialect, false);
-        if dialect == Dialect::Json {
+        if !dialect.is_csv() {
             self.check_utf8(row).map_err(UserError::Input)?;
         }
         self.key.clear();

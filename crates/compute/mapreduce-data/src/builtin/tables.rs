@@ -8,10 +8,17 @@ use crate::builtin::Arguments;
 use crate::error::{SpecError, Stopped, TaskError, UserError};
 use crate::fields;
 use crate::function::{Emit, InputPlan, Output, TaskContext};
+use crate::progress::Cancel;
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::Split;
 use crate::table::number::Number;
-use crate::table::{Cell, Column, Dialect, Kind, Layout, Scan, ScanOptions, Schema, formatted};
+use crate::table::{
+    Cell, Column, Dialect, Kind, Layout, Scan, ScanOptions, Schema, Value, formatted,
+};
+
+/// The reason why a job cannot write its output in the format that it was asked for.
+pub(super) const NEEDS_CONVERT: &str =
+    "this needs a second step: add --then 'convert --arg output=FORMAT'";
 
 /// The arguments `delimiter`, `null` and `output`.
 #[derive(Clone, Debug)]
@@ -41,13 +48,13 @@ impl TableArgs {
         };
         let output = |text: &str| {
             let wrong = |_| arguments.error("output", "must be csv, tsv, jsonl or parquet");
-            text.parse().map_err(wrong)
+            if text == "parquet" { Ok(Dialect::Packed) } else { text.parse().map_err(wrong) }
         };
         Ok(Self {
             delimiters: arguments.value("delimiter").map(delimiter).transpose()?,
             null: arguments.value("null").map(str::to_owned),
             output: arguments.value("output").map(output).transpose()?,
-            copies_rows: arguments.job == "convert",
+            copies_rows: ["convert", "distinct"].contains(&arguments.job),
             is_projection: arguments.job == "groupby",
         })
     }
@@ -82,7 +89,7 @@ impl TableArgs {
         }
         scan.assume_header();
         let dialect = self.output.or_else(|| scan.dialect()).unwrap_or(Dialect::Csv(b','));
-        if dialect != Dialect::Json && !self.is_projection {
+        if dialect.is_csv() && !self.is_projection {
             scan.find_late_keys(plan.scan_bytes, plan.cancel)?;
         }
         let (mut schema, splits) = scan.finish()?;
@@ -90,6 +97,7 @@ impl TableArgs {
         let is_named = |at| names.iter().any(|name| schema.find(name) == Ok(at));
         schema.check_units(|at| !self.is_projection || is_named(at))?;
         bind(&mut schema, &splits)?;
+        settle_types(&mut schema, dialect, &splits, plan.cancel)?;
         Ok((splits, plan_args(&TablePlan { schema, dialect })))
     }
 }
@@ -102,6 +110,49 @@ impl TablePlan {
     /// The layout of output that has the table's own columns.
     pub(super) fn layout(&self) -> Layout {
         Layout::new(self.dialect, self.schema.is_named())
+    }
+}
+
+/// For Parquet output, gives a table all its JSON keys, and a type for each column.
+#[cfg_attr(not(feature = "parquet"), expect(unused_variables, reason = "such a job is refused"))]
+pub(super) fn settle_types(
+    schema: &mut Schema,
+    dialect: Dialect,
+    splits: &[Split],
+    cancel: &Cancel,
+) -> Result<(), TaskError> {
+    #[cfg(feature = "parquet")]
+    if dialect == Dialect::Packed {
+        super::parquet::settle(schema, splits, cancel)?;
+    }
+    Ok(())
+}
+
+/// Ranks the values of a column, for `sort` and `top`.
+pub(super) struct Ranker {
+    pub(super) index: usize,
+    column: Column,
+    is_descending: bool,
+    /// Whether a value has been ranked as text.
+    pub(super) has_text: bool,
+    scratch: [Vec<u8>; 2],
+}
+
+impl Ranker {
+    /// `None` for a table without columns.
+    pub(super) fn new(schema: &Schema, index: usize, is_descending: bool) -> Option<Self> {
+        let column = schema.columns().get(index)?.clone();
+        Some(Self { index, column, is_descending, has_text: false, scratch: Default::default() })
+    }
+
+    /// Appends the [rank](Cell::rank) of a value.
+    pub(super) fn write(&mut self, value: Value<'_>, out: &mut Vec<u8>) -> Result<(), UserError> {
+        let (kind, [text, key]) = (self.column.kind, &mut self.scratch);
+        let cell = value.cell_in(kind, text);
+        check_order(&self.column, &cell)?;
+        self.has_text |= cell.kind() == Kind::Text && kind != Kind::Number;
+        cell.write_rank(kind, self.is_descending, key, out);
+        Ok(())
     }
 }
 

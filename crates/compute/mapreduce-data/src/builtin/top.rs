@@ -1,19 +1,21 @@
 //! `top`: the rows with the largest or smallest values of a column, in order, in the first output
 //! file. Nulls come last, and ties are ordered by the text of the row.
 
-use core::ops::Range;
 use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
 use crate::builtin::Arguments;
-use crate::builtin::tables::{self, HeaderLine, TableArgs, TablePlan, unplanned};
+use crate::builtin::tables::{self, HeaderLine, Ranker, TableArgs, TablePlan, unplanned};
 use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{
-    Emit, InputPlan, Job, Mapper, Output, Partitioner, Record, Reducer, TaskContext, Values,
+    Emit, InputPlan, Job, Mapper, Output, Partitioner, Reducer, TaskContext, Values,
 };
 use crate::spec::Args;
 use crate::split::{Format, Split};
-use crate::table::{Batch, Cell, Decoder, Field, Kind, LONE_EMPTY_TEXTS, Layout, Row, Schema};
+use crate::table::{
+    Cell, Decoder, Dialect, Field, Kind, LONE_EMPTY_TEXTS, Layout, RowMapper, RowView, RowWriter,
+    Schema, TableMapper,
+};
 
 mod cutoff;
 
@@ -82,20 +84,19 @@ impl Job for Top {
             }
             _ => None,
         };
-        Ok(Box::new(TopMapper {
-            names: is_columnar.then(|| schema.names().map(str::to_owned).collect()),
-            defaults: decoder.defaults(),
-            decoder,
+        let is_packed = plan.dialect == Dialect::Packed;
+        let ranking = Ranking {
+            ranker: Ranker::new(schema, column, is_descending),
+            text: RowWriter::new(schema, if is_packed { Dialect::Json } else { plan.dialect }),
+            packer: is_packed.then(|| RowWriter::new(schema, Dialect::Packed)),
+            plan,
+            count,
+            is_descending,
             cutoff,
-            ranking: Ranking {
-                plan,
-                column,
-                count,
-                is_descending,
-                has_text: false,
-                best: BinaryHeap::new(),
-            },
-        }))
+            rank: Vec::new(),
+            best: BinaryHeap::new(),
+        };
+        Ok(Box::new(TableMapper::new(ranking, decoder, |_| true)))
     }
 
     fn reducer(&self, context: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
@@ -125,7 +126,7 @@ impl Job for Top {
     }
 
     fn output_fields(&self) -> Option<Vec<Field>> {
-        Some(self.plan.as_ref()?.schema.fields())
+        Some(self.plan.as_ref()?.schema.output_fields())
     }
 }
 
@@ -137,42 +138,29 @@ impl Partitioner for First {
     }
 }
 
-struct TopMapper {
-    decoder: Decoder,
-    /// All columns, if the split is read in batches.
-    names: Option<Vec<String>>,
-    /// The values of the columns that the file lacks.
-    defaults: Vec<Cell<'static>>,
-    cutoff: Option<Cutoff>,
-    ranking: Ranking,
-}
-
 /// The best rows so far.
 struct Ranking {
     plan: Arc<TablePlan>,
-    column: usize,
+    /// `None` for a table without columns.
+    ranker: Option<Ranker>,
+    text: RowWriter,
+    /// For Parquet output, whose ties are ordered as those of JSON.
+    packer: Option<RowWriter>,
     count: usize,
     is_descending: bool,
-    /// Whether a value has been ranked as text.
-    has_text: bool,
-    /// The ranks and lines of the best rows, with the worst of them on top.
-    best: BinaryHeap<(Vec<u8>, Vec<u8>)>,
+    cutoff: Option<Cutoff>,
+    rank: Vec<u8>,
+    /// The rank, the text and the packed form of each, with the worst of them on top.
+    best: BinaryHeap<[Vec<u8>; 3]>,
 }
 
 impl Ranking {
-    fn offer(&mut self, row: &Row<'_>) -> Result<(), UserError> {
-        let columns = self.plan.schema.columns();
-        let Some((column, cell)) = columns.get(self.column).zip(row.cells.get(self.column)) else {
-            return Ok(());
-        };
-        tables::check_order(column, cell)?;
-        self.has_text |= cell.kind() == Kind::Text && column.kind != Kind::Number;
-        let rank = cell.rank(column.kind, self.is_descending);
-        if self.best.len() == self.count && self.best.peek().is_some_and(|worst| worst.0 < rank) {
-            return Ok(());
-        }
-        let line = self.plan.dialect.row(self.plan.schema.names(), row);
-        self.best.push((rank, line.map_err(UserError::Input)?));
+    #[inline(never)]
+    fn keep(&mut self, row: &impl RowView) -> Result<(), String> {
+        let (mut text, mut packed) = (Vec::new(), Vec::new());
+        self.text.write(row, &mut text)?;
+        self.packer.iter_mut().try_for_each(|it| it.write(row, &mut packed))?;
+        self.best.push([self.rank.clone(), text, packed]);
         if self.best.len() > self.count {
             self.best.pop();
         }
@@ -180,54 +168,43 @@ impl Ranking {
     }
 }
 
-impl Mapper for TopMapper {
-    fn map(&mut self, record: &Record<'_>, _: &mut dyn Emit) -> Result<(), UserError> {
-        let row = self.decoder.decode(record.position, record.bytes);
-        let Some(row) = row.map_err(UserError::Failed)? else {
+impl RowMapper for Ranking {
+    const COPIES_ROWS: bool = true;
+
+    #[inline]
+    fn map_row(&mut self, _: u64, row: &impl RowView, _: &mut dyn Emit) -> Result<(), UserError> {
+        let Some(ranker) = &mut self.ranker else {
             return Ok(());
         };
-        self.ranking.offer(&row)
-    }
-
-    fn batch_columns(&self) -> Option<&[String]> {
-        self.names.as_deref()
+        let (value, kind) = (row.get(ranker.index), self.plan.schema.columns()[ranker.index].kind);
+        if self
+            .cutoff
+            .as_ref()
+            .is_some_and(|it| cutoff::score(value, kind, self.is_descending) < it.least)
+        {
+            return Ok(());
+        }
+        self.rank.clear();
+        ranker.write(value, &mut self.rank)?;
+        if self.best.len() == self.count
+            && self.best.peek().is_some_and(|worst| worst[0] < self.rank)
+        {
+            return Ok(());
+        }
+        self.keep(row).map_err(UserError::Input)
     }
 
     fn needed_batches(&self) -> Option<BTreeSet<u64>> {
         Some(self.cutoff.as_ref()?.batches.clone())
     }
 
-    fn map_batch(
-        &mut self,
-        batch: &Batch,
-        rows: &mut Range<usize>,
-        _: &mut dyn Emit,
-    ) -> Result<(), UserError> {
-        let (plan, by) = (Arc::clone(&self.ranking.plan), self.ranking.column);
-        let (columns, is_descending) = (plan.schema.columns(), self.ranking.is_descending);
-        for row in rows {
-            if let (Some(cutoff), Some(Some(vector))) = (&self.cutoff, batch.columns.get(by))
-                && cutoff::score(vector.get(row), columns[by].kind, is_descending) < cutoff.least
-            {
-                continue;
-            }
-            let cell = |at: usize| match &batch.columns[at] {
-                Some(vector) => vector.get(row).cell(columns[at].kind),
-                None => self.defaults[at].clone(),
-            };
-            let cells = (0..columns.len()).map(cell).collect();
-            self.ranking.offer(&Row { cells, extra: Vec::new() })?;
-        }
-        Ok(())
-    }
-
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        self.decoder.finish(out)?;
-        let Ranking { plan, column, has_text, best, .. } = &mut self.ranking;
-        tables::note_text_order(&plan.schema, *column, *has_text, out);
-        for (mut key, line) in best.drain() {
-            key.extend_from_slice(&line);
-            out.emit(&key, &line)?;
+        if let Some(ranker) = &self.ranker {
+            tables::note_text_order(&self.plan.schema, ranker.index, ranker.has_text, out);
+        }
+        for [mut key, text, packed] in self.best.drain() {
+            key.extend_from_slice(&text);
+            out.emit(&key, if self.packer.is_some() { &packed } else { &text })?;
         }
         Ok(())
     }

@@ -5,29 +5,27 @@ use std::io::{self, Read};
 
 use parquet::errors::ParquetError;
 use parquet::file::reader::FileReader as _;
-use parquet::record::reader::RowIter;
 
 use crate::error::InputError;
 use crate::guard;
-use crate::input::hive;
 use crate::split::Split;
 use crate::table::Field;
 
+mod arrays;
 pub(crate) mod arrow_schema;
 mod batches;
 mod check;
 mod chunks;
+mod column;
 mod entries;
 mod file;
 mod footer;
 mod fuzz;
 mod hybrid;
-mod int96;
-mod json;
-pub(super) mod lists;
-mod numbers;
+mod leaves;
+mod lines;
+pub(super) mod numbers;
 mod pages;
-mod stored;
 mod subdivide;
 mod types;
 
@@ -36,12 +34,8 @@ pub(super) use check::check_pages;
 pub(crate) use chunks::Chunks;
 use file::TableFile;
 pub(crate) use fuzz::{run as fuzz, samples as fuzz_samples};
-use json::RowWriter;
-pub(crate) use numbers::{inspect as inspect_numbers, read_group as read_numbers};
+use lines::Lines;
 pub(crate) use subdivide::subdivide;
-
-/// The bytes of lines that are generated per batch.
-const LINES_BYTES: usize = 256 << 10;
 
 /// The compressed size of each row group of a file.
 pub(super) fn row_groups(location: &str, len: u64) -> Result<Vec<u64>, InputError> {
@@ -87,9 +81,9 @@ pub(super) fn columns(split: &Split) -> Result<Vec<Field>, InputError> {
         // Without a readable Arrow schema, the file still has its Parquet types.
         let temporals = saved.and_then(|pair| arrow_schema::temporals(pair.value.as_ref()?));
         let mut temporals = temporals.unwrap_or_default();
-        let fields = footer.schema().get_fields().iter().map(|node| Field {
-            temporals: temporals.remove(node.name()).unwrap_or_default(),
-            ..types::field(node)
+        let fields = types::fields(footer.schema_descr())?.into_iter().map(|field| Field {
+            temporals: temporals.remove(&field.name).unwrap_or_default(),
+            ..field
         });
         Ok(fields.collect())
     });
@@ -123,7 +117,7 @@ pub(super) fn key_values(location: &str, len: u64) -> Result<BTreeMap<String, St
 /// The rows of a split's row groups as lines.
 pub(super) fn open(split: &Split) -> Result<Box<dyn Read>, InputError> {
     let chunks = Chunks::open(&split.location, split.file_len)?;
-    let rows = Rows::open(chunks, &split.location, chosen(split));
+    let rows = Lines::open(chunks, &split.location, chosen(split));
     Ok(Box::new(rows.map_err(|error| InputError::io(&split.location, error))?))
 }
 
@@ -142,66 +136,9 @@ fn invalid(error: ParquetError) -> io::Error {
 fn guarded<T>(read: impl FnOnce() -> Result<T, ParquetError>) -> io::Result<T> {
     guard::quietly(read).map_or_else(
         |panic| {
-            let cause = match panic.starts_with("not implemented") {
-                true => "a column has an unsupported type, such as INTERVAL: drop or cast it",
-                false => "it is damaged, or the Parquet reader has a bug",
-            };
-            let text = format!("{cause}: {panic}");
+            let text = format!("it is damaged, or the Parquet reader has a bug: {panic}");
             Err(io::Error::new(io::ErrorKind::InvalidData, text))
         },
         |result| result.map_err(invalid),
     )
-}
-
-struct Rows {
-    rows: RowIter<'static>,
-    writer: RowWriter,
-    lines: Vec<u8>,
-    at: usize,
-}
-
-impl Rows {
-    /// Opens the rows of the chosen row groups.
-    fn open(chunks: Chunks, location: &str, chosen: impl Fn(usize) -> bool) -> io::Result<Self> {
-        let (rows, writer) = guarded(|| {
-            let reader = TableFile::open(chunks, chosen)?;
-            let schema = reader.metadata().file_metadata().schema_descr();
-            let writer = RowWriter::new(schema.root_schema_ptr(), hive::partitions(location));
-            Ok((RowIter::from_file_into(Box::new(reader.with_int96_as_bytes()?)), writer))
-        })?;
-        Ok(Self { rows, writer, lines: Vec::new(), at: 0 })
-    }
-
-    /// Generates the next lines; none at the end.
-    fn next_lines(&mut self) -> io::Result<()> {
-        self.lines.clear();
-        self.at = 0;
-        while self.lines.len() < LINES_BYTES {
-            let next = || {
-                let Some(row) = self.rows.next().transpose()? else {
-                    return Ok(false);
-                };
-                self.writer.write(&row, &mut self.lines)?;
-                Ok(true)
-            };
-            if !guarded(next)? {
-                break;
-            }
-            self.lines.push(b'\n');
-        }
-        Ok(())
-    }
-}
-
-impl Read for Rows {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if self.at == self.lines.len() {
-            self.next_lines()?;
-        }
-        let left = &self.lines[self.at..];
-        let count = left.len().min(into.len());
-        into[..count].copy_from_slice(&left[..count]);
-        self.at += count;
-        Ok(count)
-    }
 }

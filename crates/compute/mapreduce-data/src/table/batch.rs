@@ -7,9 +7,11 @@
     expect(dead_code, reason = "only Parquet is read in batches")
 )]
 
+use core::fmt::Debug;
 use core::ops::Range;
 
-use crate::table::{Cell, Value};
+use crate::table::Value;
+use crate::table::time::Unit;
 
 /// Some rows, with the columns that a mapper asked for.
 #[derive(Debug, Default)]
@@ -38,15 +40,31 @@ pub(crate) struct Dictionary {
     pub(crate) len: usize,
 }
 
-/// Values of one type. None is null.
+/// Values of one type. Only those of an array may be null.
 #[derive(Debug)]
 pub(crate) enum Entries {
     Integers(Vec<i64>),
+    Singles(Vec<f32>),
     Floats(Vec<f64>),
     /// Unscaled values, and their scale.
     Decimals(Vec<i64>, u32),
     Texts(Texts),
-    Cells(Vec<Cell<'static>>),
+    Moments(Vec<i64>, Unit),
+    /// One for each row.
+    Array(Box<dyn Array>),
+}
+
+/// A column as the Parquet library has decoded it.
+pub(crate) trait Array: Debug {
+    fn len(&self) -> usize;
+
+    fn get(&self, row: usize) -> Value<'_>;
+
+    /// Appends a [`Value::Array`] as JSON.
+    fn write_json(&self, row: usize, out: &mut Vec<u8>);
+
+    /// Appends it in its [packed](super::packed) form. Returns false if it has only its text.
+    fn pack(&self, row: usize, out: &mut Vec<u8>) -> bool;
 }
 
 /// Strings in one buffer.
@@ -74,7 +92,9 @@ impl Vector {
             Entries::Decimals(values, scale) => {
                 values.get(at).map(|it| Value::Decimal(*it, *scale))
             }
-            Entries::Cells(cells) => cells.get(at).map(Value::Stored),
+            Entries::Singles(values) => values.get(at).copied().map(Value::Single),
+            Entries::Moments(values, unit) => values.get(at).map(|it| Value::Moment(*it, *unit)),
+            Entries::Array(array) => Some(array.get(at)),
         };
         value.unwrap_or(Value::Null)
     }
@@ -94,21 +114,27 @@ impl Vector {
 }
 
 impl Entries {
-    pub(crate) const fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
-            Self::Integers(values) | Self::Decimals(values, _) => values.len(),
+            Self::Integers(values) | Self::Decimals(values, _) | Self::Moments(values, _) => {
+                values.len()
+            }
             Self::Floats(values) => values.len(),
             Self::Texts(texts) => texts.ranges.len(),
-            Self::Cells(cells) => cells.len(),
+            Self::Singles(values) => values.len(),
+            Self::Array(array) => array.len(),
         }
     }
 
     pub(crate) fn truncate(&mut self, len: usize) {
         match self {
-            Self::Integers(values) | Self::Decimals(values, _) => values.truncate(len),
+            Self::Integers(values) | Self::Decimals(values, _) | Self::Moments(values, _) => {
+                values.truncate(len)
+            }
             Self::Floats(values) => values.truncate(len),
             Self::Texts(texts) => texts.truncate(len),
-            Self::Cells(cells) => cells.truncate(len),
+            Self::Singles(values) => values.truncate(len),
+            Self::Array(_) => unreachable!("each batch has its own arrays"),
         }
     }
 
@@ -130,9 +156,13 @@ impl Entries {
                 let text = |(start, end): &(usize, usize)| map(Value::Text(&bytes[*start..*end]));
                 results.extend(ranges[first..].iter().map(text));
             }
-            Self::Cells(cells) => {
-                results.extend(cells[first..].iter().map(|it| map(Value::Stored(it))));
+            Self::Singles(values) => {
+                results.extend(values[first..].iter().map(|it| map(Value::Single(*it))));
             }
+            Self::Moments(values, unit) => {
+                results.extend(values[first..].iter().map(|it| map(Value::Moment(*it, *unit))));
+            }
+            Self::Array(array) => results.extend((first..array.len()).map(|at| map(array.get(at)))),
         }
     }
 }

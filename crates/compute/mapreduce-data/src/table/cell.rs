@@ -7,10 +7,11 @@ use serde::de::IgnoredAny;
 
 use crate::error::{SpecError, Stopped};
 use crate::fields;
-use crate::function::{Emit, Output};
+use crate::function::Output;
 use crate::settings::LATE_SURPRISE;
-use crate::table::Kind;
+use crate::table::digits::plain_digits;
 use crate::table::number::Number;
+use crate::table::{Kind, packed};
 
 /// The counter of CSV rows that are one empty text. A lone null is written as `""` too.
 pub(crate) const LONE_EMPTY_TEXTS: &str = "rows of one empty text, which CSV cannot tell from null";
@@ -152,20 +153,34 @@ impl<'a> Cell<'a> {
 
     /// Bytes that sort in this order, nulls last. No rank is a prefix of another, so more can be appended.
     pub(crate) fn rank(&self, column: Kind, is_descending: bool) -> Vec<u8> {
-        if self.kind() == Kind::Null {
-            return vec![1];
-        }
-        let (mut key, mut rank) = (Vec::new(), vec![0]);
-        self.write_sort_key(column, &mut key);
-        for byte in key {
-            rank.push(byte);
-            rank.extend((byte == 0).then_some(0xff));
-        }
-        rank.extend([0, 0]);
-        if is_descending {
-            rank[1..].iter_mut().for_each(|byte| *byte = !*byte);
-        }
+        let mut rank = Vec::new();
+        self.write_rank(column, is_descending, &mut Vec::new(), &mut rank);
         rank
+    }
+
+    /// Appends the [`Self::rank`]. `key` is scratch space.
+    pub(crate) fn write_rank(
+        &self,
+        column: Kind,
+        is_descending: bool,
+        key: &mut Vec<u8>,
+        out: &mut Vec<u8>,
+    ) {
+        out.push((self.kind == Kind::Null).into());
+        if self.kind == Kind::Null {
+            return;
+        }
+        let start = out.len();
+        key.clear();
+        self.write_sort_key(column, key);
+        for part in key.split_inclusive(|byte| *byte == 0) {
+            out.extend_from_slice(part);
+            out.extend(part.ends_with(&[0]).then_some(0xff));
+        }
+        out.extend([0, 0]);
+        if is_descending {
+            out[start..].iter_mut().for_each(|byte| *byte = !*byte);
+        }
     }
 
     /// Refuses text that JSON and Parquet cannot hold.
@@ -185,13 +200,15 @@ impl<'a> Cell<'a> {
         match self.kind {
             Kind::Null => out.extend_from_slice(b"null"),
             Kind::Boolean | Kind::Nested => out.extend_from_slice(&self.text),
+            Kind::Text => write_text(&self.text, out),
+            Kind::Number if plain_digits(&self.text).is_some() => out.extend_from_slice(&self.text),
             Kind::Number if serde_json::from_slice::<IgnoredAny>(&self.text).is_ok() => {
                 out.extend_from_slice(self.text.trim_ascii());
             }
-            Kind::Number | Kind::Text => match Number::parse(&self.text) {
+            Kind::Number => match Number::parse(&self.text) {
                 // CSV allows `.5` and `5.`, and JSON does not.
-                Some(number @ Number::Finite(_)) if self.kind == Kind::Number => number.write(out),
-                _ => write_string(&String::from_utf8_lossy(&self.text), out),
+                Some(number @ Number::Finite(_)) => number.write(out),
+                _ => write_text(&self.text, out),
             },
         }
     }
@@ -222,11 +239,24 @@ fn not_utf8(text: &[u8]) -> String {
     )
 }
 
+/// Appends a JSON string.
+#[inline]
+pub(super) fn write_text(text: &[u8], out: &mut Vec<u8>) {
+    // Without an early exit, so that it is vectorized.
+    let is_plain = |byte: u8| (b' '..0x80).contains(&byte) & (byte != b'"') & (byte != b'\\');
+    if !text.iter().fold(true, |all, byte| all & is_plain(*byte)) {
+        return write_string(&String::from_utf8_lossy(text), out);
+    }
+    out.push(b'"');
+    out.extend_from_slice(text);
+    out.push(b'"');
+}
+
 fn write_string(text: &str, out: &mut Vec<u8>) {
     serde_json::to_writer(out, text).expect("writing a string to memory cannot fail");
 }
 
-/// A text format for rows.
+/// A format for rows.
 ///
 /// A line is built from *fragments*: runs of values, each preceded by its separator. Fragments can
 /// be concatenated, so a join can render its two sides in different tasks.
@@ -237,9 +267,17 @@ pub enum Dialect {
     Csv(u8),
     /// One JSON object per line.
     Json,
+    /// Binary values without separators, from which the built-in jobs write Parquet.
+    Packed,
 }
 
 impl Dialect {
+    /// The others hold only UTF-8, and tell text from numbers.
+    #[inline]
+    pub(crate) const fn is_csv(self) -> bool {
+        matches!(self, Self::Csv(_))
+    }
+
     /// Appends a value to a fragment.
     pub fn push(self, name: &str, cell: &Cell<'_>, fragment: &mut Vec<u8>) {
         self.push_separator(name, fragment);
@@ -260,6 +298,7 @@ impl Dialect {
         match self {
             Self::Csv(delimiter) => out.push(delimiter),
             Self::Json => out.extend_from_slice(separator),
+            Self::Packed => {}
         }
     }
 
@@ -271,6 +310,7 @@ impl Dialect {
                 write_string(name, fragment);
                 fragment.push(b':');
             }
+            Self::Packed => {}
         }
     }
 
@@ -279,6 +319,7 @@ impl Dialect {
         match self {
             Self::Csv(delimiter) => cell.write_field(delimiter, out),
             Self::Json => cell.write_json(out),
+            Self::Packed => packed::write_cell(cell, out),
         }
     }
 
@@ -286,33 +327,47 @@ impl Dialect {
     ///
     /// # Errors
     ///
-    /// In CSV, whose columns are fixed.
+    /// In CSV and Parquet, whose columns are fixed.
     pub(crate) fn push_extra(
         self,
         name: &str,
         cell: &Cell<'_>,
         fragment: &mut Vec<u8>,
     ) -> Result<(), String> {
-        if self != Self::Json {
-            return Err(format!("the key `{name}` needs a CSV column, and {LATE_SURPRISE}"));
+        match self {
+            Self::Csv(_) => {
+                return Err(format!("the key `{name}` needs a CSV column, and {LATE_SURPRISE}"));
+            }
+            Self::Packed => {
+                return Err(format!("the key `{name}` is new since the job was planned"));
+            }
+            Self::Json => self.push(name, cell, fragment),
         }
-        self.push(name, cell, fragment);
         Ok(())
     }
 
     /// Replaces `line` with the line that these fragments form.
     pub fn line(self, fragments: &[&[u8]], line: &mut Vec<u8>) {
         line.clear();
-        line.extend((self == Self::Json).then_some(b'{'));
-        let has_values = fragments.iter().any(|fragment| !fragment.is_empty());
-        let fragments = fragments.iter().filter(|fragment| !fragment.is_empty());
-        for (at, fragment) in fragments.enumerate() {
-            line.extend_from_slice(&fragment[usize::from(at == 0)..]);
-        }
-        line.extend((self == Self::Json).then_some(b'}'));
-        if has_values && self.is_blank(line) {
-            line.insert(0, b'"');
-            line.push(b'"');
+        fragments.iter().for_each(|fragment| line.extend_from_slice(fragment));
+        self.close(0, line);
+    }
+
+    /// Makes a line of the fragment that begins at `start`.
+    #[inline]
+    pub(crate) fn close(self, start: usize, out: &mut Vec<u8>) {
+        match (self, out.len() > start) {
+            (Self::Json, true) => {
+                out[start] = b'{';
+                out.push(b'}');
+            }
+            (Self::Json, false) => out.extend_from_slice(b"{}"),
+            (Self::Csv(_), true) if self.is_blank(&out[start + 1..]) => {
+                out[start] = b'"';
+                out.push(b'"');
+            }
+            (Self::Csv(_), true) => drop(out.remove(start)),
+            (Self::Csv(_) | Self::Packed, _) => {}
         }
     }
 
@@ -320,7 +375,7 @@ impl Dialect {
     #[inline]
     fn is_blank(self, text: &[u8]) -> bool {
         let is_space = |byte: &u8| byte.is_ascii_whitespace() && self != Self::Csv(*byte);
-        self != Self::Json && text.iter().all(is_space)
+        text.iter().all(is_space)
     }
 
     /// Writes the [`Self::line`] of some fragments, without building it first.
@@ -330,7 +385,9 @@ impl Dialect {
         mut fragments: [&[u8]; 3],
         out: &mut dyn Output,
     ) -> Result<(), Stopped> {
-        if let Some(first) = fragments.iter_mut().find(|fragment| !fragment.is_empty()) {
+        if let Some(first) = fragments.iter_mut().find(|fragment| !fragment.is_empty())
+            && self != Self::Packed
+        {
             *first = &first[1..];
         }
         match (self, fragments) {
@@ -343,18 +400,8 @@ impl Dialect {
                 out.count("table", LONE_EMPTY_TEXTS, 1);
                 out.write_parts(&fragments)
             }
-            (Self::Csv(_), _) => out.write_parts(&fragments),
+            (Self::Csv(_) | Self::Packed, _) => out.write_parts(&fragments),
             (Self::Json, [a, b, c]) => out.write_parts(&[b"{", a, b, c, b"}"]),
-        }
-    }
-
-    /// Counts a row of the output among the [`LONE_EMPTY_TEXTS`], if it is one.
-    pub(crate) fn count_ambiguous(self, row: &Row<'_>, out: &mut dyn Emit) {
-        if let (Self::Csv(_), [cell]) = (self, &row.cells[..])
-            && cell.kind == Kind::Text
-            && cell.text.is_empty()
-        {
-            out.count("table", LONE_EMPTY_TEXTS, 1);
         }
     }
 
@@ -362,23 +409,23 @@ impl Dialect {
     ///
     /// # Errors
     ///
-    /// As for [`Self::push_extra`], and in JSON for text that is not UTF-8.
+    /// As for [`Self::push_extra`], and unless it is CSV for text that is not UTF-8.
     pub fn row<'n>(
         self,
         names: impl Iterator<Item = &'n str>,
         row: &Row<'_>,
     ) -> Result<Vec<u8>, String> {
-        if self == Self::Json {
+        if !self.is_csv() {
             row.cells.iter().try_for_each(Cell::check_utf8)?;
         }
-        let (mut fragment, mut line) = (Vec::new(), Vec::new());
+        let mut line = Vec::new();
         for (name, cell) in names.zip(&row.cells) {
-            self.push(name, cell, &mut fragment);
+            self.push(name, cell, &mut line);
         }
         for (name, cell) in &row.extra {
-            self.push_extra(name, cell, &mut fragment)?;
+            self.push_extra(name, cell, &mut line)?;
         }
-        self.line(&[&fragment], &mut line);
+        self.close(0, &mut line);
         Ok(line)
     }
 
@@ -389,7 +436,7 @@ impl Dialect {
             self.push(name, &Cell::new(Kind::Text, name.as_bytes()), &mut fragment);
         }
         self.line(&[&fragment], &mut line);
-        (self != Self::Json && !line.is_empty()).then_some(line)
+        (self.is_csv() && !line.is_empty()).then_some(line)
     }
 }
 

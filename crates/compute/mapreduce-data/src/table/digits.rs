@@ -52,6 +52,45 @@ pub(super) fn write_float(number: f64, out: &mut Vec<u8>) {
     out.truncate(out.len() - (fraction | 1).leading_zeros() as usize / 8);
 }
 
+/// Writes what [`write_float`] does for the [`widen`]ed number.
+#[inline]
+pub(super) fn write_single(number: f32, out: &mut Vec<u8>) {
+    // Floats and doubles change to an exponent at different sizes.
+    if (1e-4..1e12).contains(&number.abs()) {
+        return serde_json::to_writer(out, &number)
+            .expect("writing a number to memory cannot fail");
+    }
+    write_float(widen(number), out);
+}
+
+/// The double with the same shortest decimal text: 0.1, where a cast gives 0.10000000149011612.
+pub(super) fn widen(value: f32) -> f64 {
+    if !value.is_finite() {
+        return value.into();
+    }
+    let mut text = std::io::Cursor::new([0; 32]);
+    serde_json::to_writer(&mut text, &value).expect("a float has at most 24 characters");
+    let text = &text.get_ref()[..usize::try_from(text.position()).expect("at most 32")];
+    let number = str::from_utf8(text).ok().and_then(|text| text.parse().ok());
+    number.expect("a finite float is written as a number")
+}
+
+/// The digits before and after the point of a short number in JSON's plain notation.
+#[inline]
+pub(crate) fn plain_digits(text: &[u8]) -> Option<[usize; 2]> {
+    let unsigned = text.strip_prefix(b"-").unwrap_or(text);
+    let whole = unsigned.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let fraction = match &unsigned[whole..] {
+        [] => 0,
+        [b'.', digits @ ..] if !digits.is_empty() && digits.iter().all(u8::is_ascii_digit) => {
+            digits.len()
+        }
+        _ => return None,
+    };
+    (text.len() < 40 && (whole == 1 || whole > 1 && unsigned[0] != b'0'))
+        .then_some([whole, fraction])
+}
+
 fn write_any_float(number: f64, out: &mut Vec<u8>) {
     serde_json::to_writer(out, &number).expect("writing a number to memory cannot fail");
 }
@@ -83,6 +122,20 @@ fn write_last(digits: u64, skipped: usize, out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_float_keeps_its_digits_and_its_value() {
+        assert_eq!(widen(19.99).to_string(), "19.99");
+        let floats = (0..=u32::MAX).step_by(100_003).chain([1 << 31]).map(f32::from_bits);
+        for float in floats.filter(|it| it.is_finite()) {
+            let (mut single, mut double) = (Vec::new(), Vec::new());
+            write_single(float, &mut single);
+            write_float(widen(float), &mut double);
+            assert_eq!(single, double, "{float}");
+            let back: f32 = str::from_utf8(&single).unwrap().parse().unwrap();
+            assert_eq!(back.to_bits(), float.to_bits());
+        }
+    }
 
     fn text(write: impl FnOnce(&mut Vec<u8>)) -> String {
         let mut out = Vec::new();

@@ -73,6 +73,21 @@ impl Schema {
         (0..self.columns.len()).map(|at| self.field(at)).collect()
     }
 
+    /// A column as a job writes it.
+    pub(crate) fn output_field(&self, at: usize) -> Field {
+        let field = self.field(at);
+        Field { data_type: self.stored.get(at).cloned().unwrap_or(field.data_type), ..field }
+    }
+
+    pub(crate) fn output_fields(&self) -> Vec<Field> {
+        (0..self.columns.len()).map(|at| self.output_field(at)).collect()
+    }
+
+    /// Whether equal values of a column may have different types in its files.
+    pub(crate) fn is_mixed(&self, at: usize) -> bool {
+        self.mixed.contains(&at)
+    }
+
     /// Whether rows beyond the sample may contradict a column's kind.
     pub(crate) fn is_inferred(&self, at: usize) -> bool {
         self.types.get(at).is_some_and(Type::is_inferred)

@@ -24,7 +24,7 @@ pub(crate) fn members(text: &[u8]) -> Option<Vec<(Cow<'_, str>, Cell<'_>)>> {
 }
 
 /// Reads valid JSON into `cells` if it is an object whose keys are some of `keys` (each as
-/// `"name":`) in their order, and whose values are scalars without escapes. Most JSON Lines are.
+/// `"name":`) in their order, and whose scalars have no escapes. Most JSON Lines are.
 pub(super) fn flat_members<'a>(
     text: &'a [u8],
     keys: &[Vec<u8>],
@@ -37,7 +37,12 @@ pub(super) fn flat_members<'a>(
         };
         let value = value.trim_ascii_start();
         let len = match value {
-            [b'[' | b'{', ..] => return None,
+            [b'[' | b'{', ..] => {
+                let nested = &value[..nested_len(value)?];
+                check_utf8(nested).ok()?;
+                *slot = Cell::new(Kind::Nested, nested);
+                nested.len()
+            }
             [b'"', inner @ ..] => {
                 let len = memchr::memchr2(b'"', b'\\', inner).filter(|at| inner[*at] == b'"')?;
                 check_utf8(&inner[..len]).ok()?;
@@ -56,6 +61,27 @@ pub(super) fn flat_members<'a>(
         }
     }
     None
+}
+
+/// The length of the array or object with which valid JSON begins.
+fn nested_len(text: &[u8]) -> Option<usize> {
+    let (open, close) = if text.starts_with(b"[") { (b'[', b']') } else { (b'{', b'}') };
+    let (mut at, mut depth) = (1, 1_usize);
+    while depth > 0 {
+        at += memchr::memchr3(open, close, b'"', &text[at..])? + 1;
+        match text[at - 1] {
+            b'"' => loop {
+                at += memchr::memchr2(b'"', b'\\', text.get(at..)?)? + 1;
+                if text[at - 1] == b'"' {
+                    break;
+                }
+                at += 1;
+            },
+            found if found == open => depth += 1,
+            _ => depth -= 1,
+        }
+    }
+    Some(at)
 }
 
 /// The elements of an array; `None` if the text is anything else.
@@ -144,11 +170,13 @@ mod tests {
         let mut prng = stdx::Prng::from_seed(1);
         let names = ["a", "ab", "c", "late"];
         let keys: Vec<_> = names[..3].iter().map(|it| format!("\"{it}\":").into_bytes()).collect();
-        let values = ["1", " -2.5e3", "7 ", "null", "true", r#""""#, r#""x,}""#, r#""\"""#, "[1]"];
+        let values = ["1", " -2.5e3", "7 ", "null", "true", r#""""#, r#""x,}""#, r#""\"""#];
+        let values =
+            [&values[..], &["[1]", r#"[["]"],{"a":"\\"}]"#, r#"{"b":{"\"}":[]}}"#]].concat();
         let mut taken = 0;
         for _ in 0..5_000 {
             let count = prng.index(4);
-            let member = |_| format!(" \"{}\":{}", names[prng.index(4)], values[prng.index(9)]);
+            let member = |_| format!(" \"{}\":{}", names[prng.index(4)], values[prng.index(11)]);
             let text = format!("{{{}}}", (0..count).map(member).collect::<Vec<_>>().join(","));
             let (mut found, mut expected) = ([Cell::NULL; 3], [Cell::NULL; 3]);
             if flat_members(text.as_bytes(), &keys, &mut found).is_some() {

@@ -19,10 +19,6 @@ pub struct Layout {
 
 impl Layout {
     pub(crate) fn new(dialect: Dialect, is_named: bool) -> Self {
-        Self {
-            dialect,
-            has_header: is_named && dialect != Dialect::Json,
-            has_quoted_decimals: false,
-        }
+        Self { dialect, has_header: is_named && dialect.is_csv(), has_quoted_decimals: false }
     }
 }

@@ -2,6 +2,7 @@
 //! that they use.
 
 use core::ops::Range;
+use std::collections::BTreeSet;
 
 use crate::error::UserError;
 use crate::function::{Emit, Mapper, Record};
@@ -39,6 +40,9 @@ pub(crate) trait Rows {
 
 /// Maps rows to pairs.
 pub(crate) trait RowMapper {
+    /// Whether it writes its rows as they were spelled, also with their decimal commas.
+    const COPIES_ROWS: bool = false;
+
     /// Maps one row, given its position in the split.
     fn map_row(
         &mut self,
@@ -53,7 +57,14 @@ pub(crate) trait RowMapper {
         batch: &R,
         rows: &mut Range<usize>,
         out: &mut dyn Emit,
-    ) -> Result<(), UserError>;
+    ) -> Result<(), UserError> {
+        rows.try_for_each(|at| self.map_row(batch.position(at), &RowOf(batch, at), out))
+    }
+
+    /// See [`Mapper::needed_batches`].
+    fn needed_batches(&self) -> Option<BTreeSet<u64>> {
+        None
+    }
 
     /// Called after the last row.
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError>;
@@ -151,7 +162,8 @@ impl<M: RowMapper> TableMapper<M> {
         rows: &mut Range<usize>,
         out: &mut dyn Emit,
     ) -> Result<(), UserError> {
-        let Some((delimiter, targets)) = self.decoder.fields() else {
+        let keeps_commas = M::COPIES_ROWS && self.casts.iter().any(|it| it.decimal.is_some());
+        let Some((delimiter, targets)) = self.decoder.fields().filter(|_| !keeps_commas) else {
             return Ok(());
         };
         let (records, width) = (&records[rows.clone()], targets.len());
@@ -212,6 +224,10 @@ impl<M: RowMapper> Mapper for TableMapper<M> {
 
     fn batch_columns(&self) -> Option<&[String]> {
         Some(&self.names)
+    }
+
+    fn needed_batches(&self) -> Option<BTreeSet<u64>> {
+        self.mapper.needed_batches()
     }
 
     fn map_batch(

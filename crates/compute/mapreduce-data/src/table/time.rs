@@ -1,10 +1,80 @@
 //! Dates and times as ISO 8601 text. The Parquet library's formatting panics on very distant dates.
 
-use crate::table::digits::write_digits;
+use crate::table::Type;
+use crate::table::digits::{write_digits, write_integer};
 
 const DAY_SECONDS: i64 = 86_400;
 const SECOND_NANOS: i64 = 1_000_000_000;
 const DAY_NANOS: i64 = DAY_SECONDS * SECOND_NANOS;
+
+/// The days from 1970 to the years 0 and 10000. Between them, text sorts as time does.
+const PLAIN_DAYS: core::ops::Range<i64> = -719_528..2_932_897;
+
+/// What a stored date or time counts. The numbers are the decimals of the seconds.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Unit {
+    /// Since 1970.
+    Day,
+    /// Since midnight.
+    Time(u8),
+    /// Since 1970, without a time zone and in UTC.
+    Local(u8),
+    Utc(u8),
+}
+
+impl Unit {
+    #[cfg_attr(not(feature = "parquet"), expect(dead_code, reason = "only Parquet stores counts"))]
+    pub(crate) fn of(data_type: &Type) -> Option<Self> {
+        Some(match *data_type {
+            Type::Date => Self::Day,
+            Type::Time { digits } => Self::Time(digits.try_into().ok()?),
+            Type::Timestamp { digits, is_utc: false } => Self::Local(digits.try_into().ok()?),
+            Type::Timestamp { digits, is_utc: true } => Self::Utc(digits.try_into().ok()?),
+            _ => return None,
+        })
+    }
+
+    /// The day, and the nanoseconds in it.
+    #[inline]
+    const fn split(self, count: i64) -> (i64, i64) {
+        // Division by a constant is several times as fast.
+        const fn by<const NANOS: i64>(count: i64) -> (i64, i64) {
+            (count.div_euclid(DAY_NANOS / NANOS), count.rem_euclid(DAY_NANOS / NANOS) * NANOS)
+        }
+        match self {
+            Self::Day => (count, 0),
+            Self::Time(3) | Self::Local(3) | Self::Utc(3) => by::<1_000_000>(count),
+            Self::Time(6) | Self::Local(6) | Self::Utc(6) => by::<1_000>(count),
+            _ => by::<1>(count),
+        }
+    }
+
+    /// Whether the texts of such counts sort as the counts do.
+    #[inline]
+    pub(crate) fn is_plain(self, count: i64) -> bool {
+        let (day, _) = self.split(count);
+        if matches!(self, Self::Time(_)) { day == 0 } else { PLAIN_DAYS.contains(&day) }
+    }
+
+    /// Appends the canonical spelling of a count.
+    pub(crate) fn write(self, count: i64, out: &mut Vec<u8>) {
+        let (day, nanos) = self.split(count);
+        match self {
+            Self::Day => write_date(day, out),
+            // Some databases end a day with 24:00.
+            Self::Time(digits) if matches!(day, 0 | 1) => {
+                write_time(day * DAY_NANOS + nanos, digits.into(), out);
+            }
+            Self::Time(_) => write_integer(count, out),
+            Self::Local(digits) | Self::Utc(digits) => {
+                Moment { day, nanos, has_zone: false }.write(digits.into(), out);
+                if matches!(self, Self::Utc(_)) {
+                    out.extend_from_slice(b" +00:00");
+                }
+            }
+        }
+    }
+}
 
 /// A parsed date or timestamp.
 #[derive(Clone, Copy, Debug)]
@@ -70,32 +140,6 @@ pub(crate) fn write_time(nanos: i64, digits: u32, out: &mut Vec<u8>) {
     while out.len() > shortest && out.last() == Some(&b'0') {
         out.pop();
     }
-}
-
-/// A timestamp without a time zone, counted from 1970 in units of 10^-`digits` seconds.
-#[cfg(feature = "parquet")]
-pub(crate) fn timestamp(value: i64, digits: u32) -> String {
-    let day = DAY_SECONDS * 10_i64.pow(digits);
-    let time = time_of_day(value.rem_euclid(day), digits);
-    format!("{} {time}", date(value.div_euclid(day)))
-}
-
-/// A time counted from midnight in units of 10^-`digits` seconds.
-#[cfg(feature = "parquet")]
-pub(crate) fn time_of_day(value: i64, digits: u32) -> String {
-    let parts = 10_i64.pow(digits);
-    let (second, part) = (value.div_euclid(parts), value.rem_euclid(parts));
-    let (hour, minute, second) = (second / 3_600, second / 60 % 60, second % 60);
-    let digits = digits as usize;
-    format!("{hour:02}:{minute:02}:{second:02}.{part:0digits$}")
-}
-
-/// The result of [`write_date`].
-#[cfg(feature = "parquet")]
-pub(crate) fn date(day: i64) -> String {
-    let mut text = Vec::new();
-    write_date(day, &mut text);
-    String::from_utf8(text).expect("a date is ASCII")
 }
 
 /// Appends a day, counted from 1970, in the Gregorian calendar. Years of more than four digits have
@@ -181,6 +225,28 @@ impl Cursor<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn text(unit: Unit, count: i64) -> String {
+        let mut text = Vec::new();
+        unit.write(count, &mut text);
+        String::from_utf8(text).unwrap()
+    }
+
+    #[test]
+    fn counts_are_spelled_in_their_precision_and_never_end() {
+        for (unit, count, expected) in [
+            (Unit::Local(6), -1, "1969-12-31 23:59:59.999999"),
+            (Unit::Utc(3), 9_089_380_393_200_000, "+290000-12-30 23:00:00.000 +00:00"),
+            (Unit::Utc(3), -9_357_363_680_509_551, "-294554-12-13 14:58:10.449 +00:00"),
+            (Unit::Local(9), i64::MAX, "2262-04-11 23:47:16.854775807"),
+            (Unit::Time(3), 86_400_000, "24:00:00.000"),
+            (Unit::Day, i32::MAX.into(), "+5881580-07-11"),
+            (Unit::Day, PLAIN_DAYS.start, "0000-01-01"),
+            (Unit::Day, PLAIN_DAYS.end - 1, "9999-12-31"),
+        ] {
+            assert_eq!(text(unit, count), expected);
+        }
+    }
 
     #[test]
     fn every_date_reads_back() {

@@ -4,16 +4,18 @@
 //! same result without building the [`Cell`].
 
 use crate::fields;
-use crate::table::cell::check_utf8;
-use crate::table::cell::is_spelled;
-use crate::table::digits::{write_float, write_integer};
+use crate::table::cell::{check_utf8, is_spelled, write_text};
+use crate::table::digits::{plain_digits, widen, write_float, write_integer, write_single};
 use crate::table::number::{
     FIXED_ONE, Number, fixed_of_float, fixed_of_scaled, fixed_of_text, write_scaled,
 };
-use crate::table::{Cell, Dialect, Kind};
+use crate::table::packed::{self, Tag};
+use crate::table::time::Unit;
+use crate::table::{Array, Cell, Dialect, Kind, json};
 
 /// One value of a row.
 #[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(feature = "parquet"), expect(dead_code, reason = "only Parquet has typed values"))]
 pub(crate) enum Value<'a> {
     Null,
     /// An empty CSV field, which means null, and its delimiter.
@@ -22,9 +24,13 @@ pub(crate) enum Value<'a> {
     Field(&'a [u8], u8),
     /// Valid UTF-8.
     Text(&'a [u8]),
-    /// A value of a Parquet file that none of the other variants holds.
-    Stored(&'a Cell<'a>),
+    /// A row of a Parquet column, whose value none of the other variants holds.
+    Array(&'a dyn Array, u32),
+    Boolean(bool),
+    /// A date or a time.
+    Moment(i64, Unit),
     Integer(i64),
+    Single(f32),
     Float(f64),
     /// An unscaled value, and its scale from 1 to 18.
     Decimal(i64, u32),
@@ -47,38 +53,77 @@ impl<'a> Value<'a> {
     /// The value in a column of this type.
     pub(crate) fn cell(self, column: Kind) -> Cell<'a> {
         let mut text = Vec::new();
+        self.spell(&mut text).unwrap_or_else(|kind| Cell::new(kind, text)).retyped(self, column)
+    }
+
+    /// The same without an allocation: the cell may borrow `text`.
+    #[inline]
+    pub(crate) fn cell_in<'t>(self, column: Kind, text: &'t mut Vec<u8>) -> Cell<'t>
+    where
+        'a: 't,
+    {
+        text.clear();
+        let spelled = self.spell(text);
+        spelled.unwrap_or_else(|kind| Cell::new(kind, &text[..])).retyped(self, column)
+    }
+
+    /// The untyped cell of a value that has a text. Any other is written, and its kind returned.
+    #[inline]
+    fn spell(self, text: &mut Vec<u8>) -> Result<Cell<'a>, Kind> {
         match self {
-            Self::Null => return Cell::NULL,
+            Self::Null => return Ok(Cell::NULL),
             Self::Missing(field, delimiter) | Self::Field(field, delimiter) => {
-                return Cell::of_field(field, delimiter, None).typed(column);
+                return Ok(Cell::of_field(field, delimiter, None));
             }
-            Self::Text(text) => return Cell::new(Kind::Text, text).typed(column),
-            Self::Stored(cell) => return cell.borrowed().typed(column),
-            Self::Cell(cell) => return cell.borrowed(),
-            Self::Integer(number) => write_integer(number, &mut text),
-            Self::Decimal(number, scale) => {
-                write_scaled(number, scale, &mut text);
-                return Cell::new(Kind::Text, text).typed(column);
-            }
-            Self::Float(number) if number.is_finite() => write_float(number, &mut text),
-            Self::Float(number) => {
-                Number::Special(number).write(&mut text);
-                return Cell::new(Kind::Text, text).typed(column);
+            Self::Text(text) => return Ok(Cell::new(Kind::Text, text)),
+            Self::Cell(cell) => return Ok(cell.borrowed()),
+            Self::Boolean(is_true) => return Ok(Cell::new(Kind::Boolean, boolean(is_true))),
+            Self::Integer(number) => write_integer(number, text),
+            Self::Single(number) if number.is_finite() => write_single(number, text),
+            Self::Float(number) if number.is_finite() => write_float(number, text),
+            Self::Single(number) => return Self::Float(number.into()).spell(text),
+            Self::Float(number) => Number::Special(number).write(text),
+            Self::Decimal(number, scale) => write_scaled(number, scale, text),
+            Self::Moment(count, unit) => unit.write(count, text),
+            Self::Array(array, row) => {
+                array.write_json(row as usize, text);
+                let kind = json::cell(text).expect("it was just written as JSON").kind();
+                // These strings have no escapes.
+                text.retain(|byte| kind != Kind::Text || *byte != b'"');
+                return Err(kind);
             }
         }
-        Cell::new(Kind::Number, text)
+        let is_number = matches!(self, Self::Integer(_) | Self::Single(_))
+            || matches!(self, Self::Float(number) if number.is_finite());
+        Err(if is_number { Kind::Number } else { Kind::Text })
     }
 
     #[inline]
     pub(crate) fn is_null(self) -> bool {
         match self {
             Self::Null | Self::Missing(..) => true,
-            Self::Stored(cell) | Self::Cell(cell) => cell.kind() == Kind::Null,
-            Self::Field(..)
-            | Self::Text(_)
-            | Self::Integer(_)
-            | Self::Float(_)
-            | Self::Decimal(..) => false,
+            Self::Cell(cell) => cell.kind() == Kind::Null,
+            _ => false,
+        }
+    }
+
+    /// As [`Cell::may_be_code`].
+    #[inline]
+    pub(crate) fn may_be_code(self) -> bool {
+        let text = match self {
+            Self::Field(text, _) | Self::Text(text) => text,
+            Self::Cell(cell) => cell.text(),
+            _ => return false,
+        };
+        text.contains(&b'E') && self.cell(Kind::Text).may_be_code()
+    }
+
+    /// The count of a date or a time, if it sorts as its text does.
+    #[inline(always)]
+    pub(crate) fn moment(self) -> Option<i128> {
+        match self {
+            Self::Moment(count, unit) if unit.is_plain(count) => Some(count.into()),
+            _ => None,
         }
     }
 
@@ -100,8 +145,10 @@ impl<'a> Value<'a> {
             Self::Integer(number) => Some(i128::from(number).wrapping_mul(FIXED_ONE)),
             Self::Float(number) => fixed_of_float(number),
             Self::Decimal(number, scale) => Some(fixed_of_scaled(number, scale)),
-            Self::Stored(cell) | Self::Cell(cell) => fixed_of_text(cell.text()),
-            Self::Null | Self::Missing(..) => None,
+            Self::Single(number) => fixed_of_float(widen(number)),
+            Self::Cell(cell) => fixed_of_text(cell.text()),
+            Self::Array(..) => fixed_of_text(self.cell(Kind::Text).text()),
+            Self::Null | Self::Missing(..) | Self::Boolean(_) | Self::Moment(..) => None,
         }
     }
 
@@ -109,6 +156,7 @@ impl<'a> Value<'a> {
     #[inline(always)]
     pub(crate) fn write(self, column: Kind, dialect: Dialect, out: &mut Vec<u8>) {
         match (self, dialect) {
+            (_, Dialect::Packed) => packed::write_value(self, column, out),
             (Self::Field(field, own) | Self::Missing(field, own), Dialect::Csv(delimiter))
                 if own == delimiter && field.first() != Some(&b'"') =>
             {
@@ -126,8 +174,41 @@ impl<'a> Value<'a> {
             {
                 write_scaled(number, scale, out);
             }
-            _ => dialect.write(&self.cell(column), out),
+            (Self::Single(number), _) if number.is_finite() && has_bare_numbers(dialect) => {
+                write_single(number, out);
+            }
+            (Self::Boolean(is_true), _) if has_bare_numbers(dialect) => {
+                out.extend_from_slice(boolean(is_true));
+            }
+            (Self::Moment(count, unit), _) if column == Kind::Text && has_bare_numbers(dialect) => {
+                out.extend((dialect == Dialect::Json).then_some(b'"'));
+                unit.write(count, out);
+                out.extend((dialect == Dialect::Json).then_some(b'"'));
+            }
+            (Self::Text(text), Dialect::Json) if column == Kind::Text => write_text(text, out),
+            (Self::Field(text @ [first, ..], _), Dialect::Json)
+                if column == Kind::Text && *first != b'"' =>
+            {
+                write_text(text, out);
+            }
+            (Self::Field(text, _), _)
+                if column == Kind::Number
+                    && has_bare_numbers(dialect)
+                    && plain_digits(text).is_some() =>
+            {
+                out.extend_from_slice(text);
+            }
+            (Self::Array(array, row), Dialect::Json) if column == Kind::Nested => {
+                array.write_json(row as usize, out);
+            }
+            (Self::Cell(cell), _) => dialect.write(cell, out),
+            _ => self.write_cell(column, dialect, out),
         }
+    }
+
+    #[inline(never)]
+    fn write_cell(self, column: Kind, dialect: Dialect, out: &mut Vec<u8>) {
+        dialect.write(&self.cell(column), out);
     }
 
     /// Writes the value as a key of the type `key`: equal values become equal text. Returns true
@@ -143,6 +224,15 @@ impl<'a> Value<'a> {
         let is_number = key == Kind::Number && has_bare_numbers(dialect);
         match (self, dialect) {
             (Self::Integer(number), _) if is_number => write_integer(number, out),
+            (Self::Integer(number), Dialect::Packed) if key == Kind::Number => {
+                let start = out.len();
+                packed::write_length(Tag::Text, 0, out);
+                write_integer(number, out);
+                out[start + 1] = (out.len() - start - 2).to_le_bytes()[0];
+            }
+            (Self::Text(text), Dialect::Packed) if key == Kind::Text => {
+                packed::write_bytes(Tag::Text, text, out);
+            }
             (Self::Field(digits @ [b'1'..=b'9', ..], _), _)
                 if is_number && digits.len() < 40 && digits.iter().all(u8::is_ascii_digit) =>
             {
@@ -203,6 +293,18 @@ impl<'a> Value<'a> {
     }
 }
 
+impl Cell<'_> {
+    /// Gives the cell of a value the type of its column, unless it has that already.
+    #[inline]
+    fn retyped(self, value: Value<'_>, column: Kind) -> Self {
+        if matches!(value, Value::Cell(_)) { self } else { self.typed(column) }
+    }
+}
+
+const fn boolean(is_true: bool) -> &'static [u8] {
+    if is_true { b"true" } else { b"false" }
+}
+
 /// Whether numbers never need quotes.
 #[inline]
 pub(crate) const fn has_bare_numbers(dialect: Dialect) -> bool {
@@ -254,6 +356,11 @@ mod tests {
             let integer = prng.next_u64().cast_signed() >> prng.index(64);
             check(Value::Integer(integer));
             check(Value::Float(f64::from_bits(prng.next_u64())));
+            check(Value::Single(f32::from_bits((prng.next_u64() >> 32).try_into().unwrap())));
+            check(Value::Moment(
+                integer,
+                [Unit::Local(6), Unit::Utc(9), Unit::Time(3)][prng.index(3)],
+            ));
             let decimal = format!("{integer}e-{}", prng.index(12));
             check(Value::Float(decimal.parse().unwrap()));
         }
@@ -261,6 +368,7 @@ mod tests {
             check(Value::Float(number));
         }
         check(Value::Integer(i64::MIN));
+        check(Value::Boolean(true));
         check(Value::Null);
     }
 }

@@ -21,6 +21,8 @@ mod objects;
 #[cfg(feature = "parquet")]
 mod parquet;
 #[cfg(feature = "parquet")]
+mod parquet_output;
+#[cfg(feature = "parquet")]
 mod parquet_schemas;
 #[cfg(feature = "parquet")]
 mod parquet_types;

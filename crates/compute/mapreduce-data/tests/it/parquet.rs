@@ -13,7 +13,7 @@ use parquet::file::properties::WriterProperties;
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::parser::parse_message_type;
 
-use mapreduce_data::{InputError, InputOptions, NumberTable, Table, plan_splits};
+use mapreduce_data::{InputError, InputOptions, Table, plan_splits};
 
 use crate::world::{World, builtin};
 
@@ -117,12 +117,12 @@ fn numbers_are_read_by_row_groups_without_text() {
     let world = World::new();
     let path = write_numbers(&world);
     let len = std::fs::metadata(&path).unwrap().len();
-    let table = NumberTable::inspect(&path, len).unwrap();
-    assert_eq!(table.columns, ["a", "b", "c"]);
+    let table = Table::inspect(&path, len).unwrap();
+    assert!(table.columns.iter().map(|it| &it.name).eq(["a", "b", "c"]));
     assert_eq!(table.groups.len(), 2);
     let mut next = 0;
     for group in 0..2 {
-        NumberTable::read(&path, len, group, |row| {
+        Table::read(&path, len, group, &[0, 1, 2], |row| {
             let n = f64::from(next);
             assert_eq!(row[..2], [n / 2.0, n]);
             let null = next % 7 == 0;
@@ -134,13 +134,13 @@ fn numbers_are_read_by_row_groups_without_text() {
     }
     assert_eq!(next, 6_000);
     let mut rows = 0;
-    NumberTable::read(&path, len, 1, |_| {
+    Table::read(&path, len, 1, &[2, 0], |_| {
         rows += 1;
         rows < 5
     })
     .unwrap();
     assert_eq!(rows, 5, "it stops when told");
-    assert!(NumberTable::read(&path, len, 2, |_| true).is_err());
+    assert!(Table::read(&path, len, 2, &[0], |_| true).is_err());
 }
 
 #[test]
@@ -183,13 +183,14 @@ fn decimals_in_bytes_and_half_floats_are_numbers_also_in_lists() {
 fn what_holds_no_numbers_or_is_no_parquet_is_refused() {
     let world = World::new();
     let names = write(&world, 1, 3);
-    let error = NumberTable::inspect(&names, 0).unwrap_err();
-    assert!(error.to_string().contains("its column `name` (BYTE_ARRAY) is not numeric"), "{error}");
+    let table = Table::inspect(&names, 0).unwrap();
+    let column = table.columns.iter().find(|it| it.name == "name").unwrap();
+    assert_eq!(column.objection.as_deref(), Some("(BYTE_ARRAY) is not numeric"));
     let text = world.write("text.parquet", "1,2\n3,4\n");
-    let error = NumberTable::inspect(&text, 8).unwrap_err();
+    let error = Table::inspect(&text, 8).unwrap_err();
     assert!(matches!(error, InputError::Io { .. }), "{error}");
     let missing = world.path("none.parquet").display().to_string();
-    assert!(NumberTable::inspect(&missing, 0).is_err());
+    assert!(Table::inspect(&missing, 0).is_err());
 }
 
 /// A file of one row group whose only column holds these values.
@@ -280,7 +281,7 @@ fn some_columns_are_numbers_and_integers_mean_what_they_say() {
         let schema = format!("message m {{ optional int32 x ({kind}); }}");
         let path = write_column::<Int32Type>(&world, &schema, &[-125]);
         let len = std::fs::metadata(&path).unwrap().len();
-        NumberTable::read(&path, len, 0, |row| {
+        Table::read(&path, len, 0, &[0], |row| {
             assert_eq!(row, [expected], "{kind}");
             true
         })
@@ -294,8 +295,9 @@ fn a_nested_column_is_called_that() {
     let schema = "message m { optional group p { required double x; } }";
     let path = write_column::<DoubleType>(&world, schema, &[1.0]);
     let len = std::fs::metadata(&path).unwrap().len();
-    let error = NumberTable::inspect(&path, len).unwrap_err().to_string();
-    assert!(error.contains("its column `p.x` is nested"), "{error}");
+    let column = Table::inspect(&path, len).unwrap().columns.remove(0);
+    assert_eq!(column.name, "p.x");
+    assert!(column.objection.unwrap().starts_with("is nested"));
 }
 
 /// Corrupts each byte of a small file in turn: reading returns an error or rows, and never panics.
@@ -307,7 +309,7 @@ fn damage_never_panics() {
         let mut bad = good.clone();
         bad[at] ^= 0x55;
         let path = world.write("bad.parquet", bad);
-        let _refused = NumberTable::inspect(&path, 0);
+        let _refused = Table::inspect(&path, 0);
         let input = [path];
         // A job syncs its files, so run one only for every eighth byte.
         if at % 8 == 0 && plan_splits(&input, &InputOptions::default()).is_ok() {

@@ -160,8 +160,9 @@ impl JobArgs {
         for text in &self.then {
             steps.push(StepArgs::parse_step(text)?);
         }
-        let steps: Vec<StepArgs> =
-            steps.into_iter().flat_map(|step| step.expand(registry)).collect();
+        let expand =
+            |(at, step): (_, StepArgs)| step.expand(registry, || at == 0 && self.reads_parquet());
+        let steps: Vec<StepArgs> = steps.into_iter().enumerate().flat_map(expand).collect();
         let output = located(&self.output)?;
         let is_bucket = storage::is_remote(&output) && Path::new(&output).iter().count() <= 2;
         if steps.len() > 1 && is_bucket {
@@ -200,6 +201,15 @@ impl JobArgs {
             jobs.push(Step { request, files, large, keeps_tasks: self.keep_tasks });
         }
         Ok(jobs)
+    }
+
+    /// Whether all inputs are Parquet files. The coordinator reports those that cannot be found.
+    fn reads_parquet(&self) -> bool {
+        match self.format {
+            Some(format) => matches!(format, FormatName::Parquet),
+            None => mapreduce_data::find_inputs(&self.input)
+                .is_ok_and(|files| files.iter().all(|file| file.guess().0 == Format::Parquet)),
+        }
     }
 
     fn with_checkpoint_options(&self, function: FunctionSpec, has_next: bool) -> FunctionSpec {

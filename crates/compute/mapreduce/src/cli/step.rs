@@ -98,27 +98,32 @@ impl StepArgs {
         })
     }
 
-    /// A built-in job that is asked for Parquet writes JSON Lines, and `convert` follows it: the
-    /// types of columns that no file declares are known only when all rows are.
-    pub(super) fn expand(mut self, registry: &Registry) -> Vec<Self> {
-        let is_table_job = |name: &str| {
-            ["groupby", "join", "sort", "top"].contains(&name)
-                && registry.names().all(|native| native != name)
+    /// The steps that write the output format which a built-in job is asked for. `convert` follows
+    /// a job whose column types are known only when all its rows are, or that keeps lines as they are.
+    pub(super) fn expand(
+        mut self,
+        registry: &Registry,
+        reads_parquet: impl Fn() -> bool,
+    ) -> Vec<Self> {
+        let job = self.job.as_deref().filter(|job| registry.names().all(|native| native != *job));
+        let output = self.arguments.iter().rfind(|word| word.starts_with("output=")).cloned();
+        let (Some(job), Some(output)) = (job, output) else { return vec![self] };
+        let is_parquet = output == PARQUET;
+        let first = match job {
+            "distinct" | "join" | "top" if is_parquet && reads_parquet() => return vec![self],
+            "groupby" | "join" | "top" if is_parquet => Some("output=jsonl".to_owned()),
+            "distinct" => None,
+            _ => return vec![self],
         };
-        let output = self.arguments.iter_mut().rfind(|word| word.starts_with("output="));
-        match output {
-            Some(word) if word == PARQUET && self.job.as_deref().is_some_and(is_table_job) => {
-                "output=jsonl".clone_into(word);
-                let convert = Self {
-                    job: Some("convert".to_owned()),
-                    arguments: vec![PARQUET.to_owned()],
-                    reduces: self.reduces,
-                    ..Self::default()
-                };
-                vec![self, convert]
-            }
-            _ => vec![self],
-        }
+        self.arguments.retain(|word| !word.starts_with("output="));
+        self.arguments.extend(first);
+        let convert = Self {
+            job: Some("convert".to_owned()),
+            arguments: vec![output],
+            reduces: self.reduces,
+            ..Self::default()
+        };
+        vec![self, convert]
     }
 
     pub(super) fn function(&self, registry: &Registry) -> Result<FunctionSpec, Error> {

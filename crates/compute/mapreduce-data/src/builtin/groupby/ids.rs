@@ -6,7 +6,7 @@ use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
 use crate::prefetch::prefetch;
-use crate::table::Value;
+use crate::table::{Kind, Value};
 
 /// The longest text that is its own code.
 const SHORT_MAX: usize = 15;
@@ -20,6 +20,8 @@ const TEXT: u64 = 4;
 const LONG: u64 = 5;
 /// The first of the tags for cells, one per kind.
 const CELL: u64 = 6;
+const BOOLEAN: u64 = 11;
+const MOMENT: u64 = 12;
 /// A table with more slots than this does not stay in the CPU's cache.
 const CACHED_SLOTS_MAX: usize = 1 << 16;
 const SLOTS_MIN: usize = 64;
@@ -67,8 +69,20 @@ impl Ids {
             }
             Value::Field(text, _) => (FIELD, text),
             Value::Text(text) => (TEXT, text),
-            Value::Stored(cell) | Value::Cell(cell) => (CELL + cell.kind() as u64, cell.text()),
+            Value::Single(number) => return [f64::from(number).to_bits(), FLOAT << 60],
+            Value::Boolean(is_true) => return [is_true.into(), BOOLEAN << 60],
+            Value::Moment(count, _) => return [count.cast_unsigned(), MOMENT << 60],
+            Value::Cell(cell) => (CELL + cell.kind() as u64, cell.text()),
+            Value::Array(..) => {
+                let cell = value.cell(Kind::Text);
+                return self.code_of_text(CELL + cell.kind() as u64, cell.text());
+            }
         };
+        self.code_of_text(tag, text)
+    }
+
+    #[inline(always)]
+    fn code_of_text(&mut self, tag: u64, text: &[u8]) -> Code {
         if text.len() > SHORT_MAX {
             return [self.intern(tag, text) as u64, LONG << 60];
         }

@@ -204,11 +204,17 @@ impl GroupMapper {
                 }
                 Ok(())
             };
-            let has_terms = match aggregate.function {
-                Function::Count => false,
-                Function::Sum | Function::Mean => true,
-                Function::Min | Function::Max => column.kind == Kind::Number,
-            };
+            let has_moments = matches!(aggregate.function, Function::Min | Function::Max)
+                && batch
+                    .vector(*index)
+                    .is_some_and(|it| matches!(it.entries, Entries::Moments(..)))
+                && column.kind == Kind::Text;
+            let has_terms = has_moments
+                || match aggregate.function {
+                    Function::Count => false,
+                    Function::Sum | Function::Mean => true,
+                    Function::Min | Function::Max => column.kind == Kind::Number,
+                };
             if !has_terms && aggregate.function != Function::Count {
                 for row in rows.clone() {
                     let value = batch.get(row, *index);
@@ -224,8 +230,12 @@ impl GroupMapper {
                 }
                 continue;
             }
-            if terms_column.replace(*index) != Some(*index) {
-                self.entry_terms[*at].find(batch, rows.clone(), *index, &mut self.terms);
+            if terms_column.replace((*index, has_moments)) != Some((*index, has_moments)) {
+                let (found, terms) = (&mut self.entry_terms[*at], &mut self.terms);
+                match has_moments {
+                    true => found.find(batch, rows.clone(), *index, Term::of_moment, terms),
+                    false => found.find(batch, rows.clone(), *index, Term::of, terms),
+                }
             }
             let mut next = 0;
             loop {
@@ -378,11 +388,12 @@ impl EntryTerms {
         batch: &impl Rows,
         rows: Range<usize>,
         column: usize,
+        term_of: impl Fn(Value<'_>) -> Term,
         terms: &mut Vec<Term>,
     ) {
         terms.clear();
         let Some(vector) = batch.vector(column) else {
-            return terms.extend(rows.map(|row| Term::of(batch.get(row, column))));
+            return terms.extend(rows.map(|row| term_of(batch.get(row, column))));
         };
         if let Entries::Decimals(values, scale) = &vector.entries
             && let Some(plain) = vector.plain_entries(&rows)
@@ -391,7 +402,7 @@ impl EntryTerms {
             return terms.extend(values[plain].iter().map(|it| Term::product(*it, unit)));
         }
         self.terms.truncate(vector.reuse(&mut self.dictionary));
-        vector.entries.map_into(&mut self.terms, Term::of);
+        vector.entries.map_into(&mut self.terms, term_of);
         let by_entry = &self.terms[..];
         let term = |at: &u32| *by_entry.get(*at as usize).unwrap_or(&Term::NULL);
         terms.extend(vector.indexes[rows].iter().map(term));

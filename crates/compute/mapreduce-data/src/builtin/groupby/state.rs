@@ -27,6 +27,12 @@ impl Term {
         Self(i128::from(count).wrapping_mul(i128::from(unit)))
     }
 
+    /// The term by which the dates or times of one unit are ordered.
+    #[inline(always)]
+    pub(super) fn of_moment(value: Value<'_>) -> Self {
+        value.moment().map_or(if value.is_null() { Self::NULL } else { Self::OTHER }, Self)
+    }
+
     #[inline(always)]
     pub(super) fn of(value: Value<'_>) -> Self {
         match value.fixed() {
@@ -104,7 +110,10 @@ impl State {
                 Ok(0)
             }
             Function::Min | Function::Max => {
-                let fixed = value.fixed().filter(|_| column.kind == Kind::Number);
+                let fixed = value
+                    .fixed()
+                    .filter(|_| column.kind == Kind::Number)
+                    .or_else(|| value.moment());
                 self.add_extreme(aggregate.function, column, &value.cell(column.kind), fixed)
             }
         }

@@ -147,7 +147,7 @@ impl JoinArgs {
         left.suggest_names(&names);
         right.suggest_names(&names);
         let dialect = self.table.output.or_else(|| left.dialect()).or_else(|| right.dialect());
-        if dialect != Some(Dialect::Json) {
+        if dialect.is_none_or(Dialect::is_csv) {
             left.find_late_keys(plan.scan_bytes, plan.cancel)?;
             right.find_late_keys(plan.scan_bytes, plan.cancel)?;
         }
@@ -169,6 +169,9 @@ impl JoinArgs {
             true => BTreeMap::new(),
             false => align_keys(&mut schemas, &keys, [&first, &second], plan.cancel)?,
         };
+        for (schema, splits) in schemas.iter_mut().zip([&first, &second]) {
+            tables::settle_types(schema, dialect, splits, plan.cancel)?;
+        }
         let plan = self.bind(schemas, keys, widths, dialect);
         Ok(([first, second].concat(), plan))
     }
@@ -252,10 +255,8 @@ impl JoinArgs {
         let keys: Vec<Column> = left_keys.iter().zip(&right_keys).map(key).collect();
         let mixed_keys = mixed_keys(&schemas, [&left_keys, &right_keys], &widths);
         let mut taken: BTreeSet<String> = keys.iter().map(|key| key.name.clone()).collect();
-        let needs_columns = dialect == Dialect::Json
-            || self.kept != [false; 2]
-            || self.table.null.is_some()
-            || has_casts;
+        let needs_columns =
+            !dialect.is_csv() || self.kept != [false; 2] || self.table.null.is_some() || has_casts;
         let has_header = is_named.contains(&true)
             && schemas.iter().all(|schema| schema.is_named() || schema.columns().is_empty());
         let mut side = |schema: Schema, keys: Vec<usize>, is_kept| {
@@ -291,7 +292,7 @@ impl JoinArgs {
 
 /// Lines without any names or types are joined by their text.
 fn is_by_text(schemas: &[Schema; 2], dialect: Dialect) -> bool {
-    dialect != Dialect::Json && !schemas.iter().any(|it| it.is_named() || it.has_casts())
+    dialect.is_csv() && !schemas.iter().any(|it| it.is_named() || it.has_casts())
 }
 
 /// Makes each pair of key columns comparable. Returns [`JoinPlan::widths`].
@@ -338,7 +339,7 @@ impl JoinPlan {
         left.schema.as_ref().or(right.schema.as_ref())?;
         let schemas = [left, right].map(|side| side.schema.as_ref().unwrap_or(&unknown));
         let key = |(key, (left, right)): (&Column, (&usize, &usize))| {
-            let both = schemas[0].field(*left).unify(&schemas[1].field(*right));
+            let both = schemas[0].output_field(*left).unify(&schemas[1].output_field(*right));
             let data_type = if both.kind == key.kind { both.data_type } else { Type::Inferred };
             Field { name: key.name.clone(), kind: key.kind, data_type, ..both }
         };
@@ -346,8 +347,9 @@ impl JoinPlan {
         let mut fields: Vec<Field> = keys.map(key).collect();
         for (side, schema) in schemas.into_iter().enumerate() {
             let others = self.sides[side].others();
-            fields
-                .extend(others.map(|(at, name)| Field { name: name.clone(), ..schema.field(at) }));
+            fields.extend(
+                others.map(|(at, name)| Field { name: name.clone(), ..schema.output_field(at) }),
+            );
             let partials = self.grouping(side).map(Grouping::column_name);
             fields.extend(partials.map(|name| Field {
                 name,

@@ -1,12 +1,11 @@
 //! `sort` on a table: the header first, then the rows in the order of some columns or of their
 //! lines. Nulls come last, and rows with equal keys stay in input order.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::builtin::Arguments;
 use crate::builtin::sort::{self, Line, Ranges};
-use crate::builtin::tables::{self, HeaderLine, TableArgs, TablePlan, unplanned};
+use crate::builtin::tables::{self, HeaderLine, Ranker, TableArgs, TablePlan, unplanned};
 use crate::builtin::verbatim::{self, Lines, VerbatimPlan};
 use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{
@@ -16,7 +15,7 @@ use crate::progress::Cancel;
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::Split;
 use crate::streaming::Verbatim;
-use crate::table::{Decoder, Field, Kind, Layout, Row, Schema};
+use crate::table::{Decoder, Field, Layout, RowMapper, RowView, RowWriter, Schema, TableMapper};
 
 #[derive(Debug)]
 pub(super) struct TableSort {
@@ -67,14 +66,20 @@ impl TableSort {
         self.by.iter().map(find).collect::<Result<_, String>>().map_err(|reason| wrong(&reason))
     }
 
-    fn open(&self, split: &Split) -> Result<RowKeys, TaskError> {
+    fn open(&self, split: &Split) -> Result<(RowKeys, Decoder), TaskError> {
         let plan = self.plan.clone().ok_or_else(|| TaskError::user(unplanned()))?;
-        Ok(RowKeys {
-            keys: self.bind(&plan.schema)?,
-            decoder: Decoder::open(Arc::new(plan.schema.clone()), split)?,
+        let keys = self.bind(&plan.schema)?.into_iter();
+        let decoder = Decoder::open(Arc::new(plan.schema.clone()), split)?;
+        let keys = RowKeys {
+            keys: keys
+                .filter_map(|(at, is_descending)| Ranker::new(&plan.schema, at, is_descending))
+                .collect(),
+            writer: RowWriter::new(&plan.schema, plan.dialect),
             plan,
-            late_texts: BTreeSet::new(),
-        })
+            key: Vec::new(),
+            line: Vec::new(),
+        };
+        Ok((keys, decoder))
     }
 }
 
@@ -108,7 +113,11 @@ impl Job for TableSort {
     }
 
     fn split_mapper(&self, split: &Split, _: &TaskContext) -> Result<Box<dyn Mapper>, TaskError> {
-        Ok(Box::new(self.open(split)?))
+        let (keys, decoder) = self.open(split)?;
+        Ok(match self.by.is_empty() {
+            true => Box::new(RowLines(decoder)),
+            false => Box::new(TableMapper::new(keys, decoder, |_| true)),
+        })
     }
 
     fn reducer(&self, context: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
@@ -135,7 +144,7 @@ impl Job for TableSort {
     fn output_fields(&self) -> Option<Vec<Field>> {
         match &self.verbatim {
             Some(verbatim) => verbatim.fields.clone(),
-            None => Some(self.plan.as_ref()?.schema.fields()),
+            None => Some(self.plan.as_ref()?.schema.output_fields()),
         }
     }
 
@@ -160,67 +169,64 @@ impl Job for TableSort {
         cancel: &Cancel,
     ) -> Result<Args, TaskError> {
         sort::boundaries(splits, partitions, cancel, &|split| {
-            let mut keys = self.open(split)?;
+            let ((mut keys, decoder), is_by_lines) = (self.open(split)?, self.by.is_empty());
             Ok(Box::new(move |position, record| {
-                if keys.keys.is_empty() {
+                if is_by_lines {
                     return Some(record.to_vec());
                 }
                 // The map task reports a bad row.
-                let row = keys.decoder.decode(position, record).ok()??;
-                rank(&keys.plan.schema, &keys.keys, &row, &mut keys.late_texts).ok()
+                keys.rank(&decoder.decode(position, record).ok()??).ok()?;
+                Some(keys.key.clone())
             }))
         })
+    }
+}
+
+/// Emits each line of a table as a key.
+struct RowLines(Decoder);
+
+impl Mapper for RowLines {
+    fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
+        if self.0.is_header(record.position) { Ok(()) } else { Line.map(record, out) }
+    }
+
+    fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
+        self.0.finish(out)
     }
 }
 
 /// Emits each row of a split under its sort key.
 struct RowKeys {
     plan: Arc<TablePlan>,
-    decoder: Decoder,
-    keys: Vec<(usize, bool)>,
-    /// The key columns in which a value was ranked as text.
-    late_texts: BTreeSet<usize>,
+    keys: Vec<Ranker>,
+    writer: RowWriter,
+    key: Vec<u8>,
+    line: Vec<u8>,
 }
 
-/// Bytes that sort as the row does.
-fn rank(
-    schema: &Schema,
-    keys: &[(usize, bool)],
-    row: &Row<'_>,
-    texts: &mut BTreeSet<usize>,
-) -> Result<Vec<u8>, UserError> {
-    let mut rank = Vec::new();
-    for (at, is_descending) in keys {
-        if let Some((column, cell)) = schema.columns().get(*at).zip(row.cells.get(*at)) {
-            tables::check_order(column, cell)?;
-            texts.extend((cell.kind() == Kind::Text && column.kind != Kind::Number).then_some(*at));
-            rank.extend(cell.rank(column.kind, *is_descending));
-        }
+impl RowKeys {
+    /// Makes `key` the bytes that sort as the row does.
+    fn rank(&mut self, row: &impl RowView) -> Result<(), UserError> {
+        self.key.clear();
+        self.keys.iter_mut().try_for_each(|it| it.write(row.get(it.index), &mut self.key))
     }
-    Ok(rank)
 }
 
-impl Mapper for RowKeys {
-    fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
-        if self.keys.is_empty() {
-            let is_row = !self.decoder.is_header(record.position);
-            return if is_row { Line.map(record, out) } else { Ok(()) };
-        }
-        let row = self.decoder.decode(record.position, record.bytes);
-        let Some(row) = row.map_err(UserError::Failed)? else {
-            return Ok(());
-        };
-        let TablePlan { schema, dialect } = &*self.plan;
-        let key = rank(schema, &self.keys, &row, &mut self.late_texts)?;
-        let line = dialect.row(schema.names(), &row).map_err(UserError::Input)?;
-        dialect.count_ambiguous(&row, out);
-        Ok(out.emit(&key, &line)?)
+impl RowMapper for RowKeys {
+    const COPIES_ROWS: bool = true;
+
+    #[inline]
+    fn map_row(&mut self, _: u64, row: &impl RowView, out: &mut dyn Emit) -> Result<(), UserError> {
+        self.rank(row)?;
+        self.line.clear();
+        self.writer.write(row, &mut self.line).map_err(UserError::Input)?;
+        Ok(out.emit(&self.key, &self.line)?)
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        self.decoder.finish(out)?;
-        for at in &self.late_texts {
-            tables::note_text_order(&self.plan.schema, *at, true, out);
+        self.writer.finish(out);
+        for key in self.keys.iter().filter(|key| key.has_text) {
+            tables::note_text_order(&self.plan.schema, key.index, true, out);
         }
         Ok(())
     }

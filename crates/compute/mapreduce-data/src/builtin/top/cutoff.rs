@@ -33,9 +33,7 @@ impl Cutoff {
         is_descending: bool,
         cancel: &Cancel,
     ) -> Result<Option<Self>, TaskError> {
-        let Some(mut batches) = Batches::open(split, core::slice::from_ref(&column.name))? else {
-            return Ok(None);
-        };
+        let mut batches = Batches::open(split, core::slice::from_ref(&column.name))?;
         let (mut by_entry, mut dictionary) = (Vec::new(), crate::table::Dictionary::default());
         let (mut least, mut best, mut by_batch) = (NULL, Vec::<i128>::new(), Vec::new());
         let ceiling = |bounds: Option<[i64; 2]>| {
@@ -95,19 +93,20 @@ pub(super) fn score(value: Value<'_>, column: Kind, is_descending: bool) -> i128
         bytes[1..=len].copy_from_slice(&text[..len]);
         i128::from_be_bytes(bytes)
     };
+    let of_float = |number: f64| {
+        // NaN has the largest magnitude, and both zeros have the same.
+        let magnitude = i128::from(number.abs().to_bits().min(f64::INFINITY.to_bits() + 1));
+        if number < 0.0 { -magnitude } else { magnitude }
+    };
     let score = match (value, column) {
         (Value::Null, _) => return NULL,
         (Value::Integer(number) | Value::Decimal(number, _), Kind::Number) => {
             Some(i128::from(number))
         }
-        (Value::Float(number), Kind::Number) => {
-            // NaN has the largest magnitude, and both zeros have the same.
-            let magnitude = i128::from(number.abs().to_bits().min(f64::INFINITY.to_bits() + 1));
-            Some(if number < 0.0 { -magnitude } else { magnitude })
-        }
-        (Value::Stored(_), Kind::Number) => value.fixed(),
+        (Value::Float(number), Kind::Number) => Some(of_float(number)),
+        (Value::Single(number), Kind::Number) => Some(of_float(number.into())),
+        (Value::Moment(..), Kind::Text) => value.moment(),
         (Value::Text(text), Kind::Text) => Some(prefix(text)),
-        (Value::Stored(cell), Kind::Text) if cell.kind() == Kind::Text => Some(prefix(cell.text())),
         _ => None,
     };
     score.map_or(UNKNOWN, |score| if is_descending { score } else { !score })

@@ -1,80 +1,65 @@
-//! The Arrow schema in a Parquet footer: an IPC message in Base64, which has the file's time zones
-//! and durations.
+//! Arrow's schema of a table. A Parquet footer has it in Base64, for its time zones and durations.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use arrow_schema::extension::Uuid;
+use arrow_schema::{DataType, Field as ArrowField, TimeUnit};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use polars_arrow_format::ipc::planus::{Builder, ReadAsRoot as _};
-use polars_arrow_format::ipc::{self, TimeUnit};
 
+use crate::guard;
 use crate::table::{DECIMAL_DIGITS_MAX, Field, Temporal, Temporals, Type};
 
 /// Its key in the footer's metadata.
-pub(crate) const KEY: &str = "ARROW:schema";
-/// Precedes the length of a message.
-const CONTINUATION: [u8; 4] = [0xff; 4];
+pub(crate) const KEY: &str = parquet::arrow::ARROW_SCHEMA_META_KEY;
+
+/// Each unit, with the decimals of its seconds.
+const UNITS: [(TimeUnit, u32); 4] = [
+    (TimeUnit::Second, 0),
+    (TimeUnit::Millisecond, 3),
+    (TimeUnit::Microsecond, 6),
+    (TimeUnit::Nanosecond, 9),
+];
 
 /// The time zones and durations of each column. `None` if the text is not a schema.
 pub(super) fn temporals(text: &str) -> Option<BTreeMap<String, Temporals>> {
     let bytes = BASE64_STANDARD.decode(text).ok()?;
-    let message = bytes.strip_prefix(&CONTINUATION).unwrap_or(&bytes).get(size_of::<u32>()..)?;
-    let header = ipc::MessageRef::read_as_root(message).ok()?.header().ok()??;
-    let ipc::MessageHeaderRef::Schema(schema) = header else { return None };
-    // A damaged message may refer to one field many times.
-    let mut budget = message.len();
-    let mut columns = BTreeMap::new();
-    for column in schema.fields().ok()?? {
-        let column = column.ok()?;
-        let (mut pending, mut leaves) = (vec![column], Vec::new());
-        while let Some(field) = pending.pop() {
-            let children = field.children().ok()?.into_iter().flatten();
-            let children: Vec<_> = children.collect::<Result<_, _>>().ok()?;
-            budget = budget.checked_sub(1 + children.len())?;
-            if children.is_empty() {
-                leaves.push(temporal(field.type_().ok()??));
-            }
-            pending.extend(children.into_iter().rev());
-        }
+    let decoded = guard::quietly(|| arrow_ipc::convert::try_schema_from_ipc_buffer(&bytes));
+    let column = |field: &Arc<ArrowField>| {
+        let mut leaves = Vec::new();
+        push_leaves(field.data_type(), &mut leaves);
         let found = leaves.into_iter().enumerate().filter_map(|(at, leaf)| Some((at, leaf?)));
-        columns.insert(column.name().ok()??.to_owned(), found.collect());
-    }
-    Some(columns)
-}
-
-fn temporal(leaf: ipc::TypeRef<'_>) -> Option<Temporal> {
-    match leaf {
-        ipc::TypeRef::Timestamp(timestamp) => {
-            let zone = timestamp.timezone().ok()?.filter(|zone| !["", "UTC"].contains(zone))?;
-            Some(Temporal::Zone(zone.to_owned()))
-        }
-        ipc::TypeRef::Duration(duration) => {
-            Some(Temporal::Duration(match duration.unit().ok()? {
-                TimeUnit::Second => 0,
-                TimeUnit::Millisecond => 3,
-                TimeUnit::Microsecond => 6,
-                TimeUnit::Nanosecond => 9,
-            }))
-        }
-        _ => None,
-    }
-}
-
-/// The schema of a file with these columns.
-pub(crate) fn encode(columns: &[Field]) -> String {
-    let column =
-        |it: &Field| Leaves { temporals: &it.temporals, next: 0 }.field(&it.name, &it.data_type);
-    let fields = Some(columns.iter().map(column).collect());
-    let schema = ipc::Schema { fields, ..ipc::Schema::default() };
-    let message = ipc::Message {
-        version: ipc::MetadataVersion::V5,
-        header: Some(ipc::MessageHeader::Schema(Box::new(schema))),
-        ..ipc::Message::default()
+        (field.name().clone(), found.collect())
     };
-    let mut body = Builder::new().finish(&message, None).to_vec();
-    body.resize(body.len().next_multiple_of(8), 0);
-    let length = u32::try_from(body.len()).expect("a flatbuffer is smaller than 4 GiB");
-    BASE64_STANDARD.encode([&CONTINUATION[..], &length.to_le_bytes(), &body].concat())
+    Some(decoded.ok()?.ok()?.fields().iter().map(column).collect())
+}
+
+fn push_leaves(data_type: &DataType, leaves: &mut Vec<Option<Temporal>>) {
+    match data_type {
+        DataType::List(inner)
+        | DataType::LargeList(inner)
+        | DataType::ListView(inner)
+        | DataType::LargeListView(inner)
+        | DataType::FixedSizeList(inner, _)
+        | DataType::Map(inner, _) => push_leaves(inner.data_type(), leaves),
+        DataType::Struct(members) => {
+            members.iter().for_each(|it| push_leaves(it.data_type(), leaves))
+        }
+        DataType::Dictionary(_, values) => push_leaves(values, leaves),
+        DataType::Timestamp(_, Some(zone)) if !["", "UTC"].contains(&&**zone) => {
+            leaves.push(Some(Temporal::Zone(zone.to_string())));
+        }
+        DataType::Duration(unit) => {
+            leaves.push(UNITS.iter().find(|it| it.0 == *unit).map(|it| Temporal::Duration(it.1)));
+        }
+        _ => leaves.push(None),
+    }
+}
+
+/// A column in Arrow's types. Everything but the key of a map may be null.
+pub(crate) fn field(column: &Field) -> ArrowField {
+    Leaves { temporals: &column.temporals, next: 0 }.field(&column.name, &column.data_type)
 }
 
 /// A walk through the leaves of one column's type.
@@ -84,83 +69,63 @@ struct Leaves<'a> {
 }
 
 impl Leaves<'_> {
-    fn field(&mut self, name: &str, data_type: &Type) -> ipc::Field {
-        let required = |field| ipc::Field { nullable: false, ..field };
-        let (arrow, children) = match data_type {
-            Type::List { element } => {
-                (ipc::Type::List(Box::default()), vec![self.field("element", element)])
-            }
+    fn field(&mut self, name: &str, data_type: &Type) -> ArrowField {
+        let arrow = match data_type {
+            Type::List { element } => DataType::List(Arc::new(self.field("element", element))),
             Type::Map { key, value } => {
-                let pair = vec![required(self.field("key", key)), self.field("value", value)];
-                let entries = node("key_value", ipc::Type::Struct(Box::default()), pair);
-                (ipc::Type::Map(Box::default()), vec![required(entries)])
+                let pair =
+                    vec![self.field("key", key).with_nullable(false), self.field("value", value)];
+                DataType::Map(Arc::new(ArrowField::new_struct("key_value", pair, false)), false)
             }
             Type::Struct { fields } => {
-                let members = fields.iter().map(|(name, member)| self.field(name, member));
-                (ipc::Type::Struct(Box::default()), members.collect())
+                DataType::Struct(fields.iter().map(|(name, it)| self.field(name, it)).collect())
             }
             _ => {
                 let own = self.temporals.iter().find(|(leaf, _)| *leaf == self.next);
                 self.next += 1;
-                (primitive(data_type, own.map(|(_, temporal)| temporal)), Vec::new())
+                primitive(data_type, own.map(|(_, temporal)| temporal))
             }
         };
-        let extension = (*data_type == Type::Uuid).then(|| {
-            let (key, value) = ("ARROW:extension:name".to_owned(), "arrow.uuid".to_owned());
-            vec![ipc::KeyValue { key: Some(key), value: Some(value) }]
-        });
-        ipc::Field { custom_metadata: extension, ..node(name, arrow, children) }
+        let field = ArrowField::new(name, arrow, true);
+        if *data_type == Type::Uuid { field.with_extension_type(Uuid) } else { field }
     }
 }
 
-fn node(name: &str, arrow: ipc::Type, children: Vec<ipc::Field>) -> ipc::Field {
-    ipc::Field {
-        name: Some(name.to_owned()),
-        nullable: true,
-        type_: Some(arrow),
-        children: Some(children),
-        ..ipc::Field::default()
-    }
-}
-
-fn primitive(data_type: &Type, temporal: Option<&Temporal>) -> ipc::Type {
-    let unit = |digits| match digits {
-        0 => TimeUnit::Second,
-        3 => TimeUnit::Millisecond,
-        6 => TimeUnit::Microsecond,
-        _ => TimeUnit::Nanosecond,
-    };
-    let float = |precision| ipc::Type::FloatingPoint(Box::new(ipc::FloatingPoint { precision }));
+fn primitive(data_type: &Type, temporal: Option<&Temporal>) -> DataType {
+    let unit =
+        |digits| UNITS.iter().find(|it| it.1 == digits).map_or(TimeUnit::Nanosecond, |it| it.0);
     match (data_type, temporal) {
-        (Type::Integer { bits: 64, is_signed: true }, Some(Temporal::Duration(digits))) => {
-            ipc::Type::Duration(Box::new(ipc::Duration { unit: unit(*digits) }))
-        }
-        (&Type::Integer { bits, is_signed }, _) => {
-            ipc::Type::Int(Box::new(ipc::Int { bit_width: bits.into(), is_signed }))
-        }
+        (&Type::INT64, Some(Temporal::Duration(digits))) => DataType::Duration(unit(*digits)),
+        (Type::Integer { bits, is_signed }, _) => match (bits, is_signed) {
+            (8, true) => DataType::Int8,
+            (16, true) => DataType::Int16,
+            (32, true) => DataType::Int32,
+            (_, true) => DataType::Int64,
+            (8, false) => DataType::UInt8,
+            (16, false) => DataType::UInt16,
+            (32, false) => DataType::UInt32,
+            (_, false) => DataType::UInt64,
+        },
         (&Type::Timestamp { digits, is_utc }, _) => {
             let zone = if let Some(Temporal::Zone(zone)) = temporal { zone } else { "UTC" };
-            let timezone = is_utc.then(|| zone.to_owned());
-            ipc::Type::Timestamp(Box::new(ipc::Timestamp { unit: unit(digits), timezone }))
+            DataType::Timestamp(unit(digits), is_utc.then(|| zone.into()))
         }
-        (&Type::Time { digits }, _) => {
-            let bit_width = if digits == 3 { 32 } else { 64 };
-            ipc::Type::Time(Box::new(ipc::Time { unit: unit(digits), bit_width }))
+        (Type::Time { digits: 3 }, _) => DataType::Time32(TimeUnit::Millisecond),
+        (&Type::Time { digits }, _) => DataType::Time64(unit(digits)),
+        (&Type::Decimal { precision, scale }, _) => {
+            let [digits, scale] = [precision, scale].map(|it| u8::try_from(it).unwrap_or(u8::MAX));
+            match precision {
+                ..=DECIMAL_DIGITS_MAX => DataType::Decimal128(digits, scale.cast_signed()),
+                _ => DataType::Decimal256(digits, scale.cast_signed()),
+            }
         }
-        (&Type::Decimal { precision, scale }, _) => ipc::Type::Decimal(Box::new(ipc::Decimal {
-            precision: precision.cast_signed(),
-            scale: scale.cast_signed(),
-            bit_width: if precision > DECIMAL_DIGITS_MAX { 256 } else { 128 },
-        })),
-        (Type::Date, _) => ipc::Type::Date(Box::new(ipc::Date { unit: ipc::DateUnit::Day })),
-        (Type::Uuid, _) => {
-            ipc::Type::FixedSizeBinary(Box::new(ipc::FixedSizeBinary { byte_width: 16 }))
-        }
-        (Type::Float, _) => float(ipc::Precision::Single),
-        (Type::Double, _) => float(ipc::Precision::Double),
-        (Type::Boolean, _) => ipc::Type::Bool(Box::default()),
-        (Type::Binary, _) => ipc::Type::Binary(Box::default()),
-        _ => ipc::Type::Utf8(Box::default()),
+        (Type::Date, _) => DataType::Date32,
+        (Type::Uuid, _) => DataType::FixedSizeBinary(16),
+        (Type::Float, _) => DataType::Float32,
+        (Type::Double, _) => DataType::Float64,
+        (Type::Boolean, _) => DataType::Boolean,
+        (Type::Binary, _) => DataType::Binary,
+        _ => DataType::Utf8,
     }
 }
 
@@ -178,7 +143,9 @@ mod tests {
             temporals: vec![(1, Temporal::Zone("Asia/Tokyo".into())), (2, Temporal::Duration(3))],
             ..Field::default()
         };
-        let text = encode(core::slice::from_ref(&column));
+        let text = parquet::arrow::encode_arrow_schema(&arrow_schema::Schema::new(
+            [field(&column)].to_vec(),
+        ));
         assert_eq!(temporals(&text), Some([(column.name, column.temporals)].into()));
         let bytes = BASE64_STANDARD.decode(text).unwrap();
         let is_refused = |at: &usize| {

@@ -1,28 +1,24 @@
 //! Reading chosen columns of a Parquet split in batches.
 
 use core::ops::Range;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 
-use parquet::basic::Repetition;
-use parquet::column::reader::ColumnReader;
 use parquet::errors::Result;
 use parquet::file::metadata::{ColumnChunkMetaData, RowGroupMetaData};
-use parquet::file::reader::{FileReader as _, RowGroupReader};
+use parquet::file::reader::FileReader as _;
 use parquet::file::statistics::Statistics;
-use parquet::schema::types::ColumnDescPtr;
 
 use crate::digest::StreamDigest;
 use crate::error::InputError;
 use crate::input::Contents;
+use crate::input::parquet::arrays::{self, Arrays, BATCH_ROWS};
 use crate::input::parquet::pages::Pages;
-use crate::input::parquet::{Chunks, TableFile, chosen, entries, guarded};
+use crate::input::parquet::{Chunks, TableFile, chosen, entries, guarded, types};
 use crate::input::small_files::ROW_POSITIONS;
 use crate::split::Split;
-use crate::table::{Batch, Dictionary, Entries, Vector};
+use crate::table::{Array as _, Batch, Dictionary, Entries, Type, Vector};
 
-/// The rows of one batch. Its columns stay in the CPU's cache.
-const BATCH_ROWS: usize = 1_024;
 /// Stored bytes are hashed in pieces of this size.
 const PIECE_BYTES: usize = 128 << 10;
 
@@ -38,17 +34,22 @@ pub(crate) struct Zone {
 pub(crate) struct Batches {
     location: String,
     file: TableFile,
-    /// For each chosen column, its index among the file's leaf columns.
+    /// For each chosen column, the index of its first leaf in the file.
     leaves: Vec<Option<usize>>,
     /// For each leaf column of the file, whether the digest covers it.
     hashed: Vec<bool>,
     /// The row groups that have not been opened.
     groups: Range<usize>,
-    /// The rows left in the current row group.
-    left: usize,
+    /// The rows of the current row group that have not been passed.
+    left: Range<usize>,
+    /// Those of them that are needed, in whole batches.
+    wanted: VecDeque<Range<usize>>,
+    batch_rows: usize,
     /// See [`crate::Mapper::needed_batches`].
     pub(crate) needed: Option<BTreeSet<u64>>,
-    readers: Vec<Option<Reader>>,
+    /// The readers of the chosen columns, with the indexes of those.
+    pages: Vec<(usize, Pages)>,
+    arrays: Option<(Vec<usize>, Arrays)>,
     batch: Batch,
     piece: Vec<u8>,
     digest: StreamDigest,
@@ -56,8 +57,8 @@ pub(crate) struct Batches {
 }
 
 impl Batches {
-    /// Opens the columns with these names; `None` if one of them is nested.
-    pub(crate) fn open(split: &Split, names: &[String]) -> Result<Option<Self>, InputError> {
+    /// Opens the columns with these names.
+    pub(crate) fn open(split: &Split, names: &[String]) -> Result<Self, InputError> {
         let chunks = Chunks::open(&split.location, split.file_len)?;
         let opened = Self::over(chunks, &split.location, chosen(split), names);
         opened.map_err(|error| InputError::io(&split.location, error))
@@ -65,7 +66,7 @@ impl Batches {
 
     /// Opens a split to hash these columns, or all, without decoding them.
     pub(crate) fn undecoded(split: &Split, names: Option<&[String]>) -> Result<Self, InputError> {
-        let mut batches = Self::open(split, &[])?.expect("no column is chosen, so none is nested");
+        let mut batches = Self::open(split, &[])?;
         let schema = batches.file.metadata().file_metadata().schema_descr();
         for (leaf, is_hashed) in batches.hashed.iter_mut().enumerate() {
             let root = schema.get_column_root(leaf).name();
@@ -89,35 +90,34 @@ impl Batches {
         location: &str,
         chosen: impl Fn(usize) -> bool,
         names: &[String],
-    ) -> io::Result<Option<Self>> {
+    ) -> io::Result<Self> {
         let file = guarded(|| TableFile::open(chunks, chosen))?;
         let schema = file.metadata().file_metadata().schema_descr();
         let mut leaves = vec![None; names.len()];
         let mut hashed = vec![false; schema.num_columns()];
+        let places: BTreeMap<&str, usize> = names.iter().map(String::as_str).zip(0..).collect();
         for (leaf, is_hashed) in hashed.iter_mut().enumerate() {
-            let root = schema.get_column_root(leaf);
-            let Some(at) = names.iter().position(|name| name == root.name()) else {
-                continue;
-            };
-            if root.is_group() || root.get_basic_info().repetition() == Repetition::REPEATED {
-                return Ok(None);
+            if let Some(at) = places.get(schema.get_column_root(leaf).name()) {
+                (leaves[*at], *is_hashed) = (leaves[*at].or(Some(leaf)), true);
             }
-            (leaves[at], *is_hashed) = (Some(leaf), true);
         }
-        Ok(Some(Self {
+        Ok(Self {
             location: location.to_owned(),
             groups: 0..file.num_row_groups(),
             file,
             leaves,
             hashed,
-            left: 0,
+            left: 0..0,
+            wanted: VecDeque::new(),
+            batch_rows: BATCH_ROWS,
             needed: None,
-            readers: Vec::new(),
+            pages: Vec::new(),
+            arrays: None,
             batch: Batch::default(),
             piece: vec![0; PIECE_BYTES],
             digest: StreamDigest::new(),
             contents: Contents::default(),
-        }))
+        })
     }
 
     /// The zone map of the first chosen column.
@@ -137,7 +137,8 @@ impl Batches {
     pub(crate) fn seek(&mut self, zone: &Zone) {
         self.hashed.fill(false);
         self.groups = zone.group..zone.group + 1;
-        (self.left, self.contents.records) = (0, zone.first_row);
+        self.skip_rest();
+        self.contents.records = zone.first_row;
     }
 
     /// The next rows; `None` after the last.
@@ -154,11 +155,11 @@ impl Batches {
         names: &[String],
     ) -> Result<Option<(u64, u64)>, InputError> {
         let next = guarded(|| {
-            while self.left == 0 {
+            while self.left.is_empty() {
                 let Some(group) = self.groups.next() else { return Ok(None) };
                 self.open_group(group)?;
             }
-            let rows = self.left as u64;
+            let rows = self.left.len() as u64;
             self.skip_rest();
             let columns = self.file.metadata().row_group(self.groups.start - 1).columns().iter();
             let read = columns.filter(|it| names.contains(&it.column_path().parts()[0]));
@@ -193,49 +194,53 @@ impl Batches {
         Contents { digest: self.digest.finish(), ..self.contents }
     }
 
-    /// The rows before the next needed batch, if the current row group has one.
-    fn unneeded_rows(&self) -> Option<usize> {
-        let first = ROW_POSITIONS + self.contents.records;
-        let next = match &self.needed {
-            Some(needed) => *needed.range(first..).next()?,
-            None => first,
-        };
-        usize::try_from(next - first).ok().filter(|rows| *rows < self.left)
-    }
-
     fn skip_rest(&mut self) {
-        self.contents.records += core::mem::take(&mut self.left) as u64;
+        self.contents.records += core::mem::take(&mut self.left).len() as u64;
+        self.wanted.clear();
     }
 
     fn advance(&mut self) -> Result<bool> {
-        let skipped = loop {
-            if let Some(rows) = self.unneeded_rows() {
-                break rows;
-            }
+        while self.wanted.is_empty() {
             self.skip_rest();
             let Some(group) = self.groups.next() else { return Ok(false) };
             self.open_group(group)?;
-        };
-        self.left -= skipped;
-        self.contents.records += skipped as u64;
-        let batch = &mut self.batch;
-        batch.position = ROW_POSITIONS + self.contents.records;
-        batch.rows = self.left.min(BATCH_ROWS);
-        self.left -= batch.rows;
-        self.contents.records += batch.rows as u64;
-        for (reader, vector) in self.readers.iter_mut().zip(&mut batch.columns) {
-            if let (Some(reader), Some(vector)) = (reader, vector) {
-                reader.skip(skipped, vector)?;
-                reader.read(batch.rows, vector)?;
+            self.open_readers(group)?;
+        }
+        let (wanted, batch) = (&mut self.wanted[0], &mut self.batch);
+        let skipped = wanted.start - self.left.start;
+        batch.position = ROW_POSITIONS + self.contents.records + skipped as u64;
+        batch.rows = wanted.len().min(self.batch_rows);
+        self.contents.records += (skipped + batch.rows) as u64;
+        wanted.start += batch.rows;
+        self.left.start = wanted.start;
+        self.wanted.pop_front_if(|it| it.start == it.end);
+        for (at, pages) in &mut self.pages {
+            let vector = batch.columns[*at].as_mut().expect("it was made with its reader");
+            let rest = if skipped > 0 { pages.skip_pages(skipped, vector)? } else { 0 };
+            let unwanted = (0..rest).step_by(BATCH_ROWS).map(|start| BATCH_ROWS.min(rest - start));
+            for count in unwanted.chain([batch.rows]) {
+                vector.entries.truncate(vector.dictionary.len);
+                vector.indexes.clear();
+                pages.read(count, vector)?;
+            }
+        }
+        if let Some((places, arrays)) = &mut self.arrays {
+            let (_, columns) = arrays.next()?.expect("it reads the same ranges");
+            for (at, column) in places.iter().zip(columns) {
+                let indexes = (0..u32::try_from(column.len())?).collect();
+                let entries = Entries::Array(Box::new(column));
+                batch.columns[*at] =
+                    Some(Vector { entries, dictionary: Dictionary::default(), indexes });
             }
         }
         Ok(true)
     }
 
+    /// Moves to a row group, and hashes its chosen columns.
     fn open_group(&mut self, index: usize) -> Result<()> {
-        let group = self.file.get_row_group(index)?;
-        self.left = usize::try_from(group.metadata().num_rows())?;
-        for (chunk, is_hashed) in group.metadata().columns().iter().zip(&self.hashed) {
+        let group = self.file.row_group(index)?;
+        self.left = 0..usize::try_from(group.num_rows())?;
+        for (chunk, is_hashed) in group.columns().iter().zip(&self.hashed) {
             let (start, len) = chunk.byte_range();
             self.contents.bytes += len;
             if !is_hashed {
@@ -247,73 +252,72 @@ impl Batches {
                 self.digest.update(piece);
             }
         }
-        (self.readers, self.batch.columns) = (Vec::new(), Vec::new());
-        for leaf in &self.leaves {
-            let opened = leaf.map(|leaf| Reader::open(&*group, index + 1, leaf));
-            let (reader, vector) = opened.transpose()?.unzip();
-            self.readers.push(reader);
-            self.batch.columns.push(vector);
+        Ok(())
+    }
+
+    /// The needed rows of the current row group. A needed batch of another reader may be larger.
+    fn wanted_rows(&self) -> Vec<Range<usize>> {
+        let (first, rows) = (ROW_POSITIONS + self.contents.records, self.left.end);
+        let Some(needed) = &self.needed else {
+            return Vec::from_iter((rows > 0).then_some(0..rows));
+        };
+        let starts = needed.range(first..).map_while(|it| usize::try_from(it - first).ok());
+        let mut ranges: Vec<Range<usize>> = Vec::new();
+        for start in starts.take_while(|start| *start < rows) {
+            let start = start - start % self.batch_rows;
+            let end = rows.min(start + BATCH_ROWS);
+            match ranges.last_mut().filter(|last| last.end >= start) {
+                Some(last) => last.end = end,
+                None => ranges.push(start..end),
+            }
         }
+        ranges
+    }
+
+    fn open_readers(&mut self, index: usize) -> Result<()> {
+        let group = self.file.get_row_group(index)?;
+        let schema = group.metadata().schema_descr();
+        let leaves = self.leaves.iter().enumerate().filter_map(|(at, leaf)| Some((at, (*leaf)?)));
+        let roots = leaves.clone().map(|(_, leaf)| schema.get_column_root_idx(leaf));
+        self.batch_rows = arrays::batch_rows(group.metadata(), &roots.collect());
+        let wanted = self.wanted_rows();
+        (self.pages, self.arrays) = (Vec::new(), None);
+        self.batch.columns = self.leaves.iter().map(|_| None).collect();
+        let mut others = BTreeMap::new();
+        for (at, leaf) in leaves.filter(|_| !wanted.is_empty()) {
+            let chunk = group.metadata().column(leaf);
+            let entries = entries::for_column(chunk.column_descr());
+            let Some(entries) = entries.filter(|_| is_flat(chunk) && Pages::can_read(chunk)) else {
+                others.insert(schema.get_column_root_idx(leaf), at);
+                continue;
+            };
+            let dictionary = Dictionary { row_group: index + 1, len: 0 };
+            self.batch.columns[at] = Some(Vector { entries, dictionary, indexes: Vec::new() });
+            let pages = Pages::new(group.get_column_page_reader(leaf)?, chunk.column_descr_ptr());
+            self.pages.push((at, pages));
+        }
+        if !others.is_empty() {
+            let roots = others.keys().copied().collect();
+            let arrays = Arrays::select(&self.file, index, &roots, &wanted, self.batch_rows)?;
+            self.arrays = Some((others.into_values().collect(), arrays));
+        }
+        self.wanted = wanted.into();
         Ok(())
     }
 }
 
+fn is_flat(chunk: &ColumnChunkMetaData) -> bool {
+    chunk.column_path().parts().len() == 1 && chunk.column_descr().max_rep_level() == 0
+}
+
 /// Only for signed integers: statistics leave out NaN, and old writers misordered other types.
 fn bounds(chunk: &ColumnChunkMetaData) -> Option<[i64; 2]> {
-    let entries = entries::for_column(&chunk.column_descr_ptr());
-    if !matches!(entries, Entries::Integers(_) | Entries::Decimals(..)) {
-        return None;
-    }
-    match chunk.statistics()? {
+    let data_type = types::leaf(chunk.column_descr());
+    let is_signed =
+        matches!(data_type, Type::Integer { is_signed: true, .. } | Type::Decimal { .. });
+    match chunk.statistics().filter(|_| is_signed && is_flat(chunk))? {
         Statistics::Int32(values) => Some([*values.min_opt()?, *values.max_opt()?].map(i64::from)),
         Statistics::Int64(values) => Some([*values.min_opt()?, *values.max_opt()?]),
         _ => None,
-    }
-}
-
-/// Reads one column chunk.
-enum Reader {
-    Pages(Box<Pages>),
-    Library(Box<ColumnReader>, ColumnDescPtr),
-}
-
-impl Reader {
-    /// Returns the reader, and the empty vector that it fills.
-    fn open(group: &dyn RowGroupReader, row_group: usize, leaf: usize) -> Result<(Self, Vector)> {
-        let chunk = group.metadata().column(leaf);
-        let column = chunk.column_descr_ptr();
-        let vector = Vector {
-            entries: entries::for_column(&column),
-            dictionary: Dictionary { row_group, len: 0 },
-            indexes: Vec::new(),
-        };
-        let reader = if Pages::can_read(chunk) {
-            let pages = group.get_column_page_reader(leaf)?;
-            Self::Pages(Box::new(Pages::new(pages, column)))
-        } else {
-            Self::Library(Box::new(group.get_column_reader(leaf)?), column)
-        };
-        Ok((reader, vector))
-    }
-
-    /// Skips `count` rows, which must not be the last.
-    fn skip(&mut self, mut count: usize, vector: &mut Vector) -> Result<()> {
-        if let (Self::Pages(pages), 1..) = (&mut *self, count) {
-            count = pages.skip_pages(count, vector)?;
-        }
-        let mut starts = (0..count).step_by(BATCH_ROWS);
-        starts.try_for_each(|start| self.read(BATCH_ROWS.min(count - start), vector))
-    }
-
-    /// Replaces the rows of `vector` with the next `count`.
-    fn read(&mut self, count: usize, vector: &mut Vector) -> Result<()> {
-        vector.entries.truncate(vector.dictionary.len);
-        vector.indexes.clear();
-        match self {
-            Self::Pages(pages) => pages.read(count, vector),
-            Self::Library(reader, column) => {
-                entries::read_with_library(reader, column, count, vector)
-            }
-        }
     }
 }

@@ -15,7 +15,6 @@ use parquet::schema::types::Type;
 
 use crate::input::parquet::chunks::Chunks;
 use crate::input::parquet::footer::without_extras;
-use crate::input::parquet::int96;
 
 pub(super) struct TableFile {
     chunks: Arc<Chunks>,
@@ -46,10 +45,9 @@ impl TableFile {
         })
     }
 
-    /// The same file, in which INT96 columns are byte arrays.
-    pub(super) fn with_int96_as_bytes(self) -> Result<Self, ParquetError> {
-        let metadata = int96::as_bytes(&self.metadata)?.unwrap_or(self.metadata);
-        Ok(Self { metadata, ..self })
+    pub(super) fn row_group(&self, index: usize) -> Result<&RowGroupMetaData, ParquetError> {
+        let missing = || ParquetError::General(format!("there is no row group {index}"));
+        self.metadata.row_groups().get(index).ok_or_else(missing)
     }
 
     /// Writes a file with some top-level columns of one row group. Their pages are copied as they are.

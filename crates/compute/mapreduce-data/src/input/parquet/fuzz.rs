@@ -11,7 +11,7 @@ use parquet::file::properties::WriterProperties;
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::parser::parse_message_type;
 
-use super::{Batches, Chunks, Rows, inspect_numbers, read_numbers};
+use super::{Batches, Chunks, Lines, numbers};
 use crate::input::small_files::ROW_POSITIONS;
 
 /// The limit on generated text: a small file can declare many rows.
@@ -20,16 +20,16 @@ const ROWS_MAX: u32 = 100_000;
 
 pub(crate) fn run(bytes: &[u8]) {
     let chunks = || Chunks::Memory(Bytes::copy_from_slice(bytes));
-    if let Ok(rows) = Rows::open(chunks(), "", |_| true) {
+    if let Ok(rows) = Lines::open(chunks(), "", |_| true) {
         let mut lines = Vec::new();
         let _damaged = rows.take(LINES_BYTES_MAX).read_to_end(&mut lines);
     }
-    let Ok(table) = inspect_numbers("fuzz", chunks()) else {
+    let Ok(table) = numbers::inspect(chunks()) else {
         return;
     };
     let names: Vec<String> = table.columns.iter().map(|c| c.name.clone()).collect();
     for needed in [None, Some([ROW_POSITIONS + 3].into())] {
-        let Ok(Some(mut batches)) = Batches::over(chunks(), "fuzz", |_| true, &names) else {
+        let Ok(mut batches) = Batches::over(chunks(), "fuzz", |_| true, &names) else {
             break;
         };
         let mut rows = 0;
@@ -45,7 +45,8 @@ pub(crate) fn run(bytes: &[u8]) {
     let numbers = numbers.filter(|(_, column)| column.objection.is_none());
     let numbers: Vec<usize> = numbers.map(|(at, _)| at).collect();
     for group in (0..table.groups.len()).take(4) {
-        let _damaged = read_numbers(chunks(), group as u64, &numbers, &mut |row| {
+        let Ok(group) = numbers::Rows::open(chunks(), group as u64, &numbers) else { continue };
+        let _damaged = group.visit_numbers(&mut |row| {
             assert_eq!(row.len(), numbers.len());
             rows += 1;
             rows < ROWS_MAX

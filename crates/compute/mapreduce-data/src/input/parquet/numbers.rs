@@ -1,26 +1,27 @@
-//! Reading numeric columns in batches.
+//! The columns of a Parquet file as points: numbers, lists of numbers, and ids as text.
+//!
+//! A column is given by the index of its leaf.
 
+use core::ops::Range;
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::io;
 
-use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
-use parquet::data_type::DataType;
-use parquet::errors::ParquetError;
+use parquet::basic::Type as Physical;
+use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::FileMetaData;
-use parquet::file::reader::{FileReader as _, RowGroupReader};
-use parquet::schema::types::ColumnDescriptor;
+use parquet::file::reader::FileReader as _;
+use parquet::schema::types::{ColumnDescriptor, SchemaDescriptor};
 use serde_json::Value;
 
-use crate::error::InputError;
-use crate::input::numbers::{NumberGroup, Table, TableColumn};
-use crate::input::parquet::chunks::Chunks;
-use crate::input::parquet::stored::Stored;
-use crate::input::parquet::{TableFile, guarded};
+use crate::input::numbers::{NumberGroup, Table, TableColumn, VisitTexts};
+use crate::input::parquet::arrays::Arrays;
+use crate::input::parquet::column::Column;
+use crate::input::parquet::{Chunks, TableFile, guarded, types};
+use crate::table::{Array as _, Kind, Type};
 
-/// Rows that are read at once.
-const BATCH_ROWS: usize = 1024;
-
-pub(crate) fn inspect(location: &str, chunks: Chunks) -> Result<Table, InputError> {
-    let table = guarded(|| {
+pub(crate) fn inspect(chunks: Chunks) -> io::Result<Table> {
+    guarded(|| {
         let reader = TableFile::open(chunks, |_| true)?;
         let metadata = reader.metadata();
         let file = metadata.file_metadata();
@@ -34,17 +35,21 @@ pub(crate) fn inspect(location: &str, chunks: Chunks) -> Result<Table, InputErro
             bytes: u64::try_from(group.compressed_size()).unwrap_or(0),
         });
         Ok(Table { columns: columns.collect(), groups: groups.collect() })
-    });
-    table.map_err(|error| InputError::io(location, error))
+    })
 }
 
 /// The reason why a column cannot be a coordinate.
 fn objection(column: &ColumnDescriptor) -> Option<String> {
-    let kind = column.physical_type();
     if column.path().parts().len() > 1 || column.max_rep_level() > 0 {
         return Some("is nested: a coordinate needs a column of its own".to_owned());
     }
-    Stored::of(column).is_none().then(|| format!("({kind}) is not numeric"))
+    (!has_numbers(column)).then(|| format!("({}) is not numeric", column.physical_type()))
+}
+
+fn has_numbers(column: &ColumnDescriptor) -> bool {
+    use Physical::{BYTE_ARRAY, FIXED_LEN_BYTE_ARRAY, INT96};
+    !matches!(column.physical_type(), BYTE_ARRAY | FIXED_LEN_BYTE_ARRAY | INT96)
+        || matches!(types::leaf(column), Type::Float | Type::Decimal { .. })
 }
 
 /// The columns that pandas wrote for its index.
@@ -58,125 +63,122 @@ fn index_columns(file: &FileMetaData) -> Vec<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Calls `visit` with some columns of the rows of one row group until it returns false.
-pub(crate) fn read_group(
-    chunks: Chunks,
-    group: u64,
-    columns: &[usize],
-    visit: &mut dyn FnMut(&[f64]) -> bool,
-) -> io::Result<()> {
-    let reader = guarded(|| TableFile::open(chunks, |_| true))?;
-    let damaged = || io::Error::from(io::ErrorKind::InvalidData);
-    let group = usize::try_from(group).map_err(|_| damaged())?;
-    if group >= reader.num_row_groups() {
-        return Err(damaged());
-    }
-    let group = guarded(|| reader.get_row_group(group))?;
-    let rows = usize::try_from(group.metadata().num_rows()).map_err(|_| damaged())?;
-    let mut columns = guarded(|| open(&*group, columns))?;
-    let mut row = vec![0.0; columns.len()];
-    let mut done = 0;
-    while done < rows {
-        let count = BATCH_ROWS.min(rows - done);
-        for column in &mut columns {
-            guarded(|| column.fill(count))?;
-        }
-        for at in 0..count {
-            for (to, column) in row.iter_mut().zip(&columns) {
-                *to = column.values[at];
+/// The columns that are lists of numbers: index, name, and the length of the first non-empty list.
+pub(crate) fn list_columns(chunks: Chunks) -> io::Result<Vec<(usize, String, usize)>> {
+    guarded(|| {
+        let file = TableFile::open(chunks, |_| true)?;
+        let schema = file.metadata().file_metadata().schema_descr();
+        let mut found = Vec::new();
+        for leaf in (0..schema.num_columns()).filter(|&leaf| is_number_list(schema, leaf)) {
+            let (mut values, mut groups) = (Vec::new(), 0..file.num_row_groups());
+            while let Some(group) = groups.next().filter(|_| values.is_empty()) {
+                let mut rows = Rows::new(&file, group, &[leaf])?;
+                while values.is_empty() && rows.next_list(&mut values)? {}
             }
-            if !visit(&row) {
-                return Ok(());
-            }
+            found.push((leaf, schema.get_column_root(leaf).name().to_owned(), values.len()));
         }
-        done += count;
-    }
-    Ok(())
+        Ok(found)
+    })
 }
 
-fn open(group: &dyn RowGroupReader, columns: &[usize]) -> Result<Vec<Column>, ParquetError> {
-    let schema = group.metadata().schema_descr();
-    let open = |&at: &usize| {
-        if at >= group.num_columns() {
-            return Err(ParquetError::General(format!("there is no column {at}")));
+fn is_number_list(schema: &SchemaDescriptor, leaf: usize) -> bool {
+    let (column, root) = (schema.column(leaf), schema.get_column_root_idx(leaf));
+    let leaves = (0..schema.num_columns()).filter(|&at| schema.get_column_root_idx(at) == root);
+    let is_number = column.physical_type() != Physical::BOOLEAN && has_numbers(&column);
+    column.max_rep_level() == 1 && is_number && leaves.count() == 1
+}
+
+/// Some columns of one row group.
+pub(crate) struct Rows {
+    arrays: Arrays,
+    /// For each chosen column, its index in a batch.
+    places: Vec<usize>,
+    /// The current batch, and its remaining rows.
+    columns: Vec<Column>,
+    rows: Range<usize>,
+}
+
+impl Rows {
+    pub(crate) fn open(chunks: Chunks, group: u64, leaves: &[usize]) -> io::Result<Self> {
+        guarded(|| Self::new(&TableFile::open(chunks, |_| true)?, usize::try_from(group)?, leaves))
+    }
+
+    fn new(file: &TableFile, group: usize, leaves: &[usize]) -> Result<Self> {
+        let schema = file.metadata().file_metadata().schema_descr();
+        if let Some(leaf) = leaves.iter().find(|leaf| **leaf >= schema.num_columns()) {
+            return Err(ParquetError::General(format!("there is no column {leaf}")));
         }
-        let column = schema.column(at);
-        Ok(Column {
-            reader: group.get_column_reader(at)?,
-            optional: column.max_def_level() > 0,
-            stored: Stored::of(&column).ok_or_else(no_numbers)?,
-            present: Vec::new(),
-            values: Vec::new(),
+        let roots = leaves.iter().map(|leaf| schema.get_column_root_idx(*leaf));
+        let distinct: BTreeSet<usize> = roots.clone().collect();
+        let sorted = Vec::from_iter(distinct.iter().copied());
+        Ok(Self {
+            arrays: Arrays::open(file, group, &distinct)?,
+            places: roots.map(|root| sorted.partition_point(|it| *it < root)).collect(),
+            columns: Vec::new(),
+            rows: 0..0,
         })
-    };
-    columns.iter().map(open).collect()
-}
+    }
 
-struct Column {
-    reader: ColumnReader,
-    optional: bool,
-    stored: Stored,
-    /// Definition levels: 1 for a value, 0 for null.
-    present: Vec<i16>,
-    /// The batch.
-    values: Vec<f64>,
-}
-
-impl Column {
-    /// Reads the next `count` values.
-    fn fill(&mut self, count: usize) -> Result<(), ParquetError> {
-        self.values.clear();
-        self.present.clear();
-        let levels = self.optional.then_some(&mut self.present);
-        let values = &mut self.values;
-        let stored = self.stored;
-        match &mut self.reader {
-            ColumnReader::BoolColumnReader(r) => {
-                read(r, count, levels, values, |v| f64::from(u8::from(v)))
-            }
-            ColumnReader::Int32ColumnReader(r) => {
-                read(r, count, levels, values, |v| stored.int32(v))
-            }
-            ColumnReader::Int64ColumnReader(r) => {
-                read(r, count, levels, values, |v| stored.int64(v))
-            }
-            ColumnReader::FloatColumnReader(r) => read(r, count, levels, values, f64::from),
-            ColumnReader::DoubleColumnReader(r) => read(r, count, levels, values, |v| v),
-            ColumnReader::ByteArrayColumnReader(r) => {
-                read(r, count, levels, values, |v| stored.bytes(v.data()))
-            }
-            ColumnReader::FixedLenByteArrayColumnReader(r) => {
-                read(r, count, levels, values, |v| stored.bytes(v.data()))
-            }
-            ColumnReader::Int96ColumnReader(_) => Err(no_numbers()),
+    /// Reads a batch if the current one has no rows left. Returns false at the end.
+    fn has_rows(&mut self) -> Result<bool> {
+        if self.rows.is_empty()
+            && let Some((rows, columns)) = self.arrays.next()?
+        {
+            (self.rows, self.columns) = (0..rows, columns);
         }
+        Ok(!self.rows.is_empty())
     }
-}
 
-pub(super) fn no_numbers() -> ParquetError {
-    ParquetError::General("a column holds no numbers".to_owned())
-}
+    fn next_list(&mut self, values: &mut Vec<f64>) -> Result<bool> {
+        if !self.has_rows()? {
+            return Ok(false);
+        }
+        self.rows.start += 1;
+        self.columns[0].numbers(self.rows.start - 1..self.rows.start, values).map(|()| true)
+    }
 
-/// Non-null values are stored densely; the definition levels give the positions of the nulls.
-fn read<T: DataType>(
-    reader: &mut ColumnReaderImpl<T>,
-    count: usize,
-    mut levels: Option<&mut Vec<i16>>,
-    values: &mut Vec<f64>,
-    number: impl Fn(T::T) -> f64,
-) -> Result<(), ParquetError> {
-    let mut found = Vec::with_capacity(count);
-    let (records, _, _) = reader.read_records(count, levels.as_deref_mut(), None, &mut found)?;
-    let mut found = found.into_iter().map(number);
-    match levels {
-        None => values.extend(found),
-        Some(levels) => values.extend(levels.iter().map(|&level| {
-            let there = (level > 0).then(|| found.next()).flatten();
-            there.unwrap_or(f64::NAN)
-        })),
+    /// Appends the next row's list in the only column.
+    pub(crate) fn append_list(&mut self, values: &mut Vec<f64>) -> io::Result<()> {
+        let ended = || ParquetError::EOF("a column has fewer rows than its row group".to_owned());
+        guarded(|| self.next_list(values)?.then_some(()).ok_or_else(ended))
     }
-    if records == count && values.len() == count {
-        return Ok(());
+
+    /// Calls `visit` with the numbers of each row until it returns false.
+    pub(crate) fn visit_numbers(mut self, visit: &mut dyn FnMut(&[f64]) -> bool) -> io::Result<()> {
+        let (mut values, mut row) = (Vec::new(), vec![0.0; self.places.len()]);
+        while guarded(|| self.has_rows())? {
+            let rows = core::mem::take(&mut self.rows);
+            values.clear();
+            let mut columns = self.places.iter().map(|place| &self.columns[*place]);
+            guarded(|| columns.try_for_each(|column| column.numbers(rows.clone(), &mut values)))?;
+            if values.len() != rows.len() * row.len() {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "a column is nested"));
+            }
+            for at in rows.clone() {
+                let numbers = values.iter().skip(at).step_by(rows.len());
+                row.iter_mut().zip(numbers).for_each(|(slot, number)| *slot = *number);
+                if !visit(&row) {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
     }
-    Err(ParquetError::EOF("a column has fewer values than its row group has rows".to_owned()))
+
+    /// The same with the text that a table job sees, except that binary values are hexadecimal.
+    pub(crate) fn visit_texts(mut self, visit: &mut VisitTexts<'_>) -> io::Result<()> {
+        while guarded(|| self.has_rows())? {
+            for row in core::mem::take(&mut self.rows) {
+                let text = |column: &Column| match column.binary(row) {
+                    Some(bytes) => hex::encode(bytes).into_bytes(),
+                    None => column.get(row).cell(Kind::Text).text().to_vec(),
+                };
+                let texts = self.places.iter().map(|at| Cow::Owned(text(&self.columns[*at])));
+                if !visit(&Vec::from_iter(texts)) {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
 }

@@ -1,10 +1,10 @@
 //! Decoding the plain and dictionary pages of a flat column of numbers or strings.
 //!
-//! The library's reader looks up every row in the dictionary, and makes a reference-counted buffer
-//! of every string. That takes longer than aggregating the row. Here rows stay indexes.
+//! The library's readers look up every number in the dictionary, which takes longer than
+//! aggregating its row. Here rows stay indexes.
 
 use bytes::Bytes;
-use parquet::basic::{ConvertedType, Encoding, Type as Physical};
+use parquet::basic::{Encoding, Type as Physical};
 use parquet::column::page::{Page, PageReader};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::ColumnChunkMetaData;
@@ -12,7 +12,7 @@ use parquet::schema::types::ColumnDescPtr;
 
 use crate::input::parquet::entries::{self, index_rows};
 use crate::input::parquet::hybrid::Hybrid;
-use crate::input::parquet::json::widen;
+use crate::input::parquet::{leaves, types};
 use crate::table::{Entries, Texts, Vector};
 
 /// Reads one column chunk.
@@ -34,21 +34,14 @@ enum Values {
 }
 
 impl Pages {
-    /// Whether this reader has a chunk's type and all its encodings.
+    /// Whether this reader has all the encodings of a chunk.
     pub(super) fn can_read(chunk: &ColumnChunkMetaData) -> bool {
         // Writers name BIT_PACKED for levels that a column does not have.
         #[expect(deprecated, reason = "old files still name it")]
         let unused_levels = Encoding::BIT_PACKED;
         let has_rle = chunk.encodings().any(|found| found == Encoding::RLE);
         let may_be_unused = has_rle || chunk.column_descr().max_def_level() == 0;
-        let is_known = match chunk.column_type() {
-            Physical::INT32 | Physical::INT64 | Physical::FLOAT | Physical::DOUBLE => true,
-            Physical::BYTE_ARRAY => chunk.column_descr().converted_type() == ConvertedType::UTF8,
-            Physical::BOOLEAN | Physical::INT96 => false,
-            Physical::FIXED_LEN_BYTE_ARRAY => entries::is_short_decimal(chunk.column_descr()),
-        };
-        is_known
-            && chunk.encodings().next().is_some()
+        chunk.encodings().next().is_some()
             && chunk.encodings().all(|found| {
                 matches!(found, Encoding::PLAIN | Encoding::RLE)
                     || is_dictionary(found)
@@ -191,34 +184,48 @@ fn read_plain(
 ) -> Result<()> {
     match (column.physical_type(), out) {
         (Physical::BYTE_ARRAY, Entries::Texts(texts)) => read_strings(page, count, texts),
-        (Physical::INT32, out) => {
-            let bytes = take(page, 4 * count)?;
-            let values = bytes.as_chunks().0.iter().copied().map(i32::from_le_bytes);
-            entries::push_integers(values.map(i64::from), column, out)
-        }
-        (Physical::INT64, out) => {
-            let bytes = take(page, 8 * count)?;
-            let values = bytes.as_chunks().0.iter().copied().map(i64::from_le_bytes);
-            entries::push_integers(values, column, out)
-        }
-        (Physical::FIXED_LEN_BYTE_ARRAY, Entries::Decimals(out, _)) => {
-            let width = usize::try_from(column.type_length())?;
-            out.extend(take(page, width * count)?.chunks_exact(width).map(entries::unscaled));
-            Ok(())
-        }
-        (Physical::FLOAT, Entries::Floats(out)) => {
-            let bytes = take(page, 4 * count)?;
-            let values = bytes.as_chunks().0.iter().copied().map(f32::from_le_bytes);
-            out.extend(values.map(widen));
+        (Physical::FLOAT, Entries::Singles(out)) => {
+            out.extend(
+                take(page, 4 * count)?.as_chunks().0.iter().copied().map(f32::from_le_bytes),
+            );
             Ok(())
         }
         (Physical::DOUBLE, Entries::Floats(out)) => {
-            let bytes = take(page, 8 * count)?;
-            out.extend(bytes.as_chunks().0.iter().copied().map(f64::from_le_bytes));
+            out.extend(
+                take(page, 8 * count)?.as_chunks().0.iter().copied().map(f64::from_le_bytes),
+            );
             Ok(())
+        }
+        (_, Entries::Integers(out) | Entries::Decimals(out, _) | Entries::Moments(out, _)) => {
+            read_integers(page, count, column, out)
         }
         _ => unreachable!("the entries were chosen for this column"),
     }
+}
+
+fn read_integers(
+    page: &mut Bytes,
+    count: usize,
+    column: &ColumnDescPtr,
+    out: &mut Vec<i64>,
+) -> Result<()> {
+    match column.physical_type() {
+        Physical::INT32 => {
+            let (bytes, data_type) = (take(page, 4 * count)?, types::leaf(column));
+            let values = bytes.as_chunks().0.iter().copied().map(i32::from_le_bytes);
+            out.extend(values.map(|it| leaves::widen(it, &data_type)));
+        }
+        Physical::INT64 => {
+            out.extend(
+                take(page, 8 * count)?.as_chunks().0.iter().copied().map(i64::from_le_bytes),
+            );
+        }
+        _ => {
+            let width = usize::try_from(column.type_length())?;
+            out.extend(take(page, width * count)?.chunks_exact(width).map(entries::unscaled));
+        }
+    }
+    Ok(())
 }
 
 fn read_strings(page: &mut Bytes, count: usize, Texts { bytes, ranges }: &mut Texts) -> Result<()> {

@@ -183,6 +183,7 @@ impl Scan<'_> {
             if is_quoted || (field.data_type.needs_cast() && is_mixed) {
                 schema.cast(column, field.data_type);
             }
+            schema.mixed.extend(is_mixed.then_some(column));
             schema.notations.extend(notations(column, sources));
             add_temporals(schema, column, sources);
             schema.literals.extend(is_partition[column].then_some(column));

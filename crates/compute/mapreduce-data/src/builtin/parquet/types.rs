@@ -2,33 +2,33 @@
 //!
 //! All files of a job need one schema, and a sample cannot tell whether every number is an integer.
 //! So unless all types are declared, planning reads the whole table once to find all JSON keys and
-//! choose the other types.
+//! choose the other types. Of a Parquet file, it reads only the columns that lack a type.
 
 use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::sync::Arc;
 use std::thread;
 
-use serde::{Deserialize, Serialize};
-
-use crate::error::{SpecError, TaskError, UserError};
-use crate::input::{self, Reader};
+use crate::builtin::parquet::builder::parse;
+use crate::error::{SpecError, Stopped, TaskError, UserError};
+use crate::function::{Emit, Mapper as _, Record};
+use crate::input::{self, Batches, Reader};
 use crate::progress::Cancel;
 use crate::split::{Format, Split};
 use crate::table::number::Number;
 use crate::table::refine::LATE_KEYS_MAX;
 use crate::table::{
-    Cell, DECIMAL_DIGITS_MAX, Decoder, Field, Fractions, Kind, Schema, Type, suggested_kind,
+    Cell, DECIMAL_DIGITS_MAX, Decoder, Field, Fractions, Kind, RowMapper, RowView, Schema,
+    TableMapper, Type, Value, plain_digits, suggested_kind,
 };
 
-/// The metadata that describes columns: those of Arrow, pandas and `GeoParquet`.
-const METADATA_KEYS: [&str; 3] = [input::arrow_schema::KEY, "pandas", "geo"];
+/// The records that are examined at once.
+const BATCH_RECORDS: usize = 256;
 /// The most digits of a declared decimal, as in Arrow.
 const DECIMAL256_DIGITS_MAX: u32 = 76;
 
 /// The type of a column. Each numeric type can hold the values of those before it.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum ColumnType {
     Null,
     Boolean,
@@ -37,10 +37,6 @@ enum ColumnType {
     BigInteger,
     Double,
     String,
-    /// The precision and scale. Never the type of one value: see [`Observed::column_type`].
-    Decimal(u32, u32),
-    /// The type that the schema has for the column. Never the type of one value.
-    Declared,
 }
 
 impl ColumnType {
@@ -68,45 +64,6 @@ impl ColumnType {
             (_, wider) => wider,
         }
     }
-}
-
-/// The names and types of the output's columns, given the result of [`infer_types`].
-pub(super) fn columns(schema: &Schema, types: &str) -> Result<Vec<Field>, UserError> {
-    let types: Vec<ColumnType> = serde_json::from_str(types)
-        .map_err(|error| UserError::Failed(format!("the column types are invalid: {error}")))?;
-    let column = |(field, chosen): (Field, ColumnType)| {
-        let data_type = match chosen {
-            ColumnType::Declared => field.data_type,
-            ColumnType::Boolean => Type::Boolean,
-            ColumnType::Int64 => Type::INT64,
-            ColumnType::Double => Type::Double,
-            ColumnType::Decimal(precision, scale) => Type::Decimal { precision, scale },
-            ColumnType::Null | ColumnType::BigInteger | ColumnType::String => Type::Text,
-        };
-        Field { data_type, ..field }
-    };
-    Ok(schema.fields().into_iter().zip(types).map(column).collect())
-}
-
-/// The footer metadata on which all inputs agree, if the output has exactly their columns. Parquet
-/// itself has no categories or lists of a fixed size: Arrow's readers restore them from there.
-pub(super) fn shared_metadata(
-    schema: &Schema,
-    splits: &[Split],
-) -> Result<BTreeMap<String, String>, TaskError> {
-    let (fields, mut shared) = (schema.fields(), None::<BTreeMap<String, String>>);
-    for file in splits.iter().filter(|split| split.start == 0) {
-        if file.format != Format::Parquet || input::parquet_columns(file)? != fields {
-            return Ok(BTreeMap::new());
-        }
-        let mut own = input::parquet_metadata(&file.location, file.file_len)?;
-        own.retain(|key, value| {
-            METADATA_KEYS.contains(&key.as_str())
-                && shared.as_ref().is_none_or(|shared| shared.get(key) == Some(value))
-        });
-        shared = Some(own);
-    }
-    Ok(shared.unwrap_or_default())
 }
 
 /// Whether a column can be written in the type that the schema has for it.
@@ -165,6 +122,26 @@ impl Observed {
         }
     }
 
+    /// A shortcut for a short, plain number in a column of numbers.
+    #[inline]
+    fn of_number(value: Value<'_>) -> Option<Self> {
+        let text = match value {
+            Value::Field(text, _) => text,
+            Value::Cell(cell) if cell.kind() == Kind::Number => cell.text(),
+            _ => return None,
+        };
+        let [whole, scale] = plain_digits(text).filter(|_| text.len() <= f64::DIGITS as usize)?;
+        Some(Self {
+            kind: if scale == 0 { ColumnType::Int64 } else { ColumnType::Double },
+            whole,
+            scale,
+            padded_scale: if text.ends_with(b"0") { scale } else { 0 },
+            scale_min: if scale == 0 { usize::MAX } else { scale },
+            ..Self::NOTHING
+        })
+    }
+
+    #[inline]
     fn merge(&mut self, other: Self) {
         self.kind = self.kind.unify(other.kind);
         self.whole = self.whole.max(other.whole);
@@ -176,9 +153,9 @@ impl Observed {
     }
 
     /// The type of a column with these values. It is no narrower than what the schema says.
-    fn column_type(self, field: &Field) -> ColumnType {
+    fn column_type(self, field: &Field) -> Type {
         let least = match (field.kind, &field.data_type) {
-            (_, data_type) if is_declared(data_type) => return ColumnType::Declared,
+            (_, data_type) if is_declared(data_type) => return data_type.clone(),
             (Kind::Null, _) => ColumnType::Null,
             (Kind::Boolean, _) => ColumnType::Boolean,
             (Kind::Number, Type::Inferred | Type::Decimal { scale: 0, .. }) => ColumnType::Int64,
@@ -189,12 +166,15 @@ impl Observed {
         let needs_decimal = kind == ColumnType::Double && self.is_too_precise && !self.is_float;
         match [self.whole + self.scale, self.scale].map(u32::try_from) {
             [Ok(precision @ ..=DECIMAL_DIGITS_MAX), Ok(scale)] if needs_decimal => {
-                ColumnType::Decimal(precision, scale)
+                Type::Decimal { precision, scale }
             }
-            _ if needs_decimal && matches!(field.data_type, Type::Decimal { .. }) => {
-                ColumnType::String
-            }
-            _ => kind,
+            _ if needs_decimal && matches!(field.data_type, Type::Decimal { .. }) => Type::Text,
+            _ => match kind {
+                ColumnType::Boolean => Type::Boolean,
+                ColumnType::Int64 => Type::INT64,
+                ColumnType::Double => Type::Double,
+                ColumnType::Null | ColumnType::BigInteger | ColumnType::String => Type::Text,
+            },
         }
     }
 }
@@ -249,12 +229,13 @@ fn split_point(text: &[u8]) -> [&[u8]; 2] {
     [parts.next(), parts.next()].map(Option::unwrap_or_default)
 }
 
-/// Reads all rows and returns the schema with every JSON key, and the column types as JSON.
-pub(super) fn infer_types(
-    schema: &Schema,
+/// Reads all rows, adds every JSON key to the schema, and chooses the types that it stores.
+pub(in crate::builtin) fn settle(
+    table: &mut Schema,
     splits: &[Split],
     cancel: &Cancel,
-) -> Result<(Schema, String), TaskError> {
+) -> Result<(), TaskError> {
+    let schema = &*table;
     let is_known = schema.fields().iter().all(|field| is_declared(&field.data_type))
         && splits.iter().all(|split| split.format != Format::JsonLines);
     let splits = if is_known { &[] } else { splits };
@@ -285,48 +266,128 @@ pub(super) fn infer_types(
     if !doubtful.is_empty() {
         Fractions::refuse_pairs(&schema, doubtful, splits, cancel)?;
     }
-    let mut schema = Arc::unwrap_or_clone(schema);
     for (name, observed) in late.all {
-        schema.push_key(name);
+        table.push_key(name);
         types.push(observed);
     }
-    let types = types.into_iter().zip(schema.fields());
-    let types: Vec<_> = types.map(|(observed, field)| observed.column_type(&field)).collect();
-    let types = serde_json::to_string(&types).expect("types are plain data");
-    Ok((schema, types))
+    let types = types.into_iter().zip(table.fields());
+    table.stored = types.map(|(observed, field)| observed.column_type(&field)).collect();
+    Ok(())
 }
 
+/// A map task reports or skips a bad row, with its line number, so here those are left out.
 fn scan(
     schema: &Arc<Schema>,
     splits: &[Split],
     cancel: &Cancel,
 ) -> Result<(Vec<Observed>, LateKeys), TaskError> {
-    let mut late = LateKeys::default();
-    let mut types = vec![Observed::NOTHING; schema.columns().len()];
+    let fields = schema.fields();
+    let is_open = |at: usize| !is_declared(&fields[at].data_type);
+    let mut observer = Observer {
+        schema: Arc::clone(schema),
+        open: (0..fields.len()).filter(|at| is_open(*at)).collect(),
+        types: vec![Observed::NOTHING; fields.len()],
+        late: LateKeys::default(),
+        failure: None,
+    };
     for split in splits {
-        let decoder = Decoder::open(Arc::clone(schema), split)?;
-        let mut reader = Reader::open(split)?;
-        while let Some(block) = reader.next_block()? {
-            cancel.check()?;
-            // The map task reports or skips a bad row, with its line number.
-            let rows =
-                block.records().filter_map(|(at, record)| decoder.decode(at, record).ok()?);
-            for row in rows {
-                for (at, (known, cell)) in types.iter_mut().zip(&row.cells).enumerate() {
-                    known.merge(Observed::of(cell, schema.columns()[at].kind));
-                    if schema.is_code(at, cell) {
-                        known.kind = ColumnType::String;
-                    }
-                }
-                for (name, cell) in &row.extra {
-                    late.add(name, Observed::of(cell, Kind::Null))?;
-                }
-            }
+        let mut table =
+            TableMapper::new(observer, Decoder::open(Arc::clone(schema), split)?, is_open);
+        match split.format {
+            Format::Parquet => scan_batches(split, &mut table, cancel)?,
+            _ => scan_records(split, &mut table, cancel)?,
         }
+        observer = table.mapper;
+        observer.failure.take().map_or(Ok(()), Err)?;
     }
-    Ok((types, late))
+    Ok((observer.types, observer.late))
 }
 
-fn parse<T: core::str::FromStr>(text: &[u8]) -> Option<T> {
-    str::from_utf8(text).ok()?.parse().ok()
+fn scan_batches(
+    split: &Split,
+    table: &mut TableMapper<Observer>,
+    cancel: &Cancel,
+) -> Result<(), TaskError> {
+    let mut batches = Batches::open(split, table.batch_columns().unwrap_or_default())?;
+    while let Some(batch) = batches.next()? {
+        cancel.check()?;
+        let mut rows = 0..batch.rows;
+        while table.map_batch(batch, &mut rows, &mut Nowhere).is_err() {}
+    }
+    Ok(())
+}
+
+fn scan_records(
+    split: &Split,
+    table: &mut TableMapper<Observer>,
+    cancel: &Cancel,
+) -> Result<(), TaskError> {
+    let mut reader = Reader::open(split)?;
+    while let Some(block) = reader.next_block()? {
+        cancel.check()?;
+        let valid =
+            block.records().filter(|(_, bytes)| input::check_record(&split.format, bytes).is_ok());
+        let record = |(position, bytes)| Record {
+            input: split.input,
+            location: &split.location,
+            position,
+            bytes,
+        };
+        for records in Vec::from_iter(valid.map(record)).chunks(BATCH_RECORDS) {
+            let mut rows = 0..records.len();
+            while table.map_records(records, &mut rows, &mut Nowhere).is_err() {}
+        }
+    }
+    Ok(())
+}
+
+/// Summarizes the columns that lack a type.
+struct Observer {
+    schema: Arc<Schema>,
+    open: Vec<usize>,
+    types: Vec<Observed>,
+    late: LateKeys,
+    failure: Option<SpecError>,
+}
+
+impl RowMapper for Observer {
+    const COPIES_ROWS: bool = true;
+
+    #[inline]
+    fn map_row(&mut self, _: u64, row: &impl RowView, _: &mut dyn Emit) -> Result<(), UserError> {
+        for &at in &self.open {
+            let (known, kind) = (&mut self.types[at], self.schema.columns()[at].kind);
+            if known.kind == ColumnType::String {
+                continue;
+            }
+            let value = row.get(at);
+            let number = Observed::of_number(value).filter(|_| kind == Kind::Number);
+            known.merge(number.unwrap_or_else(|| Observed::of(&value.cell(kind), kind)));
+            if number.is_none() && self.schema.may_have_codes(at) && value.may_be_code() {
+                known.kind = ColumnType::String;
+            }
+        }
+        for (name, cell) in row.decoded().iter().flat_map(|row| &row.extra) {
+            let added = self.late.add(name, Observed::of(cell, Kind::Null));
+            self.failure = self.failure.take().or(added.err());
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, _: &mut dyn Emit) -> Result<(), UserError> {
+        Ok(())
+    }
+}
+
+/// An [`Observer`] emits nothing.
+struct Nowhere;
+
+impl Emit for Nowhere {
+    fn emit(&mut self, _: &[u8], _: &[u8]) -> Result<(), Stopped> {
+        Ok(())
+    }
+
+    fn count(&mut self, _: &str, _: &str, _: i64) {}
+
+    fn status(&mut self, _: &str) {}
 }
