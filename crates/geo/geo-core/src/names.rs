@@ -95,6 +95,9 @@ impl Names {
     /// The names in order, starting at a bound.
     #[inline]
     pub(crate) fn listed(&self, start: Bound<&[u8]>) -> Listed<'_> {
+        if self.blocks.is_empty() {
+            return Listed { names: self, block: None, at: 0 };
+        }
         let (name, is_behind) = match start {
             Bound::Included(name) => (name, false),
             Bound::Excluded(name) => (name, true),

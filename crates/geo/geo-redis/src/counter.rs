@@ -5,6 +5,7 @@ use geo_core::{CounterPart, Space};
 use smallvec::SmallVec;
 
 use crate::generation::{Generation, Generations};
+use crate::hash::{field_counter, resolve};
 use crate::keyspace::Keyspace;
 use crate::name::Name;
 use crate::view::{Cell, Cells, Counter, Head, View};
@@ -96,6 +97,22 @@ impl Keyspace<'_> {
             let base = text.map_or(Some(0), resp::parse_i64)?;
             let after = add_up(base, &parts, &generations)?.checked_add(by)?;
             let generation = generation_to_add_to(&parts, &generations)?;
+            (after, increment(view, &counter, (&parts, &generations), generation, by)?)
+        };
+        self.write_increment(&counter, &writes);
+        Some(after)
+    }
+
+    /// The same for the usual `HINCRBY`: the field is visible, and no string hides its hash.
+    pub(crate) fn add_to_field(&mut self, key: &[u8], field: &[u8], by: i64) -> Option<i64> {
+        let (view, counter) = (self.view(), field_counter(key, field));
+        let (after, writes) = {
+            let cells = Some(view.cells_of(&counter)).filter(|it| !it.is_empty())?;
+            let generations = view.generations_of_collection(key)?;
+            let (text, found) = resolve(&cells, &generations)?;
+            let after = resp::parse_i64(&text)?.checked_add(by)?;
+            let parts = parts_in(counter.space, &cells, &generations);
+            let generation = generations.to_join(found);
             (after, increment(view, &counter, (&parts, &generations), generation, by)?)
         };
         self.write_increment(&counter, &writes);

@@ -170,6 +170,12 @@ impl<'a> View<'a> {
         self.generations_at(key, self.head(key))
     }
 
+    /// The same, unless a string hides the key's members and fields.
+    pub(crate) fn generations_of_collection(self, key: &[u8]) -> Option<Generations> {
+        let head = self.head(key);
+        self.string_at(key, head).is_none().then(|| self.generations_at(key, head))
+    }
+
     #[inline]
     pub(crate) fn generations_at(self, key: &[u8], head: Head<'_>) -> Generations {
         let deadline_ms = self.deadline_of(key, head).unwrap_or(FOREVER);

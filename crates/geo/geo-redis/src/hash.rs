@@ -81,8 +81,9 @@ impl<'a> Cell<'a> {
 }
 
 impl Keyspace<'_> {
-    /// The usual `HSET` in one lookup: the field is visible, and has no other register than its
-    /// text. Returns the generation that the new text has joined. Otherwise it writes nothing.
+    /// The usual `HSET` in one lookup: the field is visible, has no other register than its
+    /// text, and no string hides the hash. Returns the generation that the new text has joined.
+    /// Otherwise it writes nothing.
     pub(crate) fn replace_field(
         &mut self,
         key: &[u8],
@@ -94,11 +95,26 @@ impl Keyspace<'_> {
             [cell] if cell.name == TEXT_SUFFIX => cell,
             _ => return None,
         };
-        let generations = view.generations(key);
+        let generations = view.generations_of_collection(key)?;
         let generation = generations.to_join(generations.show(cell.field_text()?.0, cell.time)?);
         counter.prefix.extend_from_slice(TEXT_SUFFIX);
         self.write(Space::Wish, &counter.prefix, Some(&concat(&generation.encode(), text)));
         Some(generation)
+    }
+
+    /// The usual `HDEL` in one lookup, under the same conditions. Returns whether it has deleted.
+    pub(crate) fn delete_field(&mut self, key: &[u8], field: &[u8]) -> bool {
+        let (view, counter) = (self.view(), field_counter(key, field));
+        let is_usual = match view.cells_of(&counter)[..] {
+            [cell] if cell.name == TEXT_SUFFIX => view
+                .generations_of_collection(key)
+                .is_some_and(|it| resolve(&[cell], &it).is_some()),
+            _ => false,
+        };
+        if is_usual {
+            self.write(Space::Wish, &counter.name(TEXT_SUFFIX), None);
+        }
+        is_usual
     }
 
     /// Replaces or deletes a field, with the increments that this replica has seen.
@@ -155,7 +171,7 @@ impl Keyspace<'_> {
 }
 
 /// A field's value, from its live registers.
-fn resolve<'a>(cells: &[Cell<'a>], generations: &Generations) -> Option<Field<'a>> {
+pub(crate) fn resolve<'a>(cells: &[Cell<'a>], generations: &Generations) -> Option<Field<'a>> {
     let shown = |cell: &Cell<'a>| {
         let (stored, text) = cell.field_text()?;
         Some((cell.time, text, generations.show(stored, cell.time)?))

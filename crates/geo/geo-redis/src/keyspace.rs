@@ -218,7 +218,7 @@ impl<'a> Keyspace<'a> {
     /// repeated calls do not pass the removed ones again.
     pub(crate) fn witness(&mut self, key: &[u8]) -> Option<Generation> {
         let view = self.view();
-        if !view.has_any(Space::Member) && !view.has(Kind::Field) {
+        if !view.may_have(Space::Member, key) && !view.may_have(Space::Wish, key) {
             return None;
         }
         let (view, last) = (self.view_without_values(), self.cursors.witnesses.get(key));
@@ -325,8 +325,9 @@ impl<'a> Keyspace<'a> {
     /// error, at least one member or field is left, and nothing else has changed.
     pub(crate) fn clear_collections(&mut self, key: &[u8]) -> Result<(), BatchFull> {
         let view = self.view_without_values();
-        let (has_counters, has_hashes) = (view.has_any(Space::Count), view.has(Kind::Field));
-        if view.has_any(Space::Member) {
+        let (has_counters, has_hashes) =
+            (view.has_any(Space::Count), view.may_have(Space::Wish, key));
+        if view.may_have(Space::Member, key) {
             let (mut names, mut bytes, mut is_all) = (Vec::new(), self.bytes, true);
             for cell in view.elements(Space::Member, key, None) {
                 if bytes >= self.bytes_max {

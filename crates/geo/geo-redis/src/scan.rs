@@ -85,14 +85,14 @@ impl<'a> View<'a> {
     ) -> Option<Position> {
         while let Some(&space) = SPACES.get(position.phase) {
             let mut last = None;
-            for key in names(self, space, position.after.take()) {
+            for (key, first) in names(self, space, position.after.take()) {
                 // With nothing examined in this phase, the position is its start.
                 if count == 0 {
                     position.after = last.map(Bytes::copy_from_slice);
                     return Some(position);
                 }
                 (count, last) = (count - 1, Some(key));
-                let content = self.content(key);
+                let content = content_with(self, space, key, first);
                 if home(self, key, content) == Some(space) {
                     visit(key, content);
                 }
@@ -101,6 +101,19 @@ impl<'a> View<'a> {
         }
         None
     }
+}
+
+/// As [`View::content`], given the key's first register in a space. A visible member saves the
+/// search for one.
+fn content_with<'a>(view: View<'a>, space: Space, key: &[u8], first: Cell<'_>) -> Content<'a> {
+    if space == Space::Member
+        && first.value.is_some()
+        && let Some(generations) = view.generations_of_collection(key)
+        && generations.show(first.member_generation(), first.time).is_some()
+    {
+        return if view.has_fields(key) { Content::Hash } else { Content::Set };
+    }
+    view.content(key)
 }
 
 /// The space in which an iteration reports a key.
@@ -114,8 +127,12 @@ fn home(view: View<'_>, key: &[u8], content: Content<'_>) -> Option<Space> {
     }
 }
 
-/// The distinct Redis keys that have a register or tombstone in a space.
-fn names<'a>(view: View<'a>, space: Space, after: Option<Bytes>) -> impl Iterator<Item = &'a [u8]> {
+/// The distinct Redis keys that have a register or tombstone in a space, each with its first one.
+fn names<'a>(
+    view: View<'a>,
+    space: Space,
+    after: Option<Bytes>,
+) -> impl Iterator<Item = (&'a [u8], Cell<'a>)> {
     let prefix = if space == Space::Wish { HASH_PREFIX } else { b"" };
     let seek = move |after: Option<&[u8]>| {
         // Skips nearly all elements of a collection; `find` below skips the rest.
@@ -130,17 +147,19 @@ fn names<'a>(view: View<'a>, space: Space, after: Option<Bytes>) -> impl Iterato
     let mut last: Option<&'a [u8]> = None;
     core::iter::from_fn(move || {
         if space == Space::Value {
-            return cells.next().map(|cell| cell.name);
+            return cells.next().map(|cell| (cell.name, cell));
         }
         let previous = last.or(after.as_deref());
         let new_key = |cell: Cell<'a>| {
-            Some(split_name(&cell.name[prefix.len()..])?.0).filter(|key| Some(*key) != previous)
+            Some((split_name(&cell.name[prefix.len()..])?.0, cell))
+                .filter(|it| Some(it.0) != previous)
         };
         let near = cells.by_ref().take(STEPS_BEFORE_SEEK).find_map(new_key);
-        last = Some(near.or_else(|| {
+        let found = near.or_else(|| {
             cells = seek(previous);
             cells.find_map(new_key)
-        })?);
-        last
+        })?;
+        last = Some(found.0);
+        Some(found)
     })
 }

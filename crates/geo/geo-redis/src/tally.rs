@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use geo_core::{Classes, GENERATION_BYTES, Kind, Replica, Space, Table, reclassify};
+use geo_core::{Classes, GENERATION_BYTES, Replica, Space, Table, reclassify};
 
 use crate::counter::records_in;
 use crate::generation::{Generation, Generations};
@@ -15,7 +15,8 @@ use crate::lifetime::FOREVER;
 use crate::name::{Name, member_name};
 use crate::view::{Cell, Cells, View};
 
-/// The registers that a write examines to find the generation of a collection without deadlines.
+/// The registers that a command examines to find the size or the generation of a collection,
+/// before its tally is asked.
 const PROBE_REGISTERS: usize = 16;
 
 /// The registers that are read to find a collection's latest deadline, before its tally is asked.
@@ -70,13 +71,15 @@ impl Collection {
         classes.keys().flat_map(|class| generations_in(class)).filter_map(deadline).max()
     }
 
-    /// The space and the prefix of a key's registers, unless the store has none of this type.
+    /// The space and the prefix of a key's registers, unless it has none of this type.
     fn registers(self, view: View<'_>, key: &[u8]) -> Option<(Space, Name)> {
         match self {
             Self::Set => {
-                view.has_any(Space::Member).then(|| (Space::Member, member_name(key, b"")))
+                view.may_have(Space::Member, key).then(|| (Space::Member, member_name(key, b"")))
             }
-            Self::Hash => view.has(Kind::Field).then(|| (Space::Wish, hash_name(key, b""))),
+            Self::Hash => {
+                view.may_have(Space::Wish, key).then(|| (Space::Wish, hash_name(key, b"")))
+            }
         }
     }
 
@@ -98,6 +101,18 @@ impl Collection {
 impl Keyspace<'_> {
     /// The number of unexpired members or fields, even if a string hides them.
     pub(crate) fn size(&mut self, collection: Collection, key: &[u8]) -> usize {
+        let view = self.view();
+        let read_all = |view: View<'_>| match collection {
+            Collection::Set => view.members(key, None).count(),
+            Collection::Hash => view.fields(key, None).count(),
+        };
+        let is_small = collection.registers(view, key).is_none_or(|(space, prefix)| {
+            !view.replica.table().has_tally(space, &prefix)
+                && view.range(space, &prefix, None).nth(PROBE_REGISTERS).is_none()
+        });
+        if is_small {
+            return read_all(view);
+        }
         let classes = self.classes(collection, key);
         let view = self.view();
         let generations = view.generations(key);
@@ -106,10 +121,7 @@ impl Keyspace<'_> {
             let mut is_visible = false;
             for stored in generations_in(class) {
                 let Some(generation) = generations.of_all_elements(stored) else {
-                    return match collection {
-                        Collection::Set => view.members(key, None).count(),
-                        Collection::Hash => view.fields(key, None).count(),
-                    };
+                    return read_all(view);
                 };
                 is_visible |= generations.is_live(generation);
             }

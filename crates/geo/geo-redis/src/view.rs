@@ -8,7 +8,7 @@ use resp::parse_i64;
 use smallvec::SmallVec;
 
 use crate::generation::{Generation, Generations};
-use crate::hash::HASH_PREFIX;
+use crate::hash::{HASH_PREFIX, hash_name};
 use crate::lifetime::CLAIM_PREFIX;
 use crate::name::{Name, concat, member_name};
 
@@ -113,7 +113,7 @@ impl<'a> View<'a> {
     /// Whether a set has members that have not expired.
     #[must_use]
     pub fn has_set(self, key: &[u8]) -> bool {
-        self.members(key, None).next().is_some()
+        self.may_have(Space::Member, key) && self.members(key, None).next().is_some()
     }
 
     /// A key's value and expiry record, unless a renewal hides them.
@@ -145,22 +145,43 @@ impl<'a> View<'a> {
     /// A string hides a counter unless it is an integer, both hide a hash, and all hide a set.
     pub(crate) fn content(self, key: &[u8]) -> Content<'a> {
         match self.content_or_set(key) {
-            Content::Set if self.members(key, None).next().is_none() => Content::Missing,
+            Content::Set if !self.has_set(key) => Content::Missing,
             content => content,
         }
     }
 
     /// As [`Self::content`], but a set may be empty. Finding a member means passing all removed ones.
     pub(crate) fn content_or_set(self, key: &[u8]) -> Content<'a> {
-        self.string(key).unwrap_or_else(|| {
-            let is_hash = self.has(Kind::Field) && self.fields(key, None).next().is_some();
-            if is_hash { Content::Hash } else { Content::Set }
-        })
+        self.string(key)
+            .unwrap_or_else(|| if self.has_fields(key) { Content::Hash } else { Content::Set })
+    }
+
+    /// Whether a hash has an unexpired field, even if a string hides it.
+    #[inline]
+    pub(crate) fn has_fields(self, key: &[u8]) -> bool {
+        self.may_have(Space::Wish, key) && self.fields(key, None).next().is_some()
+    }
+
+    /// False only if a key has no member or, in [`Space::Wish`], no field. Most keys are asked
+    /// about the types that they do not have, and this answers without starting a listing.
+    #[inline]
+    pub(crate) fn may_have(self, space: Space, key: &[u8]) -> bool {
+        let prefix = match space {
+            Space::Member if self.has_any(space) => member_name(key, b""),
+            Space::Wish if self.has(Kind::Field) => hash_name(key, b""),
+            _ => return false,
+        };
+        self.replica.table().may_have_collection(space, &prefix)
+            || self.staged.has_added(space, &prefix)
     }
 
     /// The text or number of a key that is a string.
     pub(crate) fn string(self, key: &[u8]) -> Option<Content<'a>> {
-        let head = self.head(key);
+        self.string_at(key, self.head(key))
+    }
+
+    #[inline]
+    pub(crate) fn string_at(self, key: &[u8], head: Head<'a>) -> Option<Content<'a>> {
         let text = self.text(key, head);
         if self.has_any(Space::Count)
             && let Some(base) = text.map_or(Some(0), parse_i64)

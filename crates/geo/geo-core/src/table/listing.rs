@@ -19,6 +19,16 @@ pub struct TableRows<'a> {
 }
 
 impl Table {
+    /// False only if the set or hash whose rows have a prefix has none.
+    #[must_use]
+    #[inline]
+    pub fn may_have_collection(&self, space: Space, prefix: &[u8]) -> bool {
+        let keys = &self.spaces[space.number()];
+        let (first, later) = keys.partitions[keys.locate(prefix)..].split_at(1);
+        first[0].may_have_collection(&self.hasher, prefix)
+            || later.first().is_some_and(|it| it.segment.start.starts_with(prefix))
+    }
+
     /// The rows of a space that have a prefix, from a bound on that does not precede it.
     pub(super) fn listing(
         &self,

@@ -233,6 +233,17 @@ impl Partition {
         Rows { partition: self, hasher, ordinal, added: self.added.listed(Bound::Included(prefix)) }
     }
 
+    /// False only if that has no row.
+    #[inline]
+    pub(super) fn may_have_collection(&self, hasher: &FixedState, prefix: &[u8]) -> bool {
+        self.segment.first_of(hasher, prefix).is_some()
+            || self
+                .added
+                .listed(Bound::Included(prefix))
+                .peek()
+                .is_some_and(|it| it.starts_with(prefix))
+    }
+
     /// The rows of the delta.
     pub(super) fn changed(&self) -> impl Iterator<Item = Row<'_>> {
         self.delta.slots().map(|slot| self.delta.row(slot))

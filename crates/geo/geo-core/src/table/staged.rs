@@ -262,6 +262,13 @@ impl Staged {
         }
     }
 
+    /// Whether a write with a prefix has no live row in the table.
+    #[must_use]
+    #[inline]
+    pub fn has_added(&self, space: Space, prefix: &[u8]) -> bool {
+        self.first_added(space, prefix, Bound::Included(prefix)).is_some()
+    }
+
     #[inline]
     fn first_added(&self, space: Space, prefix: &[u8], start: Bound<&[u8]>) -> Option<&[u8]> {
         let added = Some(&self.added[space.number()]).filter(|it| !it.is_empty())?;

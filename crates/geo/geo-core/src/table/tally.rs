@@ -48,6 +48,12 @@ impl Table {
         tally.classes
     }
 
+    /// Whether it keeps the tally of the set or hash whose rows have a prefix.
+    #[must_use]
+    pub fn has_tally(&self, space: Space, prefix: &[u8]) -> bool {
+        self.spaces[space.number()].tallies.contains_key(prefix)
+    }
+
     /// As [`merge`](Self::merge), in a space that has tallies.
     pub(super) fn merge_tallied<T>(
         &mut self,

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use geo_core::Space;
 use resp::{Encoder, parse_i64};
 
 use super::keys::{Scan, scan_reply};
@@ -47,15 +46,15 @@ fn set_fields(
         return Err(wrong_arity(name).into());
     }
     check_size(key, arguments.rest(1).step_by(2), "field")?;
-    let view = call.keys.view();
-    let has_fields = view.has_any(Space::Member) && view.field(key, &arguments[1]).is_some();
-    check_type_given(view, key, has_fields)?;
     let (mut added, mut joined) = (0, None);
     for at in (1..arguments.len()).step_by(2) {
         let (field, value) = (&arguments[at], &arguments[at + 1]);
         if replaces && let Some(generation) = call.keys.replace_field(key, field, value) {
             joined = joined.or(Some(generation));
             continue;
+        }
+        if joined.is_none() {
+            check_type(call.keys.view(), key)?;
         }
         let generation = joined.unwrap_or_else(|| call.keys.join_collection(key));
         joined = Some(generation);
@@ -71,6 +70,10 @@ fn set_fields(
 pub(super) fn hincrby(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
     let (key, field, by) = (&arguments[0], &arguments[1], integer(&arguments[2])?);
     check_size(key, core::iter::once(field), "field")?;
+    if let Some(after) = call.keys.add_to_field(key, field, by) {
+        call.out.integer(after);
+        return Ok(());
+    }
     check_type(call.keys.view(), key)?;
     let generation = call.keys.join_collection(key);
     let before = call.keys.view().field(key, field).map_or(Some(0), |it| parse_i64(&it.0));
@@ -85,9 +88,15 @@ pub(super) fn hincrby(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outc
 pub(super) fn hdel(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
     let key = &arguments[0];
     check_size(key, arguments.rest(1), "field")?;
-    check_type(call.keys.view(), key)?;
     let mut removed = 0;
-    for field in arguments.rest(1) {
+    for (at, field) in arguments.rest(1).enumerate() {
+        if call.keys.delete_field(key, field) {
+            removed += 1;
+            continue;
+        }
+        if at == 0 {
+            check_type(call.keys.view(), key)?;
+        }
         removed += usize::from(call.keys.view().field(key, field).is_some());
         call.keys.set_field(key, field, None);
     }
@@ -179,12 +188,7 @@ fn check_type(view: View<'_>, key: &[u8]) -> Outcome {
 
 /// As [`check_type`]. A field hides any set, so a caller that has found one saves a seek.
 fn check_type_given(view: View<'_>, key: &[u8], has_fields: bool) -> Outcome {
-    let is_set = || {
-        !has_fields
-            && view.has_any(Space::Member)
-            && view.members(key, None).next().is_some()
-            && view.fields(key, None).next().is_none()
-    };
+    let is_set = || !has_fields && view.has_set(key) && !view.has_fields(key);
     if view.string(key).is_some() || is_set() { Err(WRONG_TYPE.into()) } else { Ok(()) }
 }
 
