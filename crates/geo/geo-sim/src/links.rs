@@ -51,6 +51,8 @@ pub enum BadLink {
 pub enum Load {
     /// Strings of their own.
     OwnKeys,
+    /// The same without deletions, whose tombstones are kept up to the size of a packet.
+    ExpiringKeys,
     /// Also the same members and fields, again and again.
     SameElements,
     /// One field of a new hash, which the second region creates and the first overwrites.
@@ -82,6 +84,7 @@ impl Load {
         let own = format!("SET k{name} {value} PX 900; DEL d{name}");
         match (self, region) {
             (Self::OwnKeys, _) => own,
+            (Self::ExpiringKeys, _) => format!("SET k{name} {value} PX 900"),
             // The regions take turns, so that each write replaces one that has arrived.
             (Self::SameElements, _) if second % 2 != region => own,
             (Self::SameElements, _) => format!("{own}; SADD online ann bob; HSET last by {name}"),

@@ -1,8 +1,8 @@
 //! The condition of the link to a peer, between up and down.
 //!
 //! A peer is *present* while it gets this region's writes as they happen. It is *absent* if it is
-//! unreachable, does not hear this region, or is busy with a snapshot that it has needed for a
-//! while. An absent peer receives nothing new, so what is created and expires meanwhile can be
+//! unreachable, does not hear this region, or has for a while been busy with a snapshot or with
+//! earlier packets. An absent peer receives nothing new, so what is created and expires meanwhile can be
 //! freed without it.
 
 use core::time::Duration;
@@ -103,7 +103,8 @@ impl Peer {
 
     pub(super) fn is_present(&self, now: Instant) -> bool {
         // Before a new session, nothing is sent until the snapshot's last packets have arrived.
-        let gets_nothing_new = self.out.snapshot.is_some() || self.out.needs_session;
+        let gets_nothing_new =
+            self.out.snapshot.is_some() || self.out.needs_session || self.is_congested(now);
         let is_backlogged = gets_nothing_new && now.since(self.link.exposed_at) >= SETTLE;
         self.is_connected(now) && !is_backlogged
     }

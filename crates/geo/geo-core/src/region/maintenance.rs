@@ -153,7 +153,7 @@ fn collect(hub: &mut Region, moment: Moment) {
         peers
             .values_mut()
             .filter(|it| !it.is_present(now))
-            .for_each(|it| it.out.on_collected_without());
+            .for_each(|it| it.on_collected_without(now));
     }
     for (key, _) in &forced {
         hidden.remove(key);

@@ -129,7 +129,7 @@ pub(super) struct Outgoing {
     pub(super) end: End,
     /// The fixed end of the current transfer, if that is atomic or slow. It outlasts sessions.
     pub(super) snapshot: Option<Box<Snapshot>>,
-    /// Tombstones were collected without the peer, so a new session must follow the snapshot.
+    /// Tombstones were collected without the peer, so a new session must follow what is being sent.
     pub(super) needs_session: bool,
     /// The session has begun.
     pub(super) is_open: bool,
@@ -361,6 +361,16 @@ impl Peer {
         })
     }
 
+    /// Makes its next session a full resync, if it lacks a tombstone that was collected. What is
+    /// being sent goes on, because on a slow link a restarted transfer might never end.
+    pub(super) fn on_collected_without(&mut self, now: Instant) {
+        if self.out.snapshot.is_some() || self.is_reachable(now) && self.is_congested(now) {
+            self.out.needs_session = true;
+        } else {
+            self.out.restart_from(self.out.confirmed);
+        }
+    }
+
     /// Whether a packet must have been lost.
     pub(super) fn has_lost(&self, now: Instant) -> bool {
         let timeout = ACK_TIMEOUT_MIN.max(self.out.trip * 2);
@@ -446,15 +456,6 @@ impl Outgoing {
         self.announced = Vector::default();
         self.confirmed = position;
         self.cursor = position;
-    }
-
-    /// Makes the peer's next session a full resync, if it lacks a tombstone that was collected. A
-    /// transfer with a fixed end goes on, because on a slow link a restarted one might never end.
-    pub(super) fn on_collected_without(&mut self) {
-        match self.snapshot {
-            Some(_) => self.needs_session = true,
-            None => self.restart_from(self.confirmed),
-        }
     }
 
     /// Retransmits from the last acknowledged position.

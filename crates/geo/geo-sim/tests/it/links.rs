@@ -95,7 +95,7 @@ fn memory_is_bounded_if_the_names_of_expired_keys_exceed_two_links() {
 fn check_large_packets(link: BadLink, regions: u64) -> Scenario {
     let mut scenario = Scenario { regions, actors: 1, ..Scenario::draw(regions) };
     scenario.plant = |region, _| region.packet_bytes = PACKET_BYTES;
-    run_bad_link(&scenario, link, Load::OwnKeys).unwrap_or_else(|it| panic!("{it:?}"));
+    run_bad_link(&scenario, link, Load::ExpiringKeys).unwrap_or_else(|it| panic!("{it:?}"));
     scenario
 }
 
@@ -105,7 +105,7 @@ fn large_packets_on_a_slow_link_do_not_delay_the_opposite_direction() {
     scenario.plant = |region, _| {
         (region.packet_bytes, region.planted) = (PACKET_BYTES, Some(PlantedBug::OneLane));
     };
-    let violation = run_bad_link(&scenario, BadLink::Slow, Load::OwnKeys).unwrap_err();
+    let violation = run_bad_link(&scenario, BadLink::Slow, Load::ExpiringKeys).unwrap_err();
     assert_eq!(violation.property, "a slow link delays no other");
 }
 
