@@ -202,9 +202,25 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
         points = validate_data(self, X, dtype=types, accept_sparse="csr", **checks)
         return _sparse.canonical(points) if issparse(points) else points
 
+    def _is_plain(self, X: Input) -> bool:
+        """Whether validation, which takes longer than one prediction, would return `X` as it is."""
+        return (
+            type(X) is np.ndarray
+            and hasattr(self, "cluster_centers_")
+            and not hasattr(self, "feature_names_in_")
+            and X.shape[1:] == (getattr(self, "n_features_in_", None),)
+            and X.size > 0
+            and X.dtype in (np.float32, np.float64)
+            and X.flags.c_contiguous
+            and bool(np.isfinite(np.vdot(X, X)))
+        )
+
     def _validate(self, X: Input) -> Points:
-        check_is_fitted(self, "cluster_centers_")
-        points = self._points(X, reset=False)
+        if self._is_plain(X):
+            points: Points = np.asarray(X)
+        else:
+            check_is_fitted(self, "cluster_centers_")
+            points = self._points(X, reset=False)
         if self.metric != "cosine":
             return points
         if issparse(points):

@@ -81,6 +81,28 @@ class Results(unittest.TestCase):
                 assert_allclose(model.transform(points[rows]), exact[rows], rtol=rtol)
             assert_allclose(model.score(points), -np.square(best).sum())
 
+    def test_predictions_of_many_chunks_agree_with_plain_distances(self) -> None:
+        random = np.random.default_rng(0)
+        for k, columns in [(1, 1), (2, 2), (255, 3), (256, 17)]:
+            points = random.normal(size=(40_000 if k < 9 else 2_500, columns)).astype(np.float32)
+            model = KMeans(k, init=points[:k], max_iter=1).fit(points[:k])
+            # Equal centroids tie, and the first one wins.
+            model.cluster_centers_[-1] = model.cluster_centers_[0]
+            exact = cdist(points, model.cluster_centers_)
+            assert_array_equal(model.predict(points), exact.argmin(axis=1))
+            assert_allclose(model.transform(points), exact, rtol=1e-7)
+
+    def test_plain_arrays_are_still_validated(self) -> None:
+        model = KMeans(4, random_state=0).fit(POINTS)
+        cases = [(POINTS[:1] * np.nan, "NaN"), (np.full((1, 5), np.inf), "infinity")]
+        cases += [(POINTS[:0], "0 sample"), (POINTS[0], "2D"), (POINTS[:1, :4], "4 features")]
+        for points, words in cases:
+            with self.assertRaisesRegex(ValueError, words):
+                model.predict(points)
+        model.fit(pd.DataFrame(POINTS, columns=list("abcde")))
+        with self.assertWarnsRegex(UserWarning, "feature names"):
+            model.predict(POINTS)
+
     def test_the_best_start_of_a_callable_is_kept(self) -> None:
         starts = []
 
