@@ -2,15 +2,28 @@
 
 use std::sync::OnceLock;
 
-use crate::number::{TINY, below, narrow, short};
+use crate::BLOCK;
+use crate::block::Block;
+use crate::isa::Isa;
+use crate::number::{narrow, short};
+use crate::points::Points;
 #[cfg(target_arch = "x86_64")]
 use crate::quantized::Quantized;
-use crate::rounding::UNIT;
-use crate::simd;
+use crate::rounding::Rounding;
+#[cfg(target_arch = "x86_64")]
+use crate::simd::ShortCentroids;
+use crate::simd::flat::LINE;
 
 /// Beyond this many centroids their mutual distances are not kept: the square of it in floats
 /// is 64 MiB.
 const DISTANCES_MAX: usize = 4096;
+/// Up to this many, the distances take too little time to matter.
+const DISTANCES_CHEAP_MAX: usize = 64;
+/// Beyond that they must cost at most one in this many parts of a step without bounds.
+const DISTANCES_SHARE: usize = 4;
+/// Ranking a score, and storing a distance, cost as much as this many coordinates of a score.
+const RANKING_COST: usize = 6;
+const STORING_COST: usize = 64;
 
 /// A set of centroids.
 #[derive(Clone, Debug)]
@@ -26,12 +39,14 @@ pub struct Centroids {
     distances: Option<OnceLock<Distances>>,
     #[cfg(target_arch = "x86_64")]
     quantized: OnceLock<Quantized>,
+    #[cfg(target_arch = "x86_64")]
+    shorts: OnceLock<ShortCentroids>,
 }
 
 /// Lower bounds on the distances between centroids.
 #[derive(Clone, Debug)]
 struct Distances {
-    /// For each pair.
+    /// For each pair; rows are padded to whole lines.
     pairs: Vec<f32>,
     /// From each to the nearest other.
     nearest: Vec<f32>,
@@ -62,6 +77,8 @@ impl Centroids {
             distances: None,
             #[cfg(target_arch = "x86_64")]
             quantized: OnceLock::new(),
+            #[cfg(target_arch = "x86_64")]
+            shorts: OnceLock::new(),
             values,
         }
     }
@@ -69,29 +86,27 @@ impl Centroids {
     /// Enables the pairwise distances, which [`crate::State`] needs to be fast.
     #[must_use]
     pub fn with_distances(mut self) -> Self {
-        self.distances = (self.count() <= DISTANCES_MAX).then(OnceLock::new);
+        // They are computed with the centroids as points, whose squared lengths must be finite.
+        let is_finite = self.halves.iter().all(|&half| half < f32::MAX / 4.0);
+        self.distances = (self.count() <= DISTANCES_MAX && is_finite).then(OnceLock::new);
         self
     }
 
+    /// Enables the pairwise distances if they can pay for themselves in a step over so many rows.
+    #[must_use]
+    pub fn with_distances_for(self, rows: usize) -> Self {
+        let cost = self.count() * (self.dimension + STORING_COST);
+        let is_cheap = DISTANCES_SHARE * cost <= rows.saturating_mul(self.dimension + RANKING_COST);
+        if is_cheap || self.count() <= DISTANCES_CHEAP_MAX { self.with_distances() } else { self }
+    }
+
     fn mutual(&self) -> Option<&Distances> {
-        Some(self.distances.as_ref()?.get_or_init(|| {
-            let count = self.count();
-            let (mut pairs, mut nearest) = (vec![0.0; count * count], vec![f32::INFINITY; count]);
-            simd::mutual_squares(self.dimension, &self.values, &mut pairs);
-            // The terms are positive, so the rounding error is relative to the sum.
-            let certain = 1.0 - 2.0 * (self.dimension + 8) as f64 * UNIT;
-            for a in 0..count {
-                for b in 0..a {
-                    let square = f64::from(pairs[a * count + b].min(f32::MAX) - TINY) * certain;
-                    let distance = below(square.max(0.0).sqrt());
-                    pairs[a * count + b] = distance;
-                    pairs[b * count + a] = distance;
-                    nearest[a] = nearest[a].min(distance);
-                    nearest[b] = nearest[b].min(distance);
-                }
-            }
-            Distances { pairs, nearest }
-        }))
+        Some(self.distances.as_ref()?.get_or_init(|| Distances::new(self, Isa::detect())))
+    }
+
+    #[cfg(target_arch = "x86_64")]
+    pub(crate) fn shorts(&self) -> &ShortCentroids {
+        self.shorts.get_or_init(|| ShortCentroids::new(self.dimension, &self.values, &self.halves))
     }
 
     #[cfg(target_arch = "x86_64")]
@@ -139,7 +154,9 @@ impl Centroids {
 
     /// Lower bounds on the distances from one centroid to all others, if they are kept.
     pub(crate) fn distances(&self, from: usize) -> Option<&[f32]> {
-        self.mutual()?.pairs.chunks_exact(self.count()).nth(from)
+        let row =
+            self.mutual()?.pairs.chunks_exact(self.count().next_multiple_of(LINE)).nth(from)?;
+        Some(&row[..self.count()])
     }
 
     /// A lower bound on the distance from one to the nearest other; 0 if unknown.
@@ -150,6 +167,29 @@ impl Centroids {
     /// The length of the longest centroid.
     pub(crate) const fn norm(&self) -> f64 {
         self.norm
+    }
+}
+
+impl Distances {
+    /// Scans the centroids as points.
+    fn new(centroids: &Centroids, isa: Isa) -> Self {
+        let (count, dimension) = (centroids.count(), centroids.dimension);
+        let mut points = Points::new(dimension, count);
+        centroids.values.chunks_exact(dimension).for_each(|row| points.push(row));
+        let rounding = Rounding::new(centroids, points.norm());
+        let (mut block, width) = (Block::new(isa, dimension), count.div_ceil(LINE));
+        let (mut pairs, mut nearest) = (vec![[0.0; LINE]; count * width], Vec::new());
+        for (at, rows) in centroids.all.chunks(BLOCK).enumerate() {
+            let lowers = block.all_lowers((&points, rows), centroids, rounding);
+            for (from, row) in pairs.chunks_exact_mut(width).enumerate() {
+                for strip in 0..rows.len().div_ceil(LINE) {
+                    row[at * (BLOCK / LINE) + strip] = lowers[strip * count + from].0;
+                }
+            }
+            // A centroid has its own best score, or else this bound is 0.
+            nearest.extend_from_slice(&block.lowers()[..rows.len()]);
+        }
+        Self { pairs: pairs.into_flattened(), nearest }
     }
 }
 
@@ -182,6 +222,36 @@ mod tests {
         assert!(row[2] <= 1.0 && row[2] > 0.9999);
         assert!((centroids.nearest(1) - 18f32.sqrt()).abs() < 1e-4);
         assert_eq!(centroids.count(), 3);
+    }
+
+    #[test]
+    fn distances_are_close_to_the_plain_ones_on_every_instruction_set() {
+        let mut prng = stdx::Prng::from_seed(1);
+        for (count, dimension) in [(2, 1), (17, 3), (64, 16), (150, 37)] {
+            let mut values: Vec<f64> =
+                (0..count * dimension).map(|_| prng.index(2000) as f64 / 999.0 - 1.0).collect();
+            values.extend_from_within(..dimension);
+            let centroids = Centroids::new(dimension, &values);
+            let is_close =
+                |bound: f32, plain: f64| (plain - 0.02..=plain).contains(&f64::from(bound));
+            for isa in Isa::all_here() {
+                let Distances { pairs, nearest } = Distances::new(&centroids, isa);
+                for (a, row) in pairs.chunks((count + 1).next_multiple_of(LINE)).enumerate() {
+                    let plain = |b| apart(centroids.row(a), centroids.row(b));
+                    assert!((0..=count).all(|b| is_close(row[b], plain(b))), "{isa}, {a}");
+                    let others = (0..=count).filter(|&b| b != a).map(plain);
+                    assert!(is_close(nearest[a], others.fold(f64::INFINITY, f64::min)));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn distances_are_left_out_for_few_rows_and_for_huge_centroids() {
+        let centroids = Centroids::new(2, &[1.0; 2000]);
+        assert!(centroids.clone().with_distances_for(5_000).distances(0).is_none());
+        assert!(centroids.with_distances_for(50_000).distances(0).is_some());
+        assert!(Centroids::new(1, &[0.0, 1e30]).with_distances().distances(0).is_none());
     }
 
     #[test]

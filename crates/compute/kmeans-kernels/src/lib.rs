@@ -25,7 +25,8 @@
 //! registers. Points that fail their bounds are grouped by centroid, so that a block needs only the
 //! centroids near its own: for separated clusters that is two or three, whatever k is. No distance
 //! matrix is stored. With many coordinates and centroids, a CPU with AVX-512 VNNI first screens the
-//! centroids with 8-bit integers, and compares distances only for the few that are left.
+//! centroids with 8-bit integers, and compares distances only for the few that are left. With
+//! only AVX2, the scores themselves come from 16-bit integers, with a wider error bound.
 
 mod block;
 mod centroids;

@@ -12,11 +12,15 @@
 //! The smaller one applies. A centroid at least as near as the best-scored one has at most the same
 //! error, so the best score is the nearest centroid if the second is worse by more than that.
 //!
+//! 16-bit scores add up to `2 h |x| |c|` to the error of `2 score`, so `h` is added to `g` in the
+//! second bound.
+//!
 //! These functions are inlined into the ones in `simd` that enable wider instructions.
 
 use crate::BLOCK;
 use crate::centroids::Centroids;
 use crate::number::{ENOUGH, TINY, above, below};
+use crate::simd::flat::{LINE, Line};
 
 /// Half a unit in the last place of an `f32` 1.
 pub(crate) const UNIT: f64 = 1.0 / 16_777_216.0;
@@ -30,6 +34,11 @@ pub(crate) struct Rounding {
     pub(crate) relative: f32,
     /// The error of `2 score` for the longest point and the longest centroid.
     worst: f32,
+    /// `g + h`.
+    local: f32,
+    /// `2 |x| |c|` for the longest point and the longest centroid.
+    #[cfg_attr(not(target_arch = "x86_64"), expect(dead_code, reason = "only x86 has 16 bits"))]
+    product: f32,
 }
 
 /// What is known about each point of a block.
@@ -66,7 +75,19 @@ impl Rounding {
         // The second term defers ties at `f64` precision to `nearest`, so that a point gets the
         // same centroid on either path.
         let worst = c * (c + 2.0 * x) + EXACT_ERROR * (x + c) * (x + c);
-        Self { relative: above(relative), worst: above(relative * worst) }
+        let shortest = f64::from(TINY).sqrt();
+        Self {
+            relative: above(relative),
+            worst: above(relative * worst),
+            local: above(relative),
+            product: above(2.0 * x.max(shortest) * c.max(shortest)),
+        }
+    }
+
+    /// The bound for dot products with a further error of `share * |x| |c|`.
+    #[cfg(target_arch = "x86_64")]
+    pub(crate) fn widened(self, share: f32) -> Self {
+        Self { worst: self.worst + share * self.product, local: self.local + share, ..self }
     }
 
     /// Derives the distance bounds from the scores, and tells which choices are certain.
@@ -75,22 +96,47 @@ impl Rounding {
         for lane in 0..BLOCK {
             let (norm, best) = (scores.norms[lane], scores.best[lane]);
             let second = scores.second[lane];
-            let (near, far) = (norm + 2.0 * best, norm + 2.0 * second);
-            let (near_error, far_error) = (self.error(norm, near), self.error(norm, far));
-            let norm_error = self.relative * norm;
+            let near = norm + 2.0 * best;
+            let (near_error, norm_error) = (self.error(norm, near), self.relative * norm);
             let upper = (near + (near_error + norm_error)).max(0.0);
-            let lower = (far - (far_error + norm_error)).max(0.0);
             scores.floor[lane] = near - (near_error + norm_error);
             scores.upper[lane] = upper.sqrt() * (1.0 + ENOUGH);
-            scores.lower[lane] = lower.sqrt() * (1.0 - ENOUGH);
+            scores.lower[lane] = self.lower(norm, second);
             scores.certain[lane] = second - best > near_error;
         }
+    }
+
+    /// Turns the stored scores of a scan into lower bounds on distances.
+    #[inline(always)]
+    pub(crate) fn lowers(self, norms: &[f32; BLOCK], stored: &mut [Line]) {
+        let (norms, count) = (norms.as_chunks::<LINE>().0, stored.len() / (BLOCK / LINE));
+        for (strip, &norms) in norms.iter().enumerate() {
+            for Line(scores) in &mut stored[strip * count..][..count] {
+                for lane in 0..LINE {
+                    scores[lane] = self.lower(norms[lane], scores[lane]);
+                }
+            }
+        }
+    }
+
+    /// By how much the score of the nearest centroid can exceed a point's best score.
+    #[cfg(target_arch = "x86_64")]
+    pub(crate) fn margin(self, norm: f32, best: f32) -> f32 {
+        self.error(norm, norm + 2.0 * best)
+    }
+
+    /// A lower bound on the distance from a centroid with at least this score.
+    #[inline(always)]
+    fn lower(self, norm: f32, score: f32) -> f32 {
+        let square = norm + 2.0 * score;
+        let error = self.error(norm, square) + self.relative * norm;
+        (square - error).max(0.0).sqrt() * (1.0 - ENOUGH)
     }
 
     /// The error of `2 score` for centroids within a computed squared distance of a point.
     #[inline(always)]
     fn error(self, norm: f32, square: f32) -> f32 {
-        let local = self.relative * (6.0 * norm + 4.0 * square.max(0.0));
+        let local = self.local * (6.0 * norm + 4.0 * square.max(0.0));
         local.min(self.worst) + TINY
     }
 }

@@ -26,6 +26,7 @@ use crate::fixed::{self, Moved, distance_squared, move_rows};
 use crate::isa::Isa;
 use crate::points::{self, Points};
 use crate::rounding::{self, Nearest, Rounding, Scores};
+use crate::simd::flat::{LINE, Line};
 
 #[cfg(target_arch = "x86_64")]
 mod avx2;
@@ -34,12 +35,16 @@ mod avx512;
 #[cfg(target_arch = "x86_64")]
 mod exact;
 pub(crate) mod flat;
+#[cfg(target_arch = "x86_64")]
+mod madd;
 mod portable;
 #[cfg(target_arch = "x86_64")]
 mod vnni;
 #[cfg(target_arch = "x86_64")]
 mod x86;
 
+#[cfg(target_arch = "x86_64")]
+pub(crate) use madd::{ShortCentroids, ShortPoints};
 #[cfg(target_arch = "x86_64")]
 pub(crate) use vnni::Screen;
 
@@ -50,6 +55,10 @@ const GROUP: usize = 6;
 const SCREENED_DIMENSIONS: Range<usize> = 24..1 << 14;
 /// It also needs enough candidates, each of which takes 128 bytes for its scores.
 const SCREENED_CANDIDATES: RangeInclusive<usize> = 48..=1 << 16;
+/// With AVX2, 16-bit scores pay from this many coordinates on. Beyond, their error bound is weak.
+const SHORT_DIMENSIONS: Range<usize> = 12..1 << 14;
+/// Rounding the points takes as long as some scores, and each candidate stores 256 bytes.
+const SHORT_CANDIDATES: RangeInclusive<usize> = 16..=1 << 16;
 
 /// A register of points.
 trait Lanes {
@@ -66,8 +75,6 @@ trait Lanes {
     unsafe fn load(from: *const f32) -> Self::Floats;
     /// `WIDTH` floats to memory.
     unsafe fn store(to: *mut f32, value: Self::Floats);
-    /// `a * b + c`, rounded once.
-    unsafe fn add_product(a: Self::Floats, b: Self::Floats, c: Self::Floats) -> Self::Floats;
     /// `c - a * b`, rounded once.
     unsafe fn subtract_product(a: Self::Floats, b: Self::Floats, c: Self::Floats) -> Self::Floats;
     /// `WIDTH` indexes from memory.
@@ -79,6 +86,22 @@ trait Lanes {
     /// Writes column `j` of `WIDTH` rows to `to + j * BLOCK`, for every `j` below `dimension`.
     /// Returns their squared lengths. Rows may be read up to 15 floats beyond their end.
     unsafe fn transpose(rows: &Gather, at: usize, to: *mut f32) -> Self::Floats;
+}
+
+/// A way to compute the scores `|c|^2 / 2 - x.c` of a block.
+trait Scorer<L: Lanes> {
+    /// The scores of `TILES` registers of points, from `lane` on, for the centroids in `group`.
+    unsafe fn scores<const TILES: usize, const COUNT: usize>(
+        &self,
+        lane: usize,
+        group: &[u32],
+    ) -> [[L::Floats; TILES]; COUNT];
+}
+
+/// Scores in `f32`.
+struct Fused<'a> {
+    columns: &'a [f32],
+    centroids: &'a Centroids,
 }
 
 /// The two smallest scores so far.
@@ -109,6 +132,21 @@ pub(crate) struct Scan<'a> {
     pub(crate) best: &'a mut [f32; BLOCK],
     pub(crate) second: &'a mut [f32; BLOCK],
     pub(crate) index: &'a mut [u32; BLOCK],
+    /// Unless it is empty, receives all scores: for each strip of 16 points, a line per candidate.
+    pub(crate) stored: &'a mut [Line],
+}
+
+impl Scan<'_> {
+    /// Asserts what the kernels rely on.
+    fn check(&self, centroids: &Centroids, candidates: &[u32]) {
+        assert!(self.count <= BLOCK, "a block has at most 64 points");
+        assert!(self.columns.len() >= centroids.dimension() * BLOCK, "the columns are whole");
+        let count = centroids.count();
+        let largest = candidates.iter().fold(0, |largest, &at| at.max(largest));
+        assert!((largest as usize) < count, "candidates are centroids");
+        let lines = BLOCK / LINE * candidates.len();
+        assert!(self.stored.is_empty() || self.stored.len() == lines, "all scores fit");
+    }
 }
 
 /// The inputs and outputs of a screening of up to [`BLOCK`] rows.
@@ -137,6 +175,31 @@ pub(crate) fn is_screened(isa: Isa, dimension: usize, candidates: usize) -> bool
     is_available
         && SCREENED_DIMENSIONS.contains(&dimension)
         && SCREENED_CANDIDATES.contains(&candidates)
+}
+
+/// Whether this instruction set uses 16-bit scores for this dimension and number of candidates.
+pub(crate) fn is_short(isa: Isa, dimension: usize, candidates: usize) -> bool {
+    isa == Isa::Avx2
+        && SHORT_DIMENSIONS.contains(&dimension)
+        && SHORT_CANDIDATES.contains(&candidates)
+}
+
+/// As [`scan`], with 16-bit scores. `points` has a buffer, and the points' squared lengths.
+///
+/// # Panics
+///
+/// If this CPU lacks AVX2.
+#[cfg(target_arch = "x86_64")]
+pub(crate) fn scan_short(
+    scan: &mut Scan<'_>,
+    points: (&mut ShortPoints, &[f32; BLOCK]),
+    centroids: &Centroids,
+    candidates: &[u32],
+) {
+    assert!(Isa::Avx2.is_here(), "the CPU has these instructions");
+    scan.check(centroids, candidates);
+    // SAFETY: the instructions and the arguments were just checked.
+    unsafe { madd::scan(scan, points, centroids, candidates) }
 }
 
 /// Assigns the points of a block by screening; false if that did not pay.
@@ -170,16 +233,16 @@ pub(crate) fn shift_rows<const N: usize>(
     }
 }
 
-/// Fills the lower triangle of a matrix with the squared distances between rows, summed in `f32`.
-pub(crate) fn mutual_squares(dimension: usize, rows: &[f32], squares: &mut [f32]) {
-    // SAFETY: the instructions were detected; the code inside is safe.
+/// Runs [`Rounding::lowers`] with the widest instructions.
+pub(crate) fn lowers(isa: Isa, rounding: Rounding, norms: &[f32; BLOCK], stored: &mut [Line]) {
+    // SAFETY: the CPU supports `isa`; the code inside is safe.
     unsafe {
-        match Isa::detect() {
+        match isa {
             #[cfg(target_arch = "x86_64")]
-            Isa::Avx512 => avx512::mutual_squares(dimension, rows, squares),
+            Isa::Avx512 => avx512::lowers(rounding, norms, stored),
             #[cfg(target_arch = "x86_64")]
-            Isa::Avx2 => avx2::mutual_squares(dimension, rows, squares),
-            _ => mutual_lanes::<portable::Portable>(dimension, rows, squares),
+            Isa::Avx2 => avx2::lowers(rounding, norms, stored),
+            _ => rounding.lowers(norms, stored),
         }
     }
 }
@@ -286,10 +349,7 @@ pub(crate) fn gather(
 
 /// Scores the points of a block against some centroids, in the order given.
 pub(crate) fn scan(isa: Isa, scan: &mut Scan<'_>, centroids: &Centroids, candidates: &[u32]) {
-    assert!(scan.count <= BLOCK, "a block has at most 64 points");
-    assert!(scan.columns.len() >= centroids.dimension() * BLOCK, "the columns are whole");
-    let count = centroids.count();
-    assert!(candidates.iter().all(|&at| (at as usize) < count), "candidates are centroids");
+    scan.check(centroids, candidates);
     // SAFETY: columns, candidates and the lane arrays were just checked; the CPU supports `isa`.
     unsafe {
         match isa {
@@ -357,50 +417,6 @@ pub(crate) fn accumulate(
 
 /// # Safety
 ///
-/// The CPU supports the instruction set.
-#[inline(always)]
-unsafe fn mutual_lanes<L: Lanes>(dimension: usize, rows: &[f32], squares: &mut [f32]) {
-    let (count, whole) = (rows.len() / dimension, dimension - dimension % L::WIDTH);
-    // A group of rows stays in the L1 cache while the other rows stream past.
-    for first in (0..count).step_by(GROUP) {
-        let mut group = [rows; GROUP];
-        for c in 0..GROUP {
-            group[c] = &rows[(first + c).min(count - 1) * dimension..][..dimension];
-        }
-        for b in 0..count.min(first + GROUP) {
-            let other = &rows[b * dimension..][..dimension];
-            let mut lanes = [[0.0; 16]; GROUP];
-            // SAFETY: loads end within `dimension`, and no register has more than 16 lanes.
-            unsafe {
-                let (one, mut sums, mut j) = (L::splat(1.0), [L::splat(0.0); GROUP], 0);
-                while j < whole {
-                    let y = L::load(other.as_ptr().add(j));
-                    for c in 0..GROUP {
-                        let x = L::subtract_product(y, one, L::load(group[c].as_ptr().add(j)));
-                        sums[c] = L::add_product(x, x, sums[c]);
-                    }
-                    j += L::WIDTH;
-                }
-                for c in 0..GROUP {
-                    L::store(lanes[c].as_mut_ptr(), sums[c]);
-                }
-            }
-            for c in 0..GROUP.min(count - first) {
-                let mut square = 0.0;
-                for lane in 0..L::WIDTH {
-                    square += lanes[c][lane];
-                }
-                for j in whole..dimension {
-                    square += (group[c][j] - other[j]).powi(2);
-                }
-                squares[(first + c) * count + b] = square;
-            }
-        }
-    }
-}
-
-/// # Safety
-///
 /// Each start has `dimension` floats and 15 more; `columns` holds `dimension * BLOCK`.
 #[inline(always)]
 unsafe fn gather_lanes<L: Lanes>(rows: &Gather, columns: &mut [f32], norms: &mut [f32; BLOCK]) {
@@ -424,15 +440,29 @@ unsafe fn scan_lanes<L: Lanes, const TILES: usize>(
     centroids: &Centroids,
     candidates: &[u32],
 ) {
+    let fused = Fused { columns: scan.columns, centroids };
+    // SAFETY: guaranteed by the caller.
+    unsafe { scan_with::<L, TILES>(scan, &fused, candidates) }
+}
+
+/// # Safety
+///
+/// As checked by [`scan`], for the points and centroids of `scorer`.
+#[inline(always)]
+unsafe fn scan_with<L: Lanes, const TILES: usize>(
+    scan: &mut Scan<'_>,
+    scorer: &impl Scorer<L>,
+    candidates: &[u32],
+) {
     let mut lane = 0;
     // SAFETY: a tile starts below `count`, so it ends within BLOCK.
     unsafe {
         while lane + (TILES - 1) * L::WIDTH < scan.count {
-            scan_tiles::<L, TILES>(scan, lane, centroids, candidates);
+            scan_tiles::<L, TILES>(scan, lane, scorer, candidates);
             lane += TILES * L::WIDTH;
         }
         while lane < scan.count {
-            scan_tiles::<L, 1>(scan, lane, centroids, candidates);
+            scan_tiles::<L, 1>(scan, lane, scorer, candidates);
             lane += L::WIDTH;
         }
     }
@@ -440,71 +470,57 @@ unsafe fn scan_lanes<L: Lanes, const TILES: usize>(
 
 /// # Safety
 ///
-/// `lane + TILES * WIDTH <= BLOCK`, and as checked by [`scan`].
+/// `lane + TILES * WIDTH <= BLOCK`, and as [`scan_with`].
 #[inline(always)]
 unsafe fn scan_tiles<L: Lanes, const TILES: usize>(
     scan: &mut Scan<'_>,
     lane: usize,
-    centroids: &Centroids,
+    scorer: &impl Scorer<L>,
     candidates: &[u32],
 ) {
-    let mut rest = candidates;
-    // SAFETY: guaranteed by the caller.
+    let mut done = 0;
+    // SAFETY: guaranteed by the caller, and every group ends within the candidates.
     unsafe {
-        while let Some((group, others)) = rest.split_at_checked(GROUP) {
-            scan_group::<L, TILES, GROUP>(scan, lane, centroids, group);
-            rest = others;
+        while candidates.len() - done >= GROUP {
+            scan_group::<L, TILES, GROUP>(scan, lane, scorer, (candidates, done));
+            done += GROUP;
         }
-        if let Some((group, others)) = rest.split_at_checked(4) {
-            scan_group::<L, TILES, 4>(scan, lane, centroids, group);
-            rest = others;
+        if candidates.len() - done >= 4 {
+            scan_group::<L, TILES, 4>(scan, lane, scorer, (candidates, done));
+            done += 4;
         }
-        if let Some((group, others)) = rest.split_at_checked(2) {
-            scan_group::<L, TILES, 2>(scan, lane, centroids, group);
-            rest = others;
+        if candidates.len() - done >= 2 {
+            scan_group::<L, TILES, 2>(scan, lane, scorer, (candidates, done));
+            done += 2;
         }
-        if !rest.is_empty() {
-            scan_group::<L, TILES, 1>(scan, lane, centroids, rest);
+        if candidates.len() > done {
+            scan_group::<L, TILES, 1>(scan, lane, scorer, (candidates, done));
         }
     }
 }
 
 /// # Safety
 ///
-/// `group` has `COUNT` valid candidates, and as [`scan_tiles`].
+/// There are `COUNT` candidates from `first` on, and as [`scan_tiles`].
 #[inline(always)]
 unsafe fn scan_group<L: Lanes, const TILES: usize, const COUNT: usize>(
     scan: &mut Scan<'_>,
     lane: usize,
-    centroids: &Centroids,
-    group: &[u32],
+    scorer: &impl Scorer<L>,
+    (candidates, first): (&[u32], usize),
 ) {
-    let dimension = centroids.dimension();
-    let values = centroids.values().as_ptr();
-    let halves = centroids.halves();
-    // SAFETY: candidates are below the number of centroids, so their rows are in `values`;
-    // columns hold `dimension * BLOCK` floats; lanes end within BLOCK.
+    // SAFETY: lanes end within BLOCK, and `stored` has a line for each strip and candidate.
     unsafe {
-        let mut rows = [values; COUNT];
-        let mut sums = [[L::splat(0.0); TILES]; COUNT];
-        for c in 0..COUNT {
-            let at = *group.get_unchecked(c) as usize;
-            rows[c] = values.add(at * dimension);
-            sums[c] = [L::splat(*halves.get_unchecked(at)); TILES];
-        }
-        let mut column = scan.columns.as_ptr().add(lane);
-        for j in 0..dimension {
-            let mut x = [L::splat(0.0); TILES];
+        let group = candidates.get_unchecked(first..);
+        let sums = scorer.scores::<TILES, COUNT>(lane, group);
+        if !scan.stored.is_empty() {
+            let stored = scan.stored.as_mut_ptr().add(first).cast::<f32>();
             for tile in 0..TILES {
-                x[tile] = L::load(column.add(tile * L::WIDTH));
-            }
-            for c in 0..COUNT {
-                let value = L::splat(*rows[c].add(j));
-                for tile in 0..TILES {
-                    sums[c][tile] = L::subtract_product(x[tile], value, sums[c][tile]);
+                let to = stored.add(flat::in_strips(lane + tile * L::WIDTH, candidates.len()));
+                for c in 0..COUNT {
+                    L::store(to.add(c * LINE), sums[c][tile]);
                 }
             }
-            column = column.wrapping_add(BLOCK);
         }
         for tile in 0..TILES {
             let at = lane + tile * L::WIDTH;
@@ -519,6 +535,45 @@ unsafe fn scan_group<L: Lanes, const TILES: usize, const COUNT: usize>(
             L::store(scan.best.as_mut_ptr().add(at), best.score);
             L::store(scan.second.as_mut_ptr().add(at), best.second);
             L::store_indexes(scan.index.as_mut_ptr().add(at), best.index);
+        }
+    }
+}
+
+impl<L: Lanes> Scorer<L> for Fused<'_> {
+    #[inline(always)]
+    unsafe fn scores<const TILES: usize, const COUNT: usize>(
+        &self,
+        lane: usize,
+        group: &[u32],
+    ) -> [[L::Floats; TILES]; COUNT] {
+        let dimension = self.centroids.dimension();
+        let values = self.centroids.values().as_ptr();
+        let halves = self.centroids.halves();
+        // SAFETY: candidates are below the number of centroids, so their rows are in `values`;
+        // columns hold `dimension * BLOCK` floats; lanes end within BLOCK.
+        unsafe {
+            let mut rows = [values; COUNT];
+            let mut sums = [[L::splat(0.0); TILES]; COUNT];
+            for c in 0..COUNT {
+                let at = *group.get_unchecked(c) as usize;
+                rows[c] = values.add(at * dimension);
+                sums[c] = [L::splat(*halves.get_unchecked(at)); TILES];
+            }
+            let mut column = self.columns.as_ptr().add(lane);
+            for j in 0..dimension {
+                let mut x = [L::splat(0.0); TILES];
+                for tile in 0..TILES {
+                    x[tile] = L::load(column.add(tile * L::WIDTH));
+                }
+                for c in 0..COUNT {
+                    let value = L::splat(*rows[c].add(j));
+                    for tile in 0..TILES {
+                        sums[c][tile] = L::subtract_product(x[tile], value, sums[c][tile]);
+                    }
+                }
+                column = column.wrapping_add(BLOCK);
+            }
+            sums
         }
     }
 }

@@ -55,8 +55,8 @@ impl Work {
 /// A cache: a fresh one gives the same assignments and sums, bit for bit.
 #[derive(Clone, Debug, Default)]
 pub struct State {
-    /// The centroids that the fields below refer to; `None` before the first step.
-    reference: Option<Centroids>,
+    /// The coordinates of the centroids that the fields below refer to; empty before the first step.
+    reference: Vec<f32>,
     scale: Option<Scale>,
     assigned: Vec<u32>,
     /// An upper bound on the distance to the point's centroid.
@@ -115,8 +115,7 @@ impl State {
     pub fn step(&mut self, isa: Isa, points: &Points, centroids: &Centroids, scale: Scale) -> Work {
         assert_eq!(points.dimension(), centroids.dimension(), "one space");
         let count = centroids.count();
-        let usable = self.scale == Some(scale)
-            && self.reference.as_ref().is_some_and(|old| old.count() == count);
+        let usable = self.scale == Some(scale) && self.reference.len() == centroids.values().len();
         if !usable {
             *self = Self {
                 scale: Some(scale),
@@ -130,7 +129,7 @@ impl State {
         }
         assert_eq!(self.assigned.len(), points.rows(), "the points are those of the last step");
         // A job asks for its last assignment several times.
-        if self.reference.as_ref().is_some_and(|old| old.values() == centroids.values()) {
+        if self.reference == centroids.values() {
             return Work::default();
         }
         let mut step = Step {
@@ -150,23 +149,20 @@ impl State {
             moved: Vec::with_capacity(BLOCK),
             work: Work::default(),
         };
-        match self.reference.take() {
-            Some(reference) if self.pause == 0 => {
-                let table = drifts(&reference, centroids);
-                self.pruned(&mut step, &table);
-                if !step.is_worth(step.work, points.rows()) {
-                    self.pause = (2 * self.last_pause).clamp(1, PAUSE_MAX);
-                    self.last_pause = self.pause;
-                } else {
-                    self.last_pause = 0;
-                }
+        if usable && self.pause == 0 {
+            let table = drifts(&self.reference, centroids);
+            self.pruned(&mut step, &table);
+            if step.is_worth(step.work, points.rows()) {
+                self.last_pause = 0;
+            } else {
+                self.pause = (2 * self.last_pause).clamp(1, PAUSE_MAX);
+                self.last_pause = self.pause;
             }
-            _ => {
-                self.pause = self.pause.saturating_sub(1);
-                self.dense(&mut step, 0);
-            }
+        } else {
+            self.pause = self.pause.saturating_sub(1);
+            self.dense(&mut step, 0);
         }
-        self.reference = Some(centroids.clone());
+        centroids.values().clone_into(&mut self.reference);
         step.work
     }
 
@@ -227,6 +223,10 @@ impl State {
             }
             let survivors = &survivors[..count];
             step.work.visited += count as u64;
+            if step.centroids.distances(0).is_none() {
+                survivors.chunks(BLOCK).for_each(|rows| self.visit_all(step, rows));
+                continue;
+            }
             // A counting sort by centroid.
             ends.fill(0);
             for &row in survivors {
@@ -283,9 +283,7 @@ impl State {
 
     /// Scans up to 64 points of one centroid, against only the nearby centroids if that suffices.
     fn visit(&mut self, step: &mut Step<'_>, group: usize, rows: &[u32]) {
-        let Some(distances) = step.centroids.distances(group) else {
-            return step.deferred.extend_from_slice(rows);
-        };
+        let distances = step.centroids.distances(group).expect("rows are grouped only with them");
         step.block.begin(rows);
         step.block.scan((step.points, rows), step.centroids, &[short(group)], step.rounding);
         let own = *step.block.uppers();
@@ -293,15 +291,7 @@ impl State {
         // By the triangle inequality, a centroid beyond this is farther than the current one for
         // every point of the block.
         let reach = 2.0 * farthest * REACH;
-        let mut beyond = f32::INFINITY;
-        step.candidates.clear();
-        for (at, &distance) in distances.iter().enumerate() {
-            if distance <= reach || at == group {
-                step.candidates.push(short(at));
-            } else {
-                beyond = beyond.min(distance);
-            }
-        }
+        let beyond = within(distances, reach, &mut step.candidates);
         if rows.len() < BLOCK
             && distances.len() >= DEFERRED_CENTROIDS_MIN
             && step.candidates.len() as f64 > WORTH * distances.len() as f64
@@ -370,6 +360,29 @@ impl State {
     }
 }
 
+/// Lists the centroids up to `reach` from one, whose own distance is 0, and returns the distance of
+/// the nearest other.
+fn within(distances: &[f32], reach: f32, candidates: &mut Vec<u32>) -> f32 {
+    /// Distances are compared this many at a time, since most are out of reach.
+    const LANES: usize = 16;
+    let (chunks, rest) = distances.as_chunks::<LANES>();
+    let (mut beyond, mut last) = ([f32::INFINITY; LANES], [f32::INFINITY; LANES]);
+    last[..rest.len()].copy_from_slice(rest);
+    candidates.clear();
+    for at in 0..=chunks.len() {
+        let (chunk, mut near) = (chunks.get(at).unwrap_or(&last), 0_u32);
+        for lane in 0..LANES {
+            let is_far = chunk[lane] > reach;
+            let far = if is_far { chunk[lane] } else { f32::INFINITY };
+            beyond[lane] = if far < beyond[lane] { far } else { beyond[lane] };
+            near |= u32::from(!is_far) << lane;
+        }
+        let found = ones(near).map(|lane| at * LANES + lane);
+        candidates.extend(found.filter(|&at| at < distances.len()).map(short));
+    }
+    beyond.into_iter().fold(f32::INFINITY, f32::min)
+}
+
 /// A bit for each place at which two blocks differ.
 fn differences(a: &[u32], b: &[u32]) -> u64 {
     /// Multiplying by this gathers the lowest bits of eight bytes in the highest byte.
@@ -386,9 +399,10 @@ fn differences(a: &[u32], b: &[u32]) -> u64 {
 }
 
 /// How far each centroid has moved, and how far any other has.
-fn drifts(old: &Centroids, new: &Centroids) -> Vec<Drift> {
+fn drifts(old: &[f32], new: &Centroids) -> Vec<Drift> {
     let count = new.count();
-    let moves: Vec<f32> = (0..count).map(|at| above(apart(old.row(at), new.row(at)))).collect();
+    let rows = old.chunks_exact(new.dimension()).enumerate();
+    let moves: Vec<f32> = rows.map(|(at, old)| above(apart(old, new.row(at)))).collect();
     let farthest = (0..count).fold(0, |a, b| if moves[b] > moves[a] { b } else { a });
     let rest = moves.iter().enumerate().filter(|(at, _)| *at != farthest);
     let second = rest.fold(0.0f32, |most, (_, &drift)| most.max(drift));

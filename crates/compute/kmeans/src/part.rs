@@ -50,7 +50,8 @@ impl Sums {
     }
 
     fn total(shards: Vec<Self>, count: usize, dimension: usize) -> Self {
-        let mut total = Self::zero(count, dimension);
+        let mut shards = shards.into_iter();
+        let mut total = shards.next().unwrap_or_else(|| Self::zero(count, dimension));
         for sums in shards {
             total.add(&sums.counts, &sums.sums);
             total.work.add(sums.work);
@@ -221,7 +222,8 @@ impl Part {
     /// Assigns every row and adds up the rows of each centre.
     pub(crate) fn step(&mut self, centers: &[f64], scale: Scale) -> Sums {
         let (isa, dimension) = (self.isa, self.dimension);
-        let centroids = Centroids::new(dimension, centers).with_distances();
+        let rows = self.shards.iter().map(|shard| shard.points.rows()).sum();
+        let centroids = Centroids::new(dimension, centers).with_distances_for(rows);
         let count = centroids.count();
         let sums = self.each(|shard, _| {
             let Shard { points, state, weights, .. } = shard;
@@ -301,6 +303,15 @@ impl Part {
             let Shard { points, state, near, weights, .. } = shard;
             let view = View { points, weights, first };
             let draw = |seed, round| Draws::new(seed, round, first);
+            // Every job asks for this, and only seeding needs the cache's 12 bytes for each row.
+            if let Question::Potential { largest } = question
+                && centers.len() == dimension
+                && centers.iter().all(|&value| value == 0.0)
+            {
+                let zeros = (0..points.rows()).step_by(BLOCK);
+                let zeros = zeros.map(|first| &[0; BLOCK][..BLOCK.min(points.rows() - first)]);
+                return view.inertia(isa, centers, zeros, largest);
+            }
             if let Question::Potential { largest } = question
                 && let Some(center) = near.trial(centers, dimension)
             {
@@ -328,9 +339,10 @@ impl Part {
                 Question::Counts => near.totals(centers.len() / dimension, |_| 1),
                 Question::Farthest { count } => near.farthest(view, count),
                 Question::Inertia { largest, scale } => {
-                    let centroids = Centroids::new(dimension, centers).with_distances();
+                    let centroids = Centroids::new(dimension, centers);
+                    let centroids = centroids.with_distances_for(points.rows());
                     state.step(isa, points, &centroids, Scale::from_exponent(scale));
-                    view.inertia(isa, centers, state.assigned(), largest)
+                    view.inertia(isa, centers, state.assigned().chunks(BLOCK), largest)
                 }
                 Question::Spread { stride } => view.spread(stride),
                 Question::Stratified { stride } => view.stratified(stride),
@@ -407,9 +419,15 @@ impl View<'_> {
     }
 
     /// The weighted sum of squared distances from the assigned centres; none exceeds `largest`.
-    fn inertia(self, isa: Isa, centers: &[f64], assigned: &[u32], largest: f64) -> Answer {
+    fn inertia<'a>(
+        self,
+        isa: Isa,
+        centers: &[f64],
+        blocks: impl Iterator<Item = &'a [u32]>,
+        largest: f64,
+    ) -> Answer {
         let (mut total, mut squares) = (Exact::new(largest), [0.0; BLOCK]);
-        for (block, assigned) in assigned.chunks(BLOCK).enumerate() {
+        for (block, assigned) in blocks.enumerate() {
             let (first, squares) = (block * BLOCK, &mut squares[..assigned.len()]);
             distances_squared(isa, self.points, first, centers, assigned, squares);
             self.add_squares(isa, first, squares, &mut total);

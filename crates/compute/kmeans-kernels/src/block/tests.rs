@@ -95,6 +95,43 @@ fn choices_are_exact_and_bounds_hold() {
     assert!(3 * screened >= eligible, "{screened} of {eligible}");
 }
 
+/// The other tests would also pass if every 16-bit scan gave up.
+#[cfg(target_arch = "x86_64")]
+#[test]
+fn short_scores_are_within_their_bound_and_decide_blocks() {
+    use crate::simd::ShortCentroids;
+    use crate::simd::flat::{self, LINE};
+
+    let mut prng = Prng::from_seed(2);
+    for dimension in [12, 13, 32, 129, 1536].into_iter().filter(|_| Isa::Avx2.is_here()) {
+        for round in 0..12 {
+            let mut make = |count: usize| match round {
+                0 => (0..count * dimension).map(|_| uniform(&mut prng)).collect(),
+                _ => rows(&mut prng, count, dimension),
+            };
+            let points = Points::from_f64(dimension, &make(BLOCK - round));
+            let centroids = Centroids::new(dimension, &make(101));
+            let (mut block, ids) = (Block::new(Isa::Avx2, dimension), Vec::from_iter(points.ids()));
+            block.begin(&ids);
+            block.gather(&points, &ids);
+            let rounding = Rounding::new(&centroids, points.norm());
+            assert!(block.scan_short(&centroids, centroids.all(), rounding) || round > 0);
+            let dot = |a: &[f32], b: &[f32]| -> f64 {
+                a.iter().zip(b).map(|(a, b)| f64::from(*a) * f64::from(*b)).sum()
+            };
+            for (lane, at) in (0..ids.len()).flat_map(|lane| (0..101).map(move |at| (lane, at))) {
+                let (x, c) = (points.row(lane), centroids.row(at));
+                let found = flat::values(&block.stored)[flat::in_strips(lane, 101) + at * LINE];
+                let (half, lengths) = (dot(c, c) / 2.0, (dot(x, x) * dot(c, c)).sqrt());
+                let error = f64::from(ShortCentroids::error(dimension)) * lengths
+                    + f64::from(rounding.relative) * (half + lengths);
+                assert!((f64::from(found) - (half - dot(x, c))).abs() <= error, "{dimension}");
+            }
+            check(Isa::Avx2, &points, &ids, &centroids, centroids.all());
+        }
+    }
+}
+
 /// With this many, a key's position overwrites low bits of its score.
 #[test]
 fn thousands_of_candidates() {

@@ -12,8 +12,9 @@ use crate::centroids::Centroids;
 use crate::fixed::{self, Moved, move_rows};
 use crate::points::{self, Points};
 use crate::rounding::{self, Nearest, Rounding, Scores};
+use crate::simd::flat::Line;
 use crate::simd::x86::lanes;
-use crate::simd::{Best, Gather, Lanes, Scan, exact, gather_lanes, mutual_lanes, scan_lanes};
+use crate::simd::{Best, Gather, Lanes, Scan, exact, gather_lanes, scan_lanes};
 
 lanes!(
     Avx2,

@@ -21,3 +21,10 @@ pub(crate) fn values_mut(lines: &mut [Line]) -> &mut [f32] {
     // SAFETY: as above, and the borrow is unique.
     unsafe { std::slice::from_raw_parts_mut(lines.as_mut_ptr().cast(), lines.len() * LINE) }
 }
+
+/// The offset in floats of a lane's first value, where each strip of 16 lanes has `lines`
+/// consecutive lines.
+#[inline(always)]
+pub(crate) const fn in_strips(lane: usize, lines: usize) -> usize {
+    (lane - lane % LINE).wrapping_mul(lines).wrapping_add(lane % LINE)
+}

@@ -31,15 +31,6 @@ impl Lanes for Portable {
     }
 
     #[inline(always)]
-    unsafe fn add_product(a: Self::Floats, b: Self::Floats, c: Self::Floats) -> Self::Floats {
-        let mut sum = c;
-        for lane in 0..WIDTH {
-            sum[lane] = a[lane].mul_add(b[lane], c[lane]);
-        }
-        sum
-    }
-
-    #[inline(always)]
     unsafe fn subtract_product(a: Self::Floats, b: Self::Floats, c: Self::Floats) -> Self::Floats {
         let mut sum = c;
         for lane in 0..WIDTH {
@@ -74,16 +65,16 @@ impl Lanes for Portable {
 
     #[inline(always)]
     unsafe fn transpose(rows: &Gather, at: usize, to: *mut f32) -> Self::Floats {
-        let mut norms = [0.0; WIDTH];
+        let mut norms = [0.0_f32; WIDTH];
         for j in 0..rows.dimension {
             // SAFETY: the caller guarantees `dimension` floats in every row and column.
             unsafe {
-                let mut x = [0.0; WIDTH];
+                let mut x = [0.0_f32; WIDTH];
                 for lane in 0..WIDTH {
                     x[lane] = *rows.starts[at + lane].add(j);
+                    norms[lane] = x[lane].mul_add(x[lane], norms[lane]);
                 }
                 Self::store(to.add(j * BLOCK), x);
-                norms = Self::add_product(x, x, norms);
             }
         }
         norms

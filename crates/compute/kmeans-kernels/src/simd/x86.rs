@@ -55,9 +55,8 @@ macro_rules! lanes {
         }
 
         #[target_feature(enable = $features)]
-        pub(crate) fn mutual_squares(dimension: usize, rows: &[f32], squares: &mut [f32]) {
-            // SAFETY: this function enables the target features.
-            unsafe { mutual_lanes::<$lanes>(dimension, rows, squares) }
+        pub(crate) fn lowers(rounding: Rounding, norms: &[f32; BLOCK], stored: &mut [Line]) {
+            rounding.lowers(norms, stored);
         }
 
         #[target_feature(enable = $features)]
@@ -137,12 +136,6 @@ macro_rules! lanes {
             unsafe fn store(to: *mut f32, value: $floats) {
                 // SAFETY: see above.
                 unsafe { $store(to, value) }
-            }
-
-            #[inline(always)]
-            unsafe fn add_product(a: $floats, b: $floats, c: $floats) -> $floats {
-                // SAFETY: see above.
-                unsafe { $fmadd(a, b, c) }
             }
 
             #[inline(always)]

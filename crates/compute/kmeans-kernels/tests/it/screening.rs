@@ -1,4 +1,4 @@
-//! Shapes with enough coordinates and centroids for the 8-bit screening, on CPUs that have it.
+//! Shapes with enough coordinates and centroids for 8-bit screening or 16-bit scores.
 
 use kmeans_kernels::{Centroids, Isa, Points, Scale, State, Work};
 use stdx::Prng;
@@ -62,8 +62,8 @@ fn long_runs_agree_with_plain_lloyd() {
     let points = Points::from_f64(dimension, &values);
     let scale = Scale::new(points.magnitude(), points.rows() as u64);
     let mut centers = values[13_970 * dimension..][..k * dimension].to_vec();
-    // The second instruction set does no screening.
-    let isas = [Isa::detect(), Isa::all_here().into_iter().take(2).next_back().unwrap()];
+    // The second instruction set uses no integers.
+    let isas = [Isa::detect(), Isa::Portable];
     let mut state = State::default();
     for _ in 0..8 {
         let centroids = Centroids::new(dimension, &centers).with_distances();
