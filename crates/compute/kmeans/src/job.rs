@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use kmeans_kernels::{Exact, Scale, Work, to_f64};
+use kmeans_kernels::{Exact, Points, Scale, Work, to_f64};
 use serde::Serialize;
 
 use crate::input::transform::Weighting;
@@ -194,8 +194,8 @@ pub struct Outcome {
     pub best_run: u32,
     /// The inertia of every run.
     pub runs: Vec<f64>,
-    /// A stratified sample of the points, as they were read.
-    pub sample: Vec<f64>,
+    /// [`Self::centred_sample`] as it was read, if a plot can show that: in one or two dimensions.
+    pub(crate) sample: Vec<f64>,
     /// The time spent in the iterations of all runs.
     pub iterating: Duration,
     /// The run and the iteration of the checkpoint from which the job resumed, if it did.
@@ -203,8 +203,8 @@ pub struct Outcome {
     pub(crate) scale: Scale,
     /// `centers` in preprocessed coordinates.
     pub(crate) centred: Vec<f64>,
-    /// `sample` in preprocessed coordinates.
-    pub(crate) centred_sample: Vec<f64>,
+    /// A stratified sample of the points, in preprocessed coordinates.
+    pub(crate) centred_sample: Points,
     /// The total sample weight of each cluster.
     weights: Vec<f64>,
 }
@@ -253,16 +253,19 @@ pub(crate) struct Job<'a, C> {
 /// Rounds a value to the decimals that its error leaves certain.
 fn round(value: f64, error: f64) -> f64 {
     /// Powers of ten up to this are exact.
-    const DECIMALS_MAX: i32 = 22;
+    const POWERS: [f64; 23] = [
+        1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15, 1e16,
+        1e17, 1e18, 1e19, 1e20, 1e21, 1e22,
+    ];
     /// Integers up to this are exact.
     const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
-    let mut decimals = -(2.0 * error).log10().floor();
-    if !(0.0..=f64::from(DECIMALS_MAX)).contains(&decimals) {
+    let decimals = -(2.0 * error).log10().floor();
+    if !(0.0..POWERS.len() as f64).contains(&decimals) {
         return value;
     }
     let mut found = value;
-    while decimals >= 0.0 {
-        let scale = 10_f64.powf(decimals);
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "checked above")]
+    for scale in POWERS[..=decimals as usize].iter().rev() {
         let scaled = value * scale;
         // Adding 0 turns -0 into 0.
         let rounded = scaled.round() / scale + 0.0;
@@ -270,7 +273,6 @@ fn round(value: f64, error: f64) -> f64 {
             break;
         }
         found = rounded;
-        decimals -= 1.0;
     }
     found
 }
@@ -334,11 +336,14 @@ impl<C: Cluster> Job<'_, C> {
         };
         let stride = self.facts.rows.div_ceil(crate::limits::PLOT_POINTS);
         let sample = self.cluster.ask(Question::Stratified { stride }, &[]).await?;
-        let values = sample.rows.iter().flat_map(|row| &row.values);
-        let centred_sample: Vec<f64> = values.copied().map(f64::from).collect();
+        let dimension = self.dataset.dimension();
+        let mut centred_sample = Points::new(dimension, sample.rows.len());
+        sample.rows.iter().for_each(|row| centred_sample.push(&row.values));
+        let shown = if dimension <= 2 { centred_sample.values() } else { &[] };
+        let shown: Vec<f64> = shown.iter().copied().map(f64::from).collect();
         Ok(Outcome {
             rows: self.facts.rows,
-            dimension: self.dataset.dimension(),
+            dimension,
             centers: self.exact(&run.centers),
             counts,
             weights,
@@ -347,7 +352,7 @@ impl<C: Cluster> Job<'_, C> {
             iterations: run.iterations,
             best_run,
             runs,
-            sample: self.uncentred(&centred_sample),
+            sample: self.uncentred(&shown),
             centred_sample,
             iterating,
             resumed: None,

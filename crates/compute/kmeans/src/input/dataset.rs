@@ -471,7 +471,7 @@ impl Dataset {
     fn center(&mut self) -> Result<(), InputError> {
         let dimension = self.dimension();
         let limit = SHIFT_ROWS.min(SHIFT_VALUES_MAX / dimension) * dimension;
-        let mut sample = Vec::new();
+        let mut sample = Vec::with_capacity(limit);
         self.read_points(|point| {
             sample.extend_from_slice(point.unwrap_or_default());
             sample.len() < limit
@@ -479,11 +479,14 @@ impl Dataset {
         if sample.is_empty() {
             return Ok(());
         }
+        // Row by row, so that a division need not wait for the previous one.
+        let mut columns = vec![Statistics::default(); dimension];
+        for row in sample.chunks_exact(dimension) {
+            columns.iter_mut().zip(row).for_each(|(column, &value)| column.add(value));
+        }
         let mut deviations = Vec::new();
-        for j in 0..dimension {
+        for (j, statistics) in columns.iter().enumerate() {
             let mut column: Vec<f64> = sample[j..].iter().step_by(dimension).copied().collect();
-            let mut statistics = Statistics::default();
-            column.iter().for_each(|&value| statistics.add(value));
             deviations.push((statistics.deviation(statistics.count), j));
             let middle = (column.len() - 1) / 2;
             self.transform.shift[j] = *column.select_nth_unstable_by(middle, f64::total_cmp).1;

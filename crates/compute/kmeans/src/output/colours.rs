@@ -13,11 +13,13 @@ pub(super) const FIRST: &str = PALETTE[0];
 pub(super) fn choose(centers: &[[f64; 2]]) -> Vec<&'static str> {
     let mut chosen: Vec<usize> = Vec::with_capacity(centers.len());
     for center in centers {
-        // For each colour, the distance to the nearest centroid that has it.
+        // For each colour, the squared distance to the nearest centroid that has it.
         let mut room = [f64::INFINITY; PALETTE.len()];
         for (other, &colour) in centers.iter().zip(&chosen) {
-            let distance = (center[0] - other[0]).hypot(center[1] - other[1]);
-            room[colour] = room[colour].min(distance);
+            let square = (center[0] - other[0]).powi(2) + (center[1] - other[1]).powi(2);
+            if square < room[colour] {
+                room[colour] = square;
+            }
         }
         // Ties go to the first colour, so unused colours are taken in order.
         let best = (0..PALETTE.len())

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use kmeans_kernels::{Centroids, Isa, Points, for_each_block};
+use kmeans_kernels::{Centroids, Isa, for_each_block};
 
 use super::colours;
 use super::plane::Plane;
@@ -23,14 +23,14 @@ pub(super) struct Plot<'a> {
 }
 
 /// The centroid of each point of a job's sample.
-pub(super) fn assign_sample(outcome: &Outcome) -> (Points, Vec<u32>) {
-    let points = Points::from_f64(outcome.dimension, &outcome.centred_sample);
+pub(super) fn assign_sample(outcome: &Outcome) -> Vec<u32> {
+    let points = &outcome.centred_sample;
     let centroids = Centroids::new(outcome.dimension, &outcome.centred);
     let mut assigned = Vec::with_capacity(points.rows());
-    for_each_block(Isa::detect(), &points, points.ids(), &centroids, |_, block| {
+    for_each_block(Isa::detect(), points, points.ids(), &centroids, |_, block| {
         assigned.extend_from_slice(block.indexes());
     });
-    (points, assigned)
+    assigned
 }
 
 impl<'a> Plot<'a> {
@@ -42,15 +42,12 @@ impl<'a> Plot<'a> {
     pub(super) fn scatter(&self) -> String {
         let Outcome { dimension, rows, counts, .. } = self.outcome;
         // Principal components are computed in the clustered space, that is, after scaling.
-        let (sample, centers) = match dimension {
-            ..=2 => (&self.outcome.sample, &self.outcome.centers),
-            _ => (&self.outcome.centred_sample, &self.outcome.centred),
+        let Outcome { sample, centers, centred_sample, centred, .. } = self.outcome;
+        let plane = Plane::of(centred_sample.values(), *dimension);
+        let (points, centers) = match dimension {
+            ..=2 => (plane.project_all(sample), plane.project_all(centers)),
+            _ => (plane.project_all(centred_sample.values()), plane.project_all(centred)),
         };
-        let plane = Plane::of(sample, *dimension);
-        let project = |values: &[f64]| -> Vec<[f64; 2]> {
-            values.chunks_exact(*dimension).map(|row| plane.project(row)).collect()
-        };
-        let (points, centers) = (project(sample), project(centers));
         let all = || points.iter().chain(&centers);
         let x = Axis::of(all().map(|p| p[0]), LEFT_MARGIN, WIDTH - MARGIN / 2.0);
         let y = Axis::of(all().map(|p| p[1]), HEIGHT - MARGIN, MARGIN);
@@ -71,7 +68,7 @@ impl<'a> Plot<'a> {
         let mut svg = frame(&title, names, &x, &y);
         let centers: Vec<_> = centers.iter().map(|c| [x.at(c[0]), y.at(c[1])]).collect();
         let colours = colours::choose(&centers);
-        for ([px, py], &center) in points.iter().zip(&assign_sample(self.outcome).1) {
+        for ([px, py], &center) in points.iter().zip(&assign_sample(self.outcome)) {
             let colour = colours[center as usize];
             dot(&mut svg, (x.at(*px), y.at(*py)), 2.0, colour);
         }

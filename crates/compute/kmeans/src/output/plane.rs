@@ -22,7 +22,7 @@ const FITTED_ROWS_MIN: usize = 256;
 
 impl Plane {
     /// Two dimensions stay as they are; one is drawn on a line.
-    pub(super) fn of(sample: &[f64], dimension: usize) -> Self {
+    pub(super) fn of<T: Copy + Into<f64>>(sample: &[T], dimension: usize) -> Self {
         let unit = |at: usize| (0..dimension).map(|j| f64::from(u8::from(j == at))).collect();
         let mut plane = Self { mean: vec![0.0; dimension], axes: [unit(0), unit(1)], share: 1.0 };
         if dimension <= 2 || sample.is_empty() {
@@ -30,14 +30,14 @@ impl Plane {
         }
         let rows = sample.len() / dimension;
         for row in sample.chunks_exact(dimension) {
-            plane.mean.iter_mut().zip(row).for_each(|(sum, x)| *sum += x);
+            plane.mean.iter_mut().zip(row).for_each(|(sum, x)| *sum += (*x).into());
         }
         plane.mean.iter_mut().for_each(|sum| *sum /= rows as f64);
         let fitted = (FITTED_VALUES / dimension).max(FITTED_ROWS_MIN);
         let mut centred = Vec::new();
         for at in spread(rows, fitted) {
             let row = &sample[at * dimension..][..dimension];
-            centred.extend(row.iter().zip(&plane.mean).map(|(x, mean)| x - mean));
+            centred.extend(plane.centred(row));
         }
         let first = principal(&centred, dimension, None);
         let second = principal(&centred, dimension, Some(&first));
@@ -45,7 +45,7 @@ impl Plane {
         let (mut seen, mut total) = (0.0, 0.0);
         for row in sample.chunks_exact(dimension) {
             centred.clear();
-            centred.extend(row.iter().zip(&plane.mean).map(|(x, mean)| x - mean));
+            centred.extend(plane.centred(row));
             seen += plane.axes.iter().map(|axis| dot(&centred, axis).powi(2)).sum::<f64>();
             total += dot(&centred, &centred);
         }
@@ -53,9 +53,18 @@ impl Plane {
         plane
     }
 
-    pub(super) fn project(&self, row: &[f64]) -> [f64; 2] {
-        let centred: Vec<f64> = row.iter().zip(&self.mean).map(|(x, mean)| x - mean).collect();
+    /// Projects rows.
+    pub(super) fn project_all<T: Copy + Into<f64>>(&self, values: &[T]) -> Vec<[f64; 2]> {
+        values.chunks_exact(self.mean.len()).map(|row| self.project(row)).collect()
+    }
+
+    fn project<T: Copy + Into<f64>>(&self, row: &[T]) -> [f64; 2] {
+        let centred: Vec<f64> = self.centred(row).collect();
         self.axes.each_ref().map(|axis| dot(&centred, axis))
+    }
+
+    fn centred<T: Copy + Into<f64>>(&self, row: &[T]) -> impl Iterator<Item = f64> {
+        row.iter().zip(&self.mean).map(|(x, mean)| (*x).into() - mean)
     }
 }
 

@@ -62,7 +62,7 @@ pub fn write_sweep(directory: &Path, scores: &[Score]) -> Result<Vec<PathBuf>, J
 /// Rousseeuw's silhouette: `(b - a) / max(a, b)`, where `a` is a point's mean distance to the rest
 /// of its cluster and `b` that to the nearest other cluster; 0 for a point that is alone.
 fn silhouette(outcome: &Outcome) -> Option<f64> {
-    let (points, assigned) = picture::assign_sample(outcome);
+    let (points, assigned) = (&outcome.centred_sample, picture::assign_sample(outcome));
     let mut rows: Vec<usize> = (0..points.rows()).collect();
     rows.sort_by_key(|&row| crate::chance::bits(0, 0, row as u64));
     rows.truncate(SILHOUETTE_POINTS_MAX);
@@ -70,10 +70,10 @@ fn silhouette(outcome: &Outcome) -> Option<f64> {
     rows.iter().for_each(|&row| counts[assigned[row] as usize] += 1.0);
     let mut total = 0.0;
     for &row in &rows {
-        let point = &outcome.centred_sample[row * outcome.dimension..][..outcome.dimension];
+        let point: Vec<f64> = points.row(row).iter().copied().map(f64::from).collect();
         let mut sums = vec![0.0; counts.len()];
         for &other in &rows {
-            sums[assigned[other] as usize] += distance_squared(points.row(other), point).sqrt();
+            sums[assigned[other] as usize] += distance_squared(points.row(other), &point).sqrt();
         }
         let own = assigned[row] as usize;
         let others = (0..counts.len()).filter(|&at| at != own && counts[at] > 0.0);

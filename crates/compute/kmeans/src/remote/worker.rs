@@ -285,12 +285,12 @@ impl Worker for Service {
         let (partition, reducers) = (request.partition as usize, request.reducers.max(1) as usize);
         let keys = (partition..sums.counts.len()).step_by(reducers);
         let counts: Vec<u64> = keys.clone().map(|key| sums.counts[key]).collect();
-        let rows = keys.flat_map(|key| &sums.sums[key * dimension..(key + 1) * dimension]);
-        let rows: Vec<i64> = rows.copied().collect();
-        Ok(Response::new(proto::FetchReply {
-            counts: codec::from_u64(&counts),
-            sums: codec::from_i64(&rows),
-        }))
+        let mut rows = Vec::with_capacity(counts.len() * dimension * size_of::<i64>());
+        for key in keys {
+            let row = &sums.sums[key * dimension..(key + 1) * dimension];
+            rows.extend_from_slice(&codec::from_i64(row));
+        }
+        Ok(Response::new(proto::FetchReply { counts: codec::from_u64(&counts), sums: rows.into() }))
     }
 
     async fn reduce(
