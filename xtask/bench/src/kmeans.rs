@@ -16,6 +16,8 @@ use crate::mapreduce::python;
 use crate::report::{Row, Table, median};
 use crate::{BenchArgs, build_kontiki, directory, version_of};
 
+mod sweep;
+
 /// The peers' side of it.
 const SCRIPT: &str = include_str!("kmeans_peers.py");
 /// As pip names them, and as `import` does.
@@ -59,7 +61,7 @@ const METHOD: &str = "\
 
 const METHOD_WITHOUT_VNNI: &str = "\
     The method is that of [k-means](#k-means), on a CPU that has AVX2 but cannot screen with 8-bit\n\
-    integers. All distances are then computed in `f32`, as the peers compute them.";
+    integers. Scores then come from 16-bit integers, or from `f32` for small shapes.";
 
 /// Points to cluster.
 struct Shape {
@@ -193,6 +195,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
             rows.extend(bench.fit(&what, fit, args)?);
         }
     }
+    rows.extend(bench.sweep(args)?);
     let (title, method) = match has_vnni() {
         true => ("k-means", METHOD),
         false => ("k-means without VNNI", METHOD_WITHOUT_VNNI),
@@ -200,7 +203,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     Ok(Table {
         name: "kmeans",
         title,
-        method: format!("{method}\n\nPeers: {}.", bench.versions()),
+        method: format!("{method}\n\n{}\n\nPeers: {}.", sweep::METHOD, bench.versions()),
         rows: name_cpu(rows),
         command: match args.shapes.join(",").as_str() {
             "" => format!("cargo xtask bench kmeans --rounds {}", args.rounds),
