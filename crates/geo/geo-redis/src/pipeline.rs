@@ -36,6 +36,8 @@ pub struct Pipeline {
     carry: Carry,
     /// `done` and the length of `output` before the last run.
     before: (usize, usize),
+    /// The size of the last run's replies. The next run reserves as much, and so copies them once.
+    reply_bytes: usize,
 }
 
 impl Pipeline {
@@ -79,6 +81,7 @@ impl Pipeline {
         let Some(settings) = self.settings.as_deref() else {
             return;
         };
+        self.output.reserve(self.reply_bytes.min(OUTPUT_BYTES_MAX));
         while self.waiting() > 0 && !keys.is_full() {
             let ran = self.done - self.before.0;
             if self.output.len() - self.before.1 >= OUTPUT_BYTES_MAX {
@@ -155,6 +158,7 @@ impl Pipeline {
 
     /// Confirms the last run: its writes are durable.
     pub fn commit(&mut self) {
+        self.reply_bytes = self.output.len().saturating_sub(self.before.1);
         if self.waiting() == 0 {
             self.queue.clear();
             self.done = 0;

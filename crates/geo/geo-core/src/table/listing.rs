@@ -6,7 +6,7 @@ use crate::change::Space;
 use crate::family::collection_of;
 use crate::table::cow::CowPartition;
 use crate::table::partition::Rows;
-use crate::table::{Row, Table};
+use crate::table::{Row, TOGETHER, Table};
 
 /// The rows that have a prefix, in order, including tombstones.
 #[derive(Debug, Default)]
@@ -27,6 +27,22 @@ impl Table {
         let (first, later) = keys.partitions[keys.locate(prefix)..].split_at(1);
         first[0].may_have_collection(&self.hasher, prefix)
             || later.first().is_some_and(|it| it.segment.start.starts_with(prefix))
+    }
+
+    /// As [`fetch`](Self::fetch), for the first rows of the sets or hashes that have these prefixes.
+    pub fn fetch_collections<'a>(&self, space: Space, prefixes: impl Iterator<Item = &'a [u8]>) {
+        let (mut places, mut count) = ([None; TOGETHER], 0);
+        for (place, prefix) in places.iter_mut().zip(prefixes) {
+            let segment = &*self.spaces[space.number()].partition(prefix).segment;
+            let hash = self.hash(space, prefix);
+            segment.prefetch_collection(hash);
+            (*place, count) = (Some((segment, hash)), count + 1);
+        }
+        let mut found = [None; TOGETHER];
+        for (first, (segment, hash)) in found.iter_mut().zip(places[..count].iter().flatten()) {
+            *first = segment.probe_collection(*hash).map(|ordinal| (segment, ordinal));
+        }
+        (found[..count].iter().flatten()).for_each(|(segment, first)| segment.prefetch(*first));
     }
 
     /// The rows of a space that have a prefix, from a bound on that does not precede it.

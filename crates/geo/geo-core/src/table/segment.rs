@@ -170,6 +170,19 @@ impl Segment {
         Some(self.firsts[number])
     }
 
+    #[inline]
+    pub(super) fn prefetch_collection(&self, hash: u32) {
+        self.collections.prefetch(hash);
+    }
+
+    /// As [`probe`](Self::probe), for the first record of a set or hash.
+    #[inline]
+    pub(super) fn probe_collection(&self, hash: u32) -> Option<u16> {
+        let ordinal = self.firsts[self.collections.find(hash, |_| true)?];
+        prefetch_item(&self.offsets, ordinal.into());
+        Some(ordinal)
+    }
+
     /// The number of records before a bound.
     pub(super) fn rank(&self, start: Bound<&[u8]>) -> u16 {
         // Only the name is used, so the ordinal does not matter.
