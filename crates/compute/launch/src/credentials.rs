@@ -17,7 +17,7 @@ use listen::grpc::Peer;
 use listen::{AUTHORITY_FILE, CERTIFICATE_FILE, Demand, KEY_FILE, Reach, Tls};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, date_time_ymd,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
 };
 use tempfile::TempDir;
 use tonic::service::Interceptor;
@@ -143,7 +143,9 @@ fn issue(job: &str) -> Result<[(&'static str, String); 3], rcgen::Error> {
         params.not_after = date_time_ymd(1970, 1, 1) + now + VALIDITY;
         Ok::<_, rcgen::Error>(params)
     };
-    let (authority_key, key) = (KeyPair::generate()?, KeyPair::generate()?);
+    // The library's default is P-384, whose handshakes would take a third of a small job's time.
+    let generate = || KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256);
+    let (authority_key, key) = (generate()?, generate()?);
     let mut authority = params(Vec::new(), job)?;
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
