@@ -64,6 +64,8 @@ MERGED_BYTES, FRAME_BYTES_MIN = 64 << 20, 512 << 10
 # Parquet is read in pieces of this size, instead of a whole column at once.
 READ_BYTES = 64 << 10
 DECODED_ROWS_MAX = 128 << 10
+# A column whose distinct values exceed this gives up its dictionary for the rest of a row group.
+DICTIONARY_BYTES_MAX = 128 << 10
 # The estimated size of a value that is not decoded yet.
 VALUE_BYTES = 8
 # Hashing takes 24 bytes for each byte of text.
@@ -170,6 +172,10 @@ def _parse(texts: Any, target: pa.DataType) -> Any:
     import pyarrow.compute as pc
 
     if pa.types.is_nested(target):
+        # Arrow refuses what it would have to convert, and only the slow reader names a misfit.
+        if len(texts) and _is_native_json(target):
+            with contextlib.suppress(pa.ArrowInvalid):
+                return _read_json(texts, target)
         exact = json.JSONDecoder(
             parse_float=_Number, parse_int=_Number, parse_constant=_Number
         ).decode
@@ -182,6 +188,41 @@ def _parse(texts: Any, target: pa.DataType) -> Any:
     if pa.types.is_timestamp(target):
         return pc.replace_substring(texts, " +", "+").cast(target)
     return texts if target == pa.string() else pc.ascii_trim_whitespace(texts).cast(target)
+
+
+def _is_native_json(kind: pa.DataType) -> bool:
+    """Whether JSON itself has the type, so that Arrow's reader needs none of our spellings."""
+    if pa.types.is_struct(kind):
+        return len(kind) > 0 and all(_is_native_json(it.type) for it in kind)
+    if pa.types.is_list(kind):
+        return _is_native_json(kind.value_type)
+    return kind in (pa.string(), pa.int64(), pa.float64(), pa.bool_())
+
+
+def _scalar(text: bytes) -> pa.Scalar:
+    offsets = np.array([0, len(text)], np.int64)
+    buffers = [None, pa.py_buffer(offsets), pa.py_buffer(text)]
+    return pa.Array.from_buffers(pa.large_string(), 1, buffers)[0]
+
+
+def _read_json(texts: Any, target: pa.DataType) -> pa.Array:
+    """Parses each text as the only member of a line of JSON Lines."""
+    import pyarrow.compute as pc
+    import pyarrow.json as pj
+
+    parts = _scalar(b'{"v":'), texts.cast(pa.large_string()), _scalar(b"}\n"), _scalar(b"")
+    lines = pc.binary_join_element_wise(*parts, null_handling="replace", null_replacement="null")
+    lines = lines.combine_chunks() if isinstance(lines, pa.ChunkedArray) else lines
+    offsets = _numbers(lines, np.int64, 1)
+    data = lines.buffers()[2][offsets[0] : offsets[-1]]
+    table = pj.read_json(
+        pa.BufferReader(data),
+        pj.ReadOptions(use_threads=False, block_size=min(len(data), 1 << 30)),
+        pj.ParseOptions(pa.schema({"v": target}), unexpected_field_behavior="error"),
+    )
+    if len(table) != len(texts):
+        raise pa.ArrowInvalid("a text has several values")
+    return table["v"].combine_chunks()
 
 
 def _fits(value: Any, target: pa.DataType) -> bool:
@@ -262,6 +303,10 @@ def _open_parquet(source: Any, metadata: Any, **options: Any) -> pq.ParquetFile:
     buffer_size = READ_BYTES if isinstance(source, pa.OSFile) else 0
     options |= {"metadata": metadata, "buffer_size": buffer_size, "pre_buffer": False}
     return pq.ParquetFile(source, **options)
+
+
+def _parquet_writer(file: Any, schema: pa.Schema) -> pq.ParquetWriter:
+    return pq.ParquetWriter(file, schema, dictionary_pagesize_limit=DICTIONARY_BYTES_MAX)
 
 
 class RowGroup(NamedTuple):
@@ -845,7 +890,7 @@ class Results:
         if self.held and is_file and self.writer is None:
             # Parquet has no struct without members, but another task's results may add some.
             with contextlib.suppress(pa.ArrowNotImplementedError):
-                self.writer = pq.ParquetWriter(self.path, self.schema)
+                self.writer = _parquet_writer(self.path, self.schema)
         if self.held and self.writer is not None:
             table = pa.concat_tables(self.held)
             self.writer.write_table(table, DECODED_ROWS_MAX)
@@ -1256,7 +1301,7 @@ class Task:
         """Writes one Parquet file, and returns its bytes and rows."""
         agreement.add(self.finished(pa.table({})))
         schema, file, rows = agreement.schema, pipes.OutputFile(self.out), 0
-        with pq.ParquetWriter(file, schema) as writer:
+        with _parquet_writer(file, schema) as writer:
             conformed = (schemas.conform(it, schema) for it in tables if len(it))
             # Each small table would become a row group.
             for table in _coalesced(conformed, self.batch_bytes):

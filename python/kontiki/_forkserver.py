@@ -100,6 +100,8 @@ def serve() -> None:
     gc.disable()
     listener = socket.socket(fileno=int(sys.argv[1]))
     sys.modules["kontiki_batches"] = importlib.import_module("._batches", __package__)
+    importlib.import_module("pyarrow.csv")
+    importlib.import_module("pyarrow.json")
     # The first cast builds a table of kernels, which every task then inherits.
     importlib.import_module("pyarrow").nulls(1).cast("double")
     if sys.argv[2]:
