@@ -90,10 +90,9 @@ def run_kontiki(arguments: str, job: str, table: Path, target: str, output: Path
         return cpu_seconds(copy)
     words = [os.environ["KONTIKI_PROGRAM"], "mr", "run", *shlex.split(arguments)]
     words += ["-i", str(table), "-o", str(output), "-w", "2"]
-    if job != "distinct":
+    # On text, `distinct` keeps the lines of its input.
+    if job != "distinct" or target == "parquet":
         words.append(f"--arg=output={target}")
-    elif table.suffix != f".{target}" or target == "parquet":
-        words.append(f"--then=convert --arg output={target}")
     return cpu_seconds(lambda: subprocess.run(words, check=True, stdout=sys.stderr))
 
 

@@ -22,6 +22,8 @@ use crate::table::{Field, Kind};
 const BATCH_BYTES: usize = 256 << 10;
 /// The packed rows of one row group. It is held in memory.
 const ROW_GROUP_BYTES: usize = 16 << 20;
+/// A column whose distinct values exceed this gives up its dictionary for the rest of a row group.
+const DICTIONARY_BYTES_MAX: usize = 128 << 10;
 
 /// Runs a reducer whose lines are packed rows.
 pub(super) struct Writer {
@@ -53,6 +55,7 @@ impl Writer {
         let pairs = metadata.iter().map(|(key, value)| KeyValue::new(key.clone(), value.clone()));
         let properties = WriterProperties::builder()
             .set_compression(Compression::SNAPPY)
+            .set_dictionary_page_size_limit(DICTIONARY_BYTES_MAX)
             .set_key_value_metadata((!metadata.is_empty()).then(|| pairs.collect()));
         let options = ArrowWriterOptions::new()
             .with_properties(properties.build())
