@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 
 use crate::BLOCK;
+use crate::axis::{self, Axis};
 use crate::block::Block;
 use crate::isa::Isa;
 use crate::number::{narrow, short};
@@ -21,6 +22,8 @@ const DISTANCES_MAX: usize = 4096;
 const DISTANCES_CHEAP_MAX: usize = 64;
 /// Beyond that they must cost at most one in this many parts of a step without bounds.
 const DISTANCES_SHARE: usize = 4;
+/// In few dimensions, an [`Axis`] replaces them from this many centroids on.
+const AXIS_CENTROIDS_MIN: usize = 512;
 /// Ranking a score, and storing a distance, cost as much as this many coordinates of a score.
 const RANKING_COST: usize = 6;
 const STORING_COST: usize = 64;
@@ -37,6 +40,7 @@ pub struct Centroids {
     /// Computed lazily, so a step without bounds never pays for them; `None` if they are not
     /// wanted.
     distances: Option<OnceLock<Distances>>,
+    axis: Option<Axis>,
     #[cfg(target_arch = "x86_64")]
     quantized: OnceLock<Quantized>,
     #[cfg(target_arch = "x86_64")]
@@ -75,6 +79,7 @@ impl Centroids {
             all: (0..count).map(short).collect(),
             norm: squares.iter().fold(0.0f64, |norm, &square| norm.max(square)).sqrt(),
             distances: None,
+            axis: None,
             #[cfg(target_arch = "x86_64")]
             quantized: OnceLock::new(),
             #[cfg(target_arch = "x86_64")]
@@ -86,6 +91,10 @@ impl Centroids {
     /// Enables the pairwise distances, which [`crate::State`] needs to be fast.
     #[must_use]
     pub fn with_distances(mut self) -> Self {
+        if self.suits_axis() {
+            self.axis = Some(Axis::new(self.dimension, &self.values));
+            return self;
+        }
         // They are computed with the centroids as points, whose squared lengths must be finite.
         let is_finite = self.halves.iter().all(|&half| half < f32::MAX / 4.0);
         self.distances = (self.count() <= DISTANCES_MAX && is_finite).then(OnceLock::new);
@@ -97,7 +106,12 @@ impl Centroids {
     pub fn with_distances_for(self, rows: usize) -> Self {
         let cost = self.count() * (self.dimension + STORING_COST);
         let is_cheap = DISTANCES_SHARE * cost <= rows.saturating_mul(self.dimension + RANKING_COST);
-        if is_cheap || self.count() <= DISTANCES_CHEAP_MAX { self.with_distances() } else { self }
+        let pays = is_cheap || self.count() <= DISTANCES_CHEAP_MAX || self.suits_axis();
+        if pays { self.with_distances() } else { self }
+    }
+
+    const fn suits_axis(&self) -> bool {
+        self.dimension <= axis::DIMENSION_MAX && self.count() >= AXIS_CENTROIDS_MIN
     }
 
     fn mutual(&self) -> Option<&Distances> {
@@ -157,6 +171,10 @@ impl Centroids {
         let row =
             self.mutual()?.pairs.chunks_exact(self.count().next_multiple_of(LINE)).nth(from)?;
         Some(&row[..self.count()])
+    }
+
+    pub(crate) const fn axis(&self) -> Option<&Axis> {
+        self.axis.as_ref()
     }
 
     /// A lower bound on the distance from one to the nearest other; 0 if unknown.
@@ -248,7 +266,7 @@ mod tests {
 
     #[test]
     fn distances_are_left_out_for_few_rows_and_for_huge_centroids() {
-        let centroids = Centroids::new(2, &[1.0; 2000]);
+        let centroids = Centroids::new(4, &[1.0; 4000]);
         assert!(centroids.clone().with_distances_for(5_000).distances(0).is_none());
         assert!(centroids.with_distances_for(50_000).distances(0).is_some());
         assert!(Centroids::new(1, &[0.0, 1e30]).with_distances().distances(0).is_none());

@@ -28,6 +28,7 @@
 //! centroids with 8-bit integers, and compares distances only for the few that are left. With
 //! only AVX2, the scores themselves come from 16-bit integers, with a wider error bound.
 
+mod axis;
 mod block;
 mod centroids;
 mod fixed;

@@ -223,7 +223,7 @@ impl State {
             }
             let survivors = &survivors[..count];
             step.work.visited += count as u64;
-            if step.centroids.distances(0).is_none() {
+            if step.centroids.axis().is_none() && step.centroids.distances(0).is_none() {
                 survivors.chunks(BLOCK).for_each(|rows| self.visit_all(step, rows));
                 continue;
             }
@@ -283,7 +283,6 @@ impl State {
 
     /// Scans up to 64 points of one centroid, against only the nearby centroids if that suffices.
     fn visit(&mut self, step: &mut Step<'_>, group: usize, rows: &[u32]) {
-        let distances = step.centroids.distances(group).expect("rows are grouped only with them");
         step.block.begin(rows);
         step.block.scan((step.points, rows), step.centroids, &[short(group)], step.rounding);
         let own = *step.block.uppers();
@@ -291,10 +290,17 @@ impl State {
         // By the triangle inequality, a centroid beyond this is farther than the current one for
         // every point of the block.
         let reach = 2.0 * farthest * REACH;
-        let beyond = within(distances, reach, &mut step.candidates);
+        let (centroids, count) = (step.centroids, step.centroids.count());
+        let beyond = if let Some(axis) = centroids.axis() {
+            axis.within(centroids.row(group), reach, &mut step.candidates);
+            reach
+        } else {
+            let distances = centroids.distances(group).expect("rows are grouped only with them");
+            within(distances, reach, &mut step.candidates)
+        };
         if rows.len() < BLOCK
-            && distances.len() >= DEFERRED_CENTROIDS_MIN
-            && step.candidates.len() as f64 > WORTH * distances.len() as f64
+            && count >= DEFERRED_CENTROIDS_MIN
+            && step.candidates.len() as f64 > WORTH * count as f64
         {
             return step.deferred.extend_from_slice(rows);
         }

@@ -110,6 +110,20 @@ fn a_lattice_full_of_ties() {
 }
 
 #[test]
+fn many_centroids_in_few_dimensions() {
+    let mut prng = Prng::from_seed(6);
+    for (dimension, offset) in [(1, 0.0), (2, 1e4), (3, 0.0)] {
+        let values = Vec::from_iter((0..2_000 * dimension).map(|_| offset + uniform(&mut prng)));
+        let mut start = first_rows(dimension, &values, 520);
+        start.extend_from_within(..10 * dimension);
+        check(dimension, &values, &start, 4);
+    }
+    let lattice = Vec::from_iter((0..48 * 48).flat_map(|at| [at / 48, at % 48].map(f64::from)));
+    let corners = (0..24 * 24).flat_map(|at| [at / 24 * 2, at % 24 * 2].map(f64::from));
+    check(2, &lattice, &Vec::from_iter(corners), 4);
+}
+
+#[test]
 fn duplicates_of_points_and_of_centroids() {
     let mut prng = Prng::from_seed(3);
     let values = blobs(&mut prng, 40, 5, 4).repeat(10);
