@@ -123,8 +123,10 @@ impl<'a> Collector<'a> {
                 return Ok(false);
             };
             let taken = table.push(key, value, &mut **combiner, || partition).map_err(user)?;
-            if taken == Taken::Yes {
-                return Ok(true);
+            match taken {
+                Taken::Yes => return Ok(true),
+                Taken::Futile => return self.abandon_table().map(|()| false),
+                Taken::Full => {}
             }
             let pays = table.pays();
             self.spill()?;
@@ -133,6 +135,13 @@ impl<'a> Collector<'a> {
             }
         }
         Ok(false)
+    }
+
+    #[cold]
+    fn abandon_table(&mut self) -> Result<(), TaskError> {
+        let table = self.table.take();
+        let mut pairs = table.iter().flat_map(CombineTable::pairs);
+        pairs.try_for_each(|(key, value)| self.take_combined(key, value))
     }
 
     fn run_file(&mut self, name: &str) -> Result<RunFile, TaskError> {

@@ -1,7 +1,8 @@
 //! The combiner's hash table of keys and merged values.
 //!
 //! If a combiner table fills up before it has merged a quarter of its input, the task stops using
-//! it. Pairs are then sorted and combined as they are written.
+//! it. Pairs are then sorted and combined as they are written. A table that merges next to nothing
+//! is given up much sooner.
 
 use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64;
@@ -13,6 +14,11 @@ use crate::run::prefix;
 
 /// The overhead per key: its slot, its hash table entry, and its sort entry.
 const SLOT_BYTES: usize = size_of::<Slot>() + 8 + 16;
+
+/// A table of this size is given up if it has merged less than one in so many pairs. Random keys
+/// then need 32 times as much, which is a task's default memory.
+const TRIAL_BYTES: usize = 8 << 20;
+const TRIAL_PAIRS_PER_MERGE: u64 = 64;
 
 #[derive(Clone, Copy, Debug)]
 struct Slot {
@@ -32,6 +38,8 @@ pub(crate) enum Taken {
     Yes,
     /// Drain the table first.
     Full,
+    /// Keys hardly repeat: move the pairs to a sort buffer.
+    Futile,
 }
 
 /// Combines values by key as they are emitted.
@@ -72,9 +80,25 @@ impl CombineTable {
         (self.slots.len() as u64) < self.taken / 4 * 3
     }
 
-    fn room(&self, more: usize) -> bool {
-        let used = self.arena.len() + self.slots.len() * SLOT_BYTES;
-        self.slots.is_empty() || used + more + SLOT_BYTES <= self.limit
+    const fn used(&self) -> usize {
+        self.arena.len() + self.slots.len() * SLOT_BYTES
+    }
+
+    const fn room(&self, more: usize) -> bool {
+        self.slots.is_empty() || self.used() + more + SLOT_BYTES <= self.limit
+    }
+
+    /// A small limit has no room for the pairs twice while they are moved.
+    const fn is_futile(&self) -> bool {
+        self.used() >= TRIAL_BYTES
+            && self.used() <= self.limit / 4
+            && (self.taken - self.slots.len() as u64) < self.taken / TRIAL_PAIRS_PER_MERGE
+    }
+
+    /// The keys and values, in any order.
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let of = |at, len| part(&self.arena, at, len);
+        self.slots.iter().map(move |it| (of(it.key, it.key_len), of(it.value, it.value_len)))
     }
 
     /// Adds a pair. `partition` is called only for new keys.
@@ -96,6 +120,9 @@ impl CombineTable {
         }
         if !self.room(key.len() + value.len() + 8) {
             return Ok(Taken::Full);
+        }
+        if self.is_futile() {
+            return Ok(Taken::Futile);
         }
         let index = number(self.slots.len());
         let slot = Slot {
