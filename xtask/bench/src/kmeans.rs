@@ -181,8 +181,13 @@ fn has_vnni() -> bool {
     false
 }
 
-pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
+pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
     let bench = Bench::new()?;
+    let speeds = args.rows.is_empty().then(|| speeds(&bench, args));
+    speeds.into_iter().chain([bench.sweep(args)]).collect()
+}
+
+fn speeds(bench: &Bench, args: &BenchArgs) -> Result<Table> {
     let mut rows = Vec::new();
     for (at, shape) in SHAPES.iter().enumerate() {
         if args.wants_shape(shape.name) {
@@ -195,7 +200,6 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
             rows.extend(bench.fit(&what, fit, args)?);
         }
     }
-    rows.extend(bench.sweep(args)?);
     let (title, method) = match has_vnni() {
         true => ("k-means", METHOD),
         false => ("k-means without VNNI", METHOD_WITHOUT_VNNI),
@@ -203,7 +207,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     Ok(Table {
         name: "kmeans",
         title,
-        method: format!("{method}\n\n{}\n\nPeers: {}.", sweep::METHOD, bench.versions()),
+        method: format!("{method}\n\nPeers: {}.", bench.versions()),
         rows: name_cpu(rows),
         command: match args.shapes.join(",").as_str() {
             "" => format!("cargo xtask bench kmeans --rounds {}", args.rounds),

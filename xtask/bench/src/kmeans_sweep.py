@@ -184,7 +184,7 @@ def main(binary: str, package: str, rounds: str, divisor: str, *parts: str) -> N
     with tempfile.TemporaryDirectory(prefix="kmeans-sweep-") as directory:
         os.chdir(directory)
         for group, name, prepare in cases(int(divisor)):
-            what = f"sweep, {group}: {name}"
+            what = f"{group}: {name}"
             if parts and not any(part in what for part in parts):
                 continue
             once = prepare()

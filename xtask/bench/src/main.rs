@@ -130,8 +130,8 @@ pub(crate) struct BenchArgs {
     /// For `kv --rows large`: the memory budget.
     #[arg(long, default_value_t = 1_024)]
     memory_mib: u64,
-    /// For `kv`, `shard`, `geo` and `geo-store`: only these rows. Only complete sections are
-    /// written.
+    /// For `kv`, `shard`, `geo`, `geo-store` and `kmeans`: only these rows. Only complete sections
+    /// are written.
     #[arg(long, value_enum, value_delimiter = ',')]
     rows: Vec<rows::Rows>,
     /// For `kv` and `wide`: only these systems.
@@ -209,7 +209,7 @@ fn run(args: &BenchArgs) -> Result<()> {
         Bench::Raft => vec![cores::run(args)?],
         Bench::Lsp => vec![lsp::run(args)?],
         Bench::Geo => geo::run(args)?,
-        Bench::Kmeans => vec![kmeans::run(args)?],
+        Bench::Kmeans => kmeans::run(args)?,
         Bench::Miner => vec![miner::run(args)?],
         Bench::Actors => vec![actors::run(args)?],
         Bench::GeoStore => geo_store::run(args)?,

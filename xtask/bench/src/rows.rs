@@ -1,4 +1,4 @@
-//! The parts of `kv`, `shard`, `geo` and `geo-store` that `--rows` selects.
+//! The parts of `kv`, `shard`, `geo`, `geo-store` and `kmeans` that `--rows` selects.
 
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
@@ -47,6 +47,8 @@ pub(crate) enum Rows {
     Readers,
     /// `geo-store`: the CPU time of every family of Redis commands, beside Valkey.
     Commands,
+    /// `kmeans`: the CPU time over a range of k and dimensions, with AVX2 only.
+    Shapes,
 }
 
 impl Rows {
@@ -68,6 +70,7 @@ impl Rows {
             Self::Migration | Self::Idle | Self::Simulated => Bench::Shard,
             Self::Leases | Self::Readers => Bench::Geo,
             Self::Commands => Bench::GeoStore,
+            Self::Shapes => Bench::Kmeans,
         }
     }
 }

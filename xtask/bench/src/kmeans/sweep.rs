@@ -11,7 +11,8 @@ use xtask::sh;
 use super::{Bench, PACKAGES, number};
 use crate::BenchArgs;
 use crate::mapreduce::python;
-use crate::report::Row;
+use crate::report::{Row, Table};
+use crate::rows::Rows;
 
 const SCRIPT: &str = include_str!("../kmeans_sweep.py");
 /// The targets for `kmeans run`, relative to the faster peer: of the geometric mean, and of a row.
@@ -20,17 +21,27 @@ const RATIO_MAX: f64 = 1.2;
 /// How much faster than a Python program with scikit-learn the whole command should be.
 const COMMAND_SPEEDUP_MIN: f64 = 3.0;
 
-pub(super) const METHOD: &str = "\
-    *Sweep*: CPU time of all processes. The peers have one thread, so that none spins,\n\
-    and every system is limited to AVX2.\n\
+const METHOD: &str = "\
+    The figures are the CPU time of all processes. The peers have one thread, so that none\n\
+    spins, and every system is limited to AVX2.\n\
     *Run* compares the whole `kmeans run` (two mappers, up to 20 iterations, all result\n\
     files) with the faster of scikit-learn and faiss, which load the same file, run as\n\
     many iterations and label the points in a warm process. *Estimator* compares calls\n\
     on `f32` arrays. *Command* also counts the peer's interpreter and imports.";
 
 impl Bench {
-    /// Measures the rows of the sweep that `--shapes` selects.
-    pub(super) fn sweep(&self, args: &BenchArgs) -> Result<Vec<Row>> {
+    pub(super) fn sweep(&self, args: &BenchArgs) -> Result<Table> {
+        Ok(Table {
+            name: "kmeans-shapes",
+            title: "k-means: every shape, with AVX2",
+            method: format!("{METHOD}\n\nPeers: {}.", self.versions()),
+            rows: self.measure_sweep(args)?,
+            command: args.command(&[Rows::Shapes]),
+        })
+    }
+
+    /// Measures the rows that `--shapes` selects.
+    fn measure_sweep(&self, args: &BenchArgs) -> Result<Vec<Row>> {
         let [numpy, sklearn, faiss] = PACKAGES;
         let packages = [numpy, sklearn, faiss, ("cloudpickle", "cloudpickle")];
         let Some(python) = python::with(&packages)? else {
@@ -75,7 +86,7 @@ fn rows(lines: &str) -> Result<Vec<Row>> {
     if !logarithms.is_empty() {
         let mean = (logarithms.iter().sum::<f64>() / logarithms.len() as f64).exp();
         let pair = (Some(mean), Some(1.0));
-        let row = Row::at_most("sweep, run: geometric mean", pair, "the faster peer", "x peer");
+        let row = Row::at_most("run: geometric mean", pair, "the faster peer", "x peer");
         rows.push(row.with_ratio_at_most(MEAN_RATIO_MAX));
     }
     Ok(rows)
