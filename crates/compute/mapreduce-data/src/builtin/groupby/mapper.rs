@@ -233,8 +233,8 @@ impl GroupMapper {
             if terms_column.replace((*index, has_moments)) != Some((*index, has_moments)) {
                 let (found, terms) = (&mut self.entry_terms[*at], &mut self.terms);
                 match has_moments {
-                    true => found.find(batch, rows.clone(), *index, Term::of_moment, terms),
-                    false => found.find(batch, rows.clone(), *index, Term::of, terms),
+                    true => found.find::<true>(batch, rows.clone(), *index, terms),
+                    false => found.find::<false>(batch, rows.clone(), *index, terms),
                 }
             }
             let mut next = 0;
@@ -383,17 +383,16 @@ impl Key {
 
 impl EntryTerms {
     /// Replaces `terms` with those of a column's values in some rows.
-    fn find(
+    fn find<const ARE_MOMENTS: bool>(
         &mut self,
         batch: &impl Rows,
         rows: Range<usize>,
         column: usize,
-        term_of: impl Fn(Value<'_>) -> Term,
         terms: &mut Vec<Term>,
     ) {
         terms.clear();
         let Some(vector) = batch.vector(column) else {
-            return terms.extend(rows.map(|row| term_of(batch.get(row, column))));
+            return terms.extend(rows.map(|row| Term::of::<ARE_MOMENTS>(batch.get(row, column))));
         };
         if let Entries::Decimals(values, scale) = &vector.entries
             && let Some(plain) = vector.plain_entries(&rows)
@@ -402,7 +401,7 @@ impl EntryTerms {
             return terms.extend(values[plain].iter().map(|it| Term::product(*it, unit)));
         }
         self.terms.truncate(vector.reuse(&mut self.dictionary));
-        vector.entries.map_into(&mut self.terms, term_of);
+        vector.entries.map_into(&mut self.terms, Term::of::<ARE_MOMENTS>);
         let by_entry = &self.terms[..];
         let term = |at: &u32| *by_entry.get(*at as usize).unwrap_or(&Term::NULL);
         terms.extend(vector.indexes[rows].iter().map(term));

@@ -27,15 +27,11 @@ impl Term {
         Self(i128::from(count).wrapping_mul(i128::from(unit)))
     }
 
-    /// The term by which the dates or times of one unit are ordered.
+    /// The term of a number or, with `IS_MOMENT`, that by which the dates or times of one unit are
+    /// ordered.
     #[inline(always)]
-    pub(super) fn of_moment(value: Value<'_>) -> Self {
-        value.moment().map_or(if value.is_null() { Self::NULL } else { Self::OTHER }, Self)
-    }
-
-    #[inline(always)]
-    pub(super) fn of(value: Value<'_>) -> Self {
-        match value.fixed() {
+    pub(super) fn of<const IS_MOMENT: bool>(value: Value<'_>) -> Self {
+        match if IS_MOMENT { value.moment() } else { value.fixed() } {
             Some(fixed) => Self(fixed),
             None if value.is_null() => Self::NULL,
             None => Self::OTHER,
