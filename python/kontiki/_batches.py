@@ -231,7 +231,11 @@ def _fits(value: Any, target: pa.DataType) -> bool:
         return type(value) is dict and all(target.get_field_index(key) >= 0 for key in value)
     if pa.types.is_nested(target):
         return type(value) is (dict if pa.types.is_map(target) else list)
-    return type(value) is str if target == pa.string() else isinstance(value, str | bool)
+    if target in (pa.int64(), pa.float64()):
+        return type(value) is _Number or value in ("NaN", "Infinity", "-Infinity")
+    if target in (pa.string(), pa.bool_()):
+        return type(value) is (str if target == pa.string() else bool)
+    return isinstance(value, str | bool)
 
 
 def _from_json(values: list[Any], target: pa.DataType) -> pa.Array:
@@ -250,7 +254,7 @@ def _from_json(values: list[Any], target: pa.DataType) -> pa.Array:
     inner = [element for value in values for element in value]
     if pa.types.is_map(target):
         items = _from_json([item for one in values for item in one.values()], target.item_type)
-        keys = _from_json(inner, target.key_type)
+        keys = _parse(pa.array(inner, pa.string()), target.key_type)
         return pa.MapArray.from_arrays(offsets, keys, items, mask=mask)
     return pa.ListArray.from_arrays(offsets, _from_json(inner, target.value_type), mask=mask)
 

@@ -212,6 +212,13 @@ class Types(Job):
         found = self.job(None, input=path, schema={"meta": "text"}, options=[])
         self.assertEqual(found["meta"][-1].as_py(), '{"late": 1}')
 
+    def test_a_late_json_string_never_becomes_a_number(self) -> None:
+        path = self.jsonl([{"code": 1}] * 1_100 + [{"code": "007"}])
+        with self.assertRaisesRegex(kontiki.KontikiError, "the column `code` has the string `007`"):
+            self.job(None, input=path, options=[])
+        path = self.jsonl([{"codes": [1], "pad": "p" * 1_000}] * 1_100 + [{"codes": ["007"]}])
+        self.assertEqual(self.job(None, input=path, options=[])["codes"][-1].as_py(), '["007"]')
+
     def test_csv_has_a_null_marker(self) -> None:
         path = self.dir / "ozone.csv"
         path.write_text("day,ozone\n1,41\n2,NA\n3,12\n")

@@ -9,6 +9,8 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
+import pandas as pd
+
 import kontiki
 
 PRICE = Decimal("1234567890123456.78")
@@ -37,6 +39,21 @@ class Types(unittest.TestCase):
             )
             rows = [{"price": PRICE, "day": str(DAY), "x": 0.5}, dict(price=None, day=None, x=1.5)]
             self.assertEqual([key for key, _ in result.items()], list(map(repr, rows)))
+
+    def test_a_sorted_frame_has_no_false_index_or_order_of_categories(self) -> None:
+        sizes = pd.Categorical(["L", "S", "M"], ["S", "M", "L"], ordered=True)
+        frame = pd.DataFrame(
+            {"size": sizes, "n": pd.array([3, None, 1])}, pd.RangeIndex(2020, 2023)
+        )
+        with tempfile.TemporaryDirectory() as directory:
+            frame.to_parquet(Path(directory, "a.parquet"))
+            words = "mr run sort --arg by=n --arg output=parquet -w 1 -i a.parquet -o sorted"
+            command = [str(kontiki.program()), *words.split()]
+            subprocess.run(command, cwd=directory, check=True, capture_output=True)
+            found = pd.read_parquet(Path(directory, "sorted"))
+        self.assertEqual(found["size"].to_dict(), {0: "M", 1: "L", 2: "S"})
+        self.assertFalse(found["size"].cat.ordered)
+        self.assertEqual(found["n"].dtype, "Int64")
 
     def test_declared_types_pass_through_a_job_to_a_frame(self) -> None:
         schema = {"a,b": "text", "price": "decimal(38,2)", "at": "timestamptz(3)"}

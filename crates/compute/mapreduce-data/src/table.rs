@@ -244,10 +244,13 @@ impl Schema {
         }
     }
 
-    /// Refuses to order a column of formatted numbers or dates as text.
+    /// Refuses to order a column of formatted numbers, dates or binary values as text.
     pub(crate) fn check_order(&self, index: usize) -> Result<(), String> {
         let found = self.formatted.iter().find(|(column, _)| *column == index);
-        found.map_or(Ok(()), |(_, reason)| {
+        let binary = (self.field(index).data_type == Type::Binary).then_some(
+            "its values are binary, and would be ordered by their Base64: use a Python batch job",
+        );
+        found.map(|(_, reason)| &**reason).or(binary).map_or(Ok(()), |reason| {
             let name = &self.columns[index].name;
             Err(format!("the column `{name}` cannot be ordered: {reason}"))
         })

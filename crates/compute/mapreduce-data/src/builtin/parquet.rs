@@ -20,9 +20,6 @@ mod writer;
 
 pub(super) use types::settle;
 
-/// The metadata that describes columns: those of Arrow, pandas and `GeoParquet`.
-const METADATA_KEYS: [&str; 3] = [input::arrow_schema::KEY, "pandas", "geo"];
-
 /// A job whose reducers write Parquet.
 #[derive(Debug)]
 pub(super) struct ParquetOutput {
@@ -96,12 +93,27 @@ fn shared_metadata(
         if file.format != Format::Parquet || input::parquet_columns(file)? != fields {
             return Ok(BTreeMap::new());
         }
-        let mut own = input::parquet_metadata(&file.location, file.file_len)?;
-        own.retain(|key, value| {
-            METADATA_KEYS.contains(&key.as_str())
-                && shared.as_ref().is_none_or(|shared| shared.get(key) == Some(value))
-        });
+        let mut own = of_columns(input::parquet_metadata(&file.location, file.file_len)?);
+        own.retain(|key, value| shared.as_ref().is_none_or(|it| it.get(key) == Some(value)));
         shared = Some(own);
     }
     Ok(shared.unwrap_or_default())
+}
+
+/// What Arrow, pandas and `GeoParquet` say about a file's columns, which holds for any of its rows.
+fn of_columns(mut metadata: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let pandas = metadata.remove("pandas").and_then(|text| without_range_index(&text));
+    let kept = [("pandas", pandas), ("geo", metadata.remove("geo"))].into_iter();
+    let mut kept = BTreeMap::from_iter(kept.filter_map(|(key, it)| Some((key.to_owned(), it?))));
+    let key = input::arrow_schema::KEY;
+    let schema = metadata.get(key).and_then(|text| input::arrow_schema::for_copy(text, &kept));
+    kept.extend(schema.map(|text| (key.to_owned(), text)));
+    kept
+}
+
+/// pandas stores an index of consecutive integers as a range, which would label other rows.
+fn without_range_index(text: &str) -> Option<String> {
+    let mut pandas: serde_json::Value = serde_json::from_str(text).ok()?;
+    pandas.get_mut("index_columns")?.as_array_mut()?.retain(serde_json::Value::is_string);
+    Some(pandas.to_string())
 }

@@ -1,7 +1,7 @@
 //! Streaming jobs whose programs exchange batches of rows, in [frames](super::frames).
 //!
 //! The programs' own Arrow library decodes Parquet and partitions rows. Doing that here would send
-//! several times as many bytes through the pipe, and add six crates of arrow-rs to every build.
+//! several times as many bytes through the pipe.
 //! `docs/internals/mapreduce-data.md` has the protocol.
 
 use core::ops::Range;
@@ -377,7 +377,10 @@ impl Mapper for BatchMapper {
         self.program.get().push(0, description.to_string().as_bytes());
         if !is_parquet {
             let (columns, is_whole) = (table.columns(), table.chosen.is_none());
-            let untyped = |field: Field| (field.kind == Kind::Null).then_some(field.name);
+            let guess = |(field, at): (Field, &usize)| {
+                let is_guess = field.kind == Kind::Null || schema.is_inferred(*at);
+                is_guess.then_some((field.name, field.kind))
+            };
             let is_csv = matches!(split.format, Format::Csv(_));
             let rows = QuotedRows {
                 fractions: self
@@ -387,7 +390,7 @@ impl Mapper for BatchMapper {
                     .cloned()
                     .unwrap_or_default(),
                 columns: columns.clone(),
-                untyped: table.fields().into_iter().map(untyped).collect(),
+                guesses: table.fields().into_iter().zip(&columns).map(guess).collect(),
                 is_json: split.format == Format::JsonLines,
                 is_whole,
                 bytes: Vec::new(),
@@ -409,8 +412,9 @@ impl Mapper for BatchMapper {
 /// Rows as CSV in which every value is quoted, and a null is an empty field.
 struct QuotedRows {
     columns: Vec<usize>,
-    /// For each column, its name if only nulls were sampled. The program reads it as text.
-    untyped: Vec<Option<String>>,
+    /// For each column, its name and kind if a sample gave that. The program cannot tell whether a
+    /// value was a JSON string, and reads a column of nulls as text.
+    guesses: Vec<Option<(String, Kind)>>,
     fractions: Fractions,
     is_json: bool,
     /// Whether the program expects every value of a row.
@@ -436,12 +440,27 @@ impl RowMapper for QuotedRows {
                 continue;
             }
             cell.check_utf8().map_err(UserError::Input)?;
-            if let Some(name) = &self.untyped[at]
-                && matches!(refine::kind(&cell, self.is_json), Kind::Number | Kind::Boolean)
-            {
-                return Err(UserError::Input(format!(
-                    "the column `{name}` has other values than null, and {LATE_SURPRISE}"
-                )));
+            match &self.guesses[at] {
+                Some((name, Kind::Null))
+                    if matches!(
+                        refine::kind(&cell, self.is_json),
+                        Kind::Number | Kind::Boolean
+                    ) =>
+                {
+                    return Err(UserError::Input(format!(
+                        "the column `{name}` has other values than null, and {LATE_SURPRISE}"
+                    )));
+                }
+                Some((name, Kind::Number | Kind::Boolean))
+                    if self.is_json && refine::kind(&cell, true) == Kind::Text =>
+                {
+                    return Err(UserError::Input(format!(
+                        "the column `{name}` has the string `{:.80}`, unlike its first rows: \
+                         declare its type with schema=",
+                        String::from_utf8_lossy(cell.text())
+                    )));
+                }
+                _ => {}
             }
             // Quoting each run between quotes doubles those.
             for run in cell.text().split(|byte| *byte == b'"') {

@@ -11,7 +11,7 @@ use arrow_array::{
     Time64MicrosecondArray, TimestampMillisecondArray, UInt64Array,
 };
 use arrow_buffer::{NullBuffer, OffsetBuffer};
-use arrow_schema::Field;
+use arrow_schema::{DataType, Field};
 use parquet::arrow::ArrowWriter;
 use parquet::file::properties::{WriterProperties, WriterVersion};
 use stdx::Prng;
@@ -128,9 +128,15 @@ fn every_job_stores_the_rows_that_it_writes_as_json() {
         let version = [WriterVersion::PARQUET_1_0, WriterVersion::PARQUET_2_0][prng.index(2)];
         let columns = vec![("key", leaf(prng, ROWS)), ("value", array(prng, ROWS, 3))];
         let keys = write(&world, "keys.parquet", vec![("key", columns[0].1.slice(0, 3))], version);
+        let is_binary = *columns[0].1.data_type() == DataType::Binary;
         let inputs = [write(&world, "table.parquet", columns, version), keys];
         let by = [("by", "key"), ("n", "40")];
         for (job, args) in [("convert", &by[..0]), ("sort", &by[..1]), ("top", &by)] {
+            if is_binary && job != "convert" {
+                let error = world.try_run(&builtin(job, args), &inputs[..1]).err().unwrap();
+                assert!(error.to_string().contains("its values are binary"), "{error}");
+                continue;
+            }
             let expected = json(&world, job, args, &inputs[..1]);
             assert_eq!(stored(&world, job, args, &inputs[..1]), expected, "{job}, seed {seed}");
         }

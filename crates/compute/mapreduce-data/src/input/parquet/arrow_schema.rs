@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_schema::extension::Uuid;
-use arrow_schema::{DataType, Field as ArrowField, TimeUnit};
+use arrow_schema::{DataType, Field as ArrowField, FieldRef, Fields, Schema, TimeUnit};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
@@ -24,15 +24,37 @@ const UNITS: [(TimeUnit, u32); 4] = [
 
 /// The time zones and durations of each column. `None` if the text is not a schema.
 pub(super) fn temporals(text: &str) -> Option<BTreeMap<String, Temporals>> {
-    let bytes = BASE64_STANDARD.decode(text).ok()?;
-    let decoded = guard::quietly(|| arrow_ipc::convert::try_schema_from_ipc_buffer(&bytes));
     let column = |field: &Arc<ArrowField>| {
         let mut leaves = Vec::new();
         push_leaves(field.data_type(), &mut leaves);
         let found = leaves.into_iter().enumerate().filter_map(|(at, leaf)| Some((at, leaf?)));
         (field.name().clone(), found.collect())
     };
-    Some(decoded.ok()?.ok()?.fields().iter().map(column).collect())
+    Some(decode(text)?.fields().iter().map(column).collect())
+}
+
+fn decode(text: &str) -> Option<Schema> {
+    let bytes = BASE64_STANDARD.decode(text).ok()?;
+    guard::quietly(|| arrow_ipc::convert::try_schema_from_ipc_buffer(&bytes)).ok()?.ok()
+}
+
+/// A schema for a new file with the same columns and this metadata. Parquet keeps the order of
+/// categories only in a file's dictionaries, which are built anew, so none is ordered.
+pub(crate) fn for_copy(text: &str, metadata: &BTreeMap<String, String>) -> Option<String> {
+    let fields = Fields::from_iter(decode(text)?.fields().iter().map(unordered));
+    Some(parquet::arrow::encode_arrow_schema(&Schema::new_with_metadata(fields, metadata.clone())))
+}
+
+fn unordered(field: &FieldRef) -> FieldRef {
+    let data_type = match field.data_type() {
+        DataType::List(inner) => DataType::List(unordered(inner)),
+        DataType::LargeList(inner) => DataType::LargeList(unordered(inner)),
+        DataType::FixedSizeList(inner, size) => DataType::FixedSizeList(unordered(inner), *size),
+        DataType::Map(inner, is_sorted) => DataType::Map(unordered(inner), *is_sorted),
+        DataType::Struct(members) => DataType::Struct(members.iter().map(unordered).collect()),
+        other => other.clone(),
+    };
+    Arc::new(ArrowField::clone(field).with_data_type(data_type).with_dict_is_ordered(false))
 }
 
 fn push_leaves(data_type: &DataType, leaves: &mut Vec<Option<Temporal>>) {
@@ -143,9 +165,7 @@ mod tests {
             temporals: vec![(1, Temporal::Zone("Asia/Tokyo".into())), (2, Temporal::Duration(3))],
             ..Field::default()
         };
-        let text = parquet::arrow::encode_arrow_schema(&arrow_schema::Schema::new(
-            [field(&column)].to_vec(),
-        ));
+        let text = parquet::arrow::encode_arrow_schema(&Schema::new([field(&column)].to_vec()));
         assert_eq!(temporals(&text), Some([(column.name, column.temporals)].into()));
         let bytes = BASE64_STANDARD.decode(text).unwrap();
         let is_refused = |at: &usize| {
