@@ -102,7 +102,7 @@ pub(crate) async fn submit(args: SubmitArgs, program: &Program) -> Result<ExitCo
         }
         // Nobody will submit the job again if its later rows contradict the first ones.
         let function = &mut steps[0].request.function;
-        if !matches!(function, mapreduce_data::FunctionSpec::Native { .. }) {
+        if !matches!(function, FunctionSpec::Native { .. }) {
             *function = function.with_setting(settings::SCAN_BYTES, &u64::MAX.to_string());
         }
         say!("{}", submission::submit(&mut client, &steps[0].request, &steps[0]).await?);
