@@ -2,8 +2,8 @@
 //!
 //! A peer is *present* while it gets this region's writes as they happen. It is *absent* if it is
 //! unreachable, does not hear this region, or has for a while been busy with a snapshot or with
-//! earlier packets. An absent peer receives nothing new, so what is created and expires meanwhile can be
-//! freed without it.
+//! earlier packets. An absent peer receives nothing new, so what is created and expires meanwhile
+//! can be freed without it.
 
 use core::time::Duration;
 use std::collections::BTreeMap;

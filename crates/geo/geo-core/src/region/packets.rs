@@ -460,7 +460,7 @@ fn prepare(peer: &mut Peer, now: Instant, collected: &Vector, config: &Config) -
     if peer.last_packet_at.is_some_and(|at| now.since(at) >= SNAPSHOT_SILENCE) {
         peer.out.snapshot = None;
     }
-    if !peer.is_connected(now) || is_early(peer, now) || peer.is_congested(now) {
+    if !peer.is_connected(now) || is_early(peer, now) || peer.observe_congestion(now) {
         return false;
     }
     if peer.has_lost(now) {

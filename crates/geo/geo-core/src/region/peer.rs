@@ -21,6 +21,9 @@ pub(super) const SILENCE: Duration = Duration::from_secs(3);
 const ACK_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const ACK_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
+/// The time that a peer gets to make a payload durable, once that has left a long queue.
+const DURABLE_WITHIN: Duration = Duration::from_secs(5);
+
 /// With a payload unacknowledged for this long, the next heartbeat still arrives within [`SILENCE`].
 const HELD_UP: Duration = Duration::from_millis(900);
 
@@ -141,6 +144,8 @@ pub(super) struct Outgoing {
     outage: Option<(Instant, Duration)>,
     /// The age, at some instant, of the last packet that the peer is known to have received.
     pub(super) echoed: Option<(Instant, Duration)>,
+    /// The last time at which a payload was still in a long queue.
+    queued_at: Option<Instant>,
     /// The previous session, if its packets timed out: their acknowledgements may only be late.
     former: (u64, VecDeque<Flight>),
     /// It has acknowledged everything up to this position, except the writes of these incarnations,
@@ -361,6 +366,16 @@ impl Peer {
         })
     }
 
+    /// As [`is_congested`](Self::is_congested), and notes the time. The heartbeats behind a payload
+    /// are echoed before that is durable, which must not pass for its loss.
+    pub(super) fn observe_congestion(&mut self, now: Instant) -> bool {
+        let is_congested = self.is_congested(now);
+        if is_congested && self.out.has_long_queue() {
+            self.out.queued_at = Some(now);
+        }
+        is_congested
+    }
+
     /// Makes its next session a full resync, if it lacks a tombstone that was collected. What is
     /// being sent goes on, because on a slow link a restarted transfer might never end.
     pub(super) fn on_collected_without(&mut self, now: Instant) {
@@ -377,6 +392,7 @@ impl Peer {
         let timeout = (timeout * 2_u32.pow(self.out.losses.min(8))).min(ACK_TIMEOUT_MAX);
         let oldest = self.out.flights.front();
         oldest.is_some_and(|flight| now.since(flight.sent_at) > timeout)
+            && self.out.queued_at.is_none_or(|at| now.since(at) > DURABLE_WITHIN)
     }
 
     /// Whether a packet is the next one of its session.
@@ -538,6 +554,20 @@ mod tests {
             assert!(!peer.has_lost(at(20 + timeout)));
             assert!(peer.has_lost(at(21 + timeout)));
         }
+    }
+
+    #[test]
+    fn a_packet_that_has_just_left_a_long_queue_is_not_lost() {
+        let at = |seconds| Instant::EPOCH.after(Duration::from_secs(seconds));
+        let mut peer = Peer::default();
+        let flight = |number| Flight { number, through: number, sent_at: at(1), notes: Vec::new() };
+        peer.out.flights.extend([flight(1), flight(2)]);
+        peer.on_receipt(at(21), (0, 1));
+        peer.out.echoed = Some((at(40), Duration::from_secs(39)));
+        assert!(peer.observe_congestion(at(40)));
+        peer.out.echoed = Some((at(41), Duration::ZERO));
+        assert!(!peer.observe_congestion(at(41)) && !peer.has_lost(at(41)));
+        assert!(peer.has_lost(at(46)));
     }
 
     #[test]
