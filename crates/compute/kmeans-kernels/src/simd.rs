@@ -27,6 +27,7 @@ use crate::isa::Isa;
 use crate::points::{self, Points};
 use crate::rounding::{self, Nearest, Rounding, Scores};
 use crate::simd::flat::{LINE, Line};
+use crate::simd::lanes::{Best, Gather, Lanes};
 
 #[cfg(target_arch = "x86_64")]
 mod avx2;
@@ -35,6 +36,7 @@ mod avx512;
 #[cfg(target_arch = "x86_64")]
 mod exact;
 pub(crate) mod flat;
+mod lanes;
 #[cfg(target_arch = "x86_64")]
 mod madd;
 mod portable;
@@ -60,34 +62,6 @@ const SHORT_DIMENSIONS: Range<usize> = 12..1 << 14;
 /// Rounding the points takes as long as some scores, and each candidate stores 256 bytes.
 const SHORT_CANDIDATES: RangeInclusive<usize> = 16..=1 << 16;
 
-/// A register of points.
-trait Lanes {
-    /// How many points it holds.
-    const WIDTH: usize;
-    /// One `f32` for each point.
-    type Floats: Copy;
-    /// One index for each point.
-    type Indexes: Copy;
-
-    /// The same value in every lane.
-    unsafe fn splat(value: f32) -> Self::Floats;
-    /// `WIDTH` floats from memory.
-    unsafe fn load(from: *const f32) -> Self::Floats;
-    /// `WIDTH` floats to memory.
-    unsafe fn store(to: *mut f32, value: Self::Floats);
-    /// `c - a * b`, rounded once.
-    unsafe fn subtract_product(a: Self::Floats, b: Self::Floats, c: Self::Floats) -> Self::Floats;
-    /// `WIDTH` indexes from memory.
-    unsafe fn load_indexes(from: *const u32) -> Self::Indexes;
-    /// `WIDTH` indexes to memory.
-    unsafe fn store_indexes(to: *mut u32, value: Self::Indexes);
-    /// Keeps the two smallest scores, and the index of the smallest; the earlier one on a tie.
-    unsafe fn keep(best: &mut Best<Self>, score: Self::Floats, index: u32);
-    /// Writes column `j` of `WIDTH` rows to `to + j * BLOCK`, for every `j` below `dimension`.
-    /// Returns their squared lengths. Rows may be read up to 15 floats beyond their end.
-    unsafe fn transpose(rows: &Gather, at: usize, to: *mut f32) -> Self::Floats;
-}
-
 /// A way to compute the scores `|c|^2 / 2 - x.c` of a block.
 trait Scorer<L: Lanes> {
     /// The scores of `TILES` registers of points, from `lane` on, for the centroids in `group`.
@@ -102,25 +76,6 @@ trait Scorer<L: Lanes> {
 struct Fused<'a> {
     columns: &'a [f32],
     centroids: &'a Centroids,
-}
-
-/// The two smallest scores so far.
-struct Best<L: Lanes + ?Sized> {
-    score: L::Floats,
-    second: L::Floats,
-    index: L::Indexes,
-}
-
-/// The rows of a block.
-#[derive(Debug)]
-struct Gather {
-    /// Lanes without a point repeat the last one.
-    starts: [*const f32; BLOCK],
-    count: usize,
-    dimension: usize,
-    /// The prefetch distance: an offset in floats from each row.
-    #[cfg_attr(not(target_arch = "x86_64"), expect(dead_code, reason = "only x86 prefetches"))]
-    ahead: usize,
 }
 
 /// The inputs and outputs of a scan of up to [`BLOCK`] points.

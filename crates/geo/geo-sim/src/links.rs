@@ -167,7 +167,7 @@ impl Run<'_> {
             self.expect(&all, "HLEN late; TTL late", &[1..=1, -1..=-1])?;
         }
         self.expect(&all, "HLEN extended; TTL extended", &[1..=1, -1..=-1])?;
-        self.redis(all[0], "DEL extended late online last pulse")?;
+        self.redis(all[0], "DEL extended late online last probe")?;
         self.wait_until("nothing is left", |run| Ok(run.most_held(&all) == (0, 0)))
     }
 
@@ -175,10 +175,10 @@ impl Run<'_> {
     fn check_progress(&mut self, all: &[NodeId], second: usize) -> Result<(), Violation> {
         let round = second / 20 + 1;
         if second % 20 == 10 {
-            self.redis(all[1], &format!("SET pulse {}", "v".repeat(round)))?;
+            self.redis(all[1], &format!("SET probe {}", "v".repeat(round)))?;
         }
         for region in all.iter().filter(|_| second % 20 == 15) {
-            let seen = self.redis(*region, "STRLEN pulse")?[0];
+            let seen = self.redis(*region, "STRLEN probe")?[0];
             if usize::try_from(seen) != Ok(round) {
                 let detail = format!("after {second} s, {region} has write {seen} of {round}");
                 return Err(Violation::new(PROGRESS, detail));

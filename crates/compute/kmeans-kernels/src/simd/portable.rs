@@ -1,7 +1,7 @@
 //! Eight lanes in plain Rust, auto-vectorized for the target.
 
 use crate::BLOCK;
-use crate::simd::{Best, Gather, Lanes};
+use crate::simd::lanes::{Best, Gather, Lanes};
 
 const WIDTH: usize = 8;
 

@@ -19,21 +19,14 @@ use crate::simd::Screening;
 mod compare;
 mod quantize;
 mod score;
+mod tiles;
 
 use quantize::Rows;
 use score::{GROUP, Scoring, score};
+use tiles::{RANKS, TILES, Tiles, WIDTH};
 
-/// The points in a register: a tile.
-const WIDTH: usize = 16;
-/// The tiles of a batch.
-const TILES: usize = BATCH / WIDTH;
-/// How many of its best scores are known for each point.
-const RANKS: usize = 4;
 /// Screening is abandoned if more than one in this many candidates is a contender.
 const CONTENDER_COST: usize = 16;
-
-/// One register for each tile of a batch.
-type Tiles = [__m512i; TILES];
 
 /// The buffers of one block's screening.
 #[derive(Debug, Default)]

@@ -5,9 +5,8 @@ use std::str::FromStr;
 
 use serde::de::IgnoredAny;
 
-use crate::error::{SpecError, Stopped};
+use crate::error::SpecError;
 use crate::fields;
-use crate::function::Output;
 use crate::settings::LATE_SURPRISE;
 use crate::table::digits::plain_digits;
 use crate::table::number::Number;
@@ -373,36 +372,9 @@ impl Dialect {
 
     /// Whether text is a single blank CSV field. Readers skip such a line unless it is quoted.
     #[inline]
-    fn is_blank(self, text: &[u8]) -> bool {
+    pub(super) fn is_blank(self, text: &[u8]) -> bool {
         let is_space = |byte: &u8| byte.is_ascii_whitespace() && self != Self::Csv(*byte);
         text.iter().all(is_space)
-    }
-
-    /// Writes the [`Self::line`] of some fragments, without building it first.
-    #[inline]
-    pub(crate) fn write_line(
-        self,
-        mut fragments: [&[u8]; 3],
-        out: &mut dyn Output,
-    ) -> Result<(), Stopped> {
-        if let Some(first) = fragments.iter_mut().find(|fragment| !fragment.is_empty())
-            && self != Self::Packed
-        {
-            *first = &first[1..];
-        }
-        match (self, fragments) {
-            (Self::Csv(_), [a, b, c])
-                if self.is_blank(a) && self.is_blank(b) && self.is_blank(c) =>
-            {
-                out.write_parts(&[b"\"", a, b, c, b"\""])
-            }
-            (Self::Csv(_), [b"\"\"", b"", b""] | [b"", b"\"\"", b""]) => {
-                out.count("table", LONE_EMPTY_TEXTS, 1);
-                out.write_parts(&fragments)
-            }
-            (Self::Csv(_) | Self::Packed, _) => out.write_parts(&fragments),
-            (Self::Json, [a, b, c]) => out.write_parts(&[b"{", a, b, c, b"}"]),
-        }
     }
 
     /// A whole row as a line.

@@ -1,6 +1,7 @@
 //! Writing the rows of a table in a [`Dialect`], without an allocation for each.
 
-use crate::function::Emit;
+use crate::error::Stopped;
+use crate::function::{Emit, Output};
 use crate::table::{Dialect, Kind, LONE_EMPTY_TEXTS, RowView, Schema, Type, Value};
 
 /// A column of an input as it is written to the output.
@@ -83,6 +84,35 @@ impl RowWriter {
     pub(crate) fn finish(&self, out: &mut dyn Emit) {
         if self.lone_empty_texts > 0 {
             out.count("table", LONE_EMPTY_TEXTS, self.lone_empty_texts);
+        }
+    }
+}
+
+impl Dialect {
+    /// Writes the [`Self::line`] of some fragments, without building it first.
+    #[inline]
+    pub(crate) fn write_line(
+        self,
+        mut fragments: [&[u8]; 3],
+        out: &mut dyn Output,
+    ) -> Result<(), Stopped> {
+        if let Some(first) = fragments.iter_mut().find(|fragment| !fragment.is_empty())
+            && self != Self::Packed
+        {
+            *first = &first[1..];
+        }
+        match (self, fragments) {
+            (Self::Csv(_), [a, b, c])
+                if self.is_blank(a) && self.is_blank(b) && self.is_blank(c) =>
+            {
+                out.write_parts(&[b"\"", a, b, c, b"\""])
+            }
+            (Self::Csv(_), [b"\"\"", b"", b""] | [b"", b"\"\"", b""]) => {
+                out.count("table", LONE_EMPTY_TEXTS, 1);
+                out.write_parts(&fragments)
+            }
+            (Self::Csv(_) | Self::Packed, _) => out.write_parts(&fragments),
+            (Self::Json, [a, b, c]) => out.write_parts(&[b"{", a, b, c, b"}"]),
         }
     }
 }

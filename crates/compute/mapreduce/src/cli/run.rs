@@ -100,7 +100,7 @@ pub(crate) async fn submit(args: SubmitArgs, program: &Program) -> Result<ExitCo
             )
             .hint("this command submits each step when the one before it has succeeded"));
         }
-        // Nobody will submit the job again if its later rows contradict the first ones.
+        // No client stays to submit the job again if its later rows contradict the first ones.
         let function = &mut steps[0].request.function;
         if !matches!(function, FunctionSpec::Native { .. }) {
             *function = function.with_setting(settings::SCAN_BYTES, &u64::MAX.to_string());

@@ -9,7 +9,7 @@ use std::arch::x86_64::{
     _mm512_set1_epi32, _mm512_sllv_epi32, _mm512_ternarylogic_epi32,
 };
 
-use super::{RANKS, TILES, Tiles};
+use super::tiles::{RANKS, TILES, Tiles};
 use crate::number::short;
 use crate::quantized::{Quantized, WORDS_MIN};
 use crate::simd::x86::prefetch_line;

@@ -39,7 +39,7 @@ fn decode(text: &str) -> Option<Schema> {
 }
 
 /// A schema for a new file with the same columns and this metadata. Parquet keeps the order of
-/// categories only in a file's dictionaries, which are built anew, so none is ordered.
+/// categories only in a file's dictionaries, which are built again, so none is ordered.
 pub(crate) fn for_copy(text: &str, metadata: &BTreeMap<String, String>) -> Option<String> {
     let fields = Fields::from_iter(decode(text)?.fields().iter().map(unordered));
     Some(parquet::arrow::encode_arrow_schema(&Schema::new_with_metadata(fields, metadata.clone())))
