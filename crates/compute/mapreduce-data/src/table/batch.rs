@@ -129,7 +129,7 @@ impl Entries {
     pub(crate) fn truncate(&mut self, len: usize) {
         match self {
             Self::Integers(values) | Self::Decimals(values, _) | Self::Moments(values, _) => {
-                values.truncate(len)
+                values.truncate(len);
             }
             Self::Floats(values) => values.truncate(len),
             Self::Texts(texts) => texts.truncate(len),

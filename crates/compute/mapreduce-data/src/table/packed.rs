@@ -69,7 +69,7 @@ pub(super) fn write_value(value: Value<'_>, column: Kind, out: &mut Vec<u8>) {
         Value::Boolean(is_true) => out.push(if is_true { Tag::True } else { Tag::False } as u8),
         Value::Integer(number) => word(Tag::Integer, number.cast_unsigned()),
         Value::Single(it) => {
-            word(Tag::Single, if it.is_nan() { f32::NAN } else { it }.to_bits().into())
+            word(Tag::Single, if it.is_nan() { f32::NAN } else { it }.to_bits().into());
         }
         Value::Float(it) => word(Tag::Float, if it.is_nan() { f64::NAN } else { it }.to_bits()),
         Value::Decimal(number, scale) => {

@@ -90,7 +90,7 @@ impl Builder {
                 self.fixed(i256::from(it).to_le_bytes())?;
             }
             (Item::Value(Value::Moment(it, unit)), _) if self.unit == Some(unit) => {
-                self.integer(it.into())?
+                self.integer(it.into())?;
             }
             (Item::Value(Value::Text(text)), _) => return self.push_text(text),
             (Item::Value(other), _) => return self.push_text(other.cell(Kind::Text).text()),
@@ -155,7 +155,7 @@ impl Builder {
             Type::Date => self.integer(Moment::parse(text)?.as_day()?.into())?,
             Type::Time { digits } => self.integer(units(parse_time(text)?.into(), digits)?)?,
             Type::Timestamp { digits, .. } => {
-                self.integer(units(Moment::parse(text)?.as_nanos(), digits)?)?
+                self.integer(units(Moment::parse(text)?.as_nanos(), digits)?)?;
             }
             Type::List { .. } => {
                 json::elements(text)?.iter().try_for_each(|it| self.children[0].push_cell(it))?;

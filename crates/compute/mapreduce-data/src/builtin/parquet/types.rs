@@ -369,7 +369,7 @@ impl RowMapper for Observer {
         }
         for (name, cell) in row.decoded().iter().flat_map(|row| &row.extra) {
             let added = self.late.add(name, Observed::of(cell, Kind::Null));
-            self.failure = self.failure.take().or(added.err());
+            self.failure = self.failure.take().or_else(|| added.err());
         }
         Ok(())
     }

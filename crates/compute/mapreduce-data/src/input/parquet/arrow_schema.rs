@@ -66,7 +66,7 @@ fn push_leaves(data_type: &DataType, leaves: &mut Vec<Option<Temporal>>) {
         | DataType::FixedSizeList(inner, _)
         | DataType::Map(inner, _) => push_leaves(inner.data_type(), leaves),
         DataType::Struct(members) => {
-            members.iter().for_each(|it| push_leaves(it.data_type(), leaves))
+            members.iter().for_each(|it| push_leaves(it.data_type(), leaves));
         }
         DataType::Dictionary(_, values) => push_leaves(values, leaves),
         DataType::Timestamp(_, Some(zone)) if !["", "UTC"].contains(&&**zone) => {

@@ -7,7 +7,7 @@ use core::slice::Iter;
 use arrow_array::cast::AsArray as _;
 use arrow_array::types::{Float32Type, Float64Type, Int32Type, Int64Type};
 use arrow_array::{Array as _, ArrayRef, BinaryArray, StringArray};
-use arrow_buffer::{BooleanBuffer, NullBuffer, OffsetBuffer, ScalarBuffer, ToByteSlice as _};
+use arrow_buffer::{BooleanBuffer, NullBuffer, OffsetBuffer, ScalarBuffer, ToByteSlice};
 use arrow_schema::DataType;
 use parquet::basic::ConvertedType;
 use parquet::errors::{ParquetError, Result};
@@ -146,10 +146,10 @@ impl Column {
             _ if self.has_nulls(&items) => None,
             Values::Singles(it) => Some(&it[all])
                 .filter(|it| !it.iter().fold(false, |any, it| any | it.is_nan()))
-                .map(|it| it.to_byte_slice()),
+                .map(ToByteSlice::to_byte_slice),
             Values::Doubles(it) => Some(&it[all])
                 .filter(|it| !it.iter().fold(false, |any, it| any | it.is_nan()))
-                .map(|it| it.to_byte_slice()),
+                .map(ToByteSlice::to_byte_slice),
             _ => None,
         };
         if let Some(bytes) = plain {
