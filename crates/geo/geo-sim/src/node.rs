@@ -328,7 +328,7 @@ impl Node {
             let to = NodeId::new(address.parse().expect("a region's number"));
             match &mut self.throttle {
                 Some(throttle) => {
-                    throttle.push(context.now, (to, lane), packet.len(), Packet(packet))
+                    throttle.push(context.now, (to, lane), packet.len(), Packet(packet));
                 }
                 None => context.send(to, Packet(packet)),
             }
