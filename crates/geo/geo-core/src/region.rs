@@ -45,6 +45,7 @@ mod peer;
 mod relay;
 mod repair;
 mod sessions;
+mod stale;
 mod standing;
 mod status;
 mod tombstones;

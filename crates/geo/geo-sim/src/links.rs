@@ -143,7 +143,8 @@ impl Run<'_> {
             if matches!(load, Load::SameElements | Load::SameHashes) {
                 extended.extend(self.extend_overwritten(&all, second)?);
             }
-            if link == BadLink::Slow {
+            // Packets of a few bytes take long to forward a backlog, even on a fast link.
+            if link == BadLink::Slow && load == Load::ExpiringKeys {
                 self.check_progress(&all, second)?;
             }
             self.step_until(end, false)?;

@@ -37,7 +37,7 @@ use crate::region::link::SLOW_LAG_MS;
 use crate::region::outbox::Effects;
 use crate::region::peer::{Arrival, End, Flight, Peer, Snapshot};
 use crate::region::standing::Standing;
-use crate::region::{Config, GAP, Lane, Region, admission, claims, repair};
+use crate::region::{Config, GAP, Lane, Region, admission, claims, repair, stale};
 use crate::stamp::{Incarnation, Origin, Time};
 use crate::table::{Row, Table};
 use crate::vector::Vector;
@@ -165,9 +165,13 @@ fn arrive(
     if is_resync {
         let ends = data.gives.is_some();
         let announced = peer.coming.announced.clone();
-        let gone = deleted_at_sender(hub, &from, &data.changes, ends, &announced);
+        let mut gone = deleted_at_sender(hub, &from, &data.changes, ends, &announced);
+        gone.extend(stale::forgotten_by_sender(&hub.table, &data.changes, &announced));
         let bytes_max = if is_atomic { usize::MAX } else { hub.config.packet_bytes };
         data.changes.extend(log_all_but_last_part(hub, gone, bytes_max));
+    }
+    if !planted!(hub.config, OldNewsTaken) {
+        stale::evict_forgotten(&hub.table, &hub.known, &mut data.changes);
     }
     if is_atomic {
         assemble(hub, now, (&from, incarnation), &mut data);
