@@ -32,8 +32,9 @@ pub trait Services: Subcommand {
 }
 
 /// Kontiki is the classic distributed systems in one program, each built to survive failures. It
-/// has a sharded key/value database on Raft for Redis clients, MapReduce and k-means, a multi-
-/// region store with a text game, a mining pool over a reliable UDP protocol, and a marketplace.
+/// has a sharded key/value database on Raft for Redis clients, MapReduce and k-means, a
+/// multi-region store with a text game, a mining pool over a reliable UDP protocol, and a
+/// marketplace.
 ///
 /// Start a cluster on this machine with `kontiki up`, then use any Redis client, gRPC, or the
 /// commands below. Exit codes: 0 success, 1 a negative result (such as a missing key), 2 an error.
