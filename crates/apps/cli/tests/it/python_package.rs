@@ -90,7 +90,7 @@ fn batch_jobs_run_query_engines_and_recompute_lost_output() {
 #[test]
 fn batch_jobs_write_one_schema_with_the_types_of_their_input() {
     if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
-        passes_its_tests("test_long_jobs.Schemas test_long_jobs.Types");
+        passes_its_tests("test_long_jobs.Schemas test_long_jobs.Types test_nested_json");
     }
 }
 
