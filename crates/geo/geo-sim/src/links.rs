@@ -143,9 +143,8 @@ impl Run<'_> {
             if matches!(load, Load::SameElements | Load::SameHashes) {
                 extended.extend(self.extend_overwritten(&all, second)?);
             }
-            // Packets of a few bytes take long to forward a backlog, even on a fast link.
-            if link == BadLink::Slow && load == Load::ExpiringKeys {
-                self.check_progress(&all, second)?;
+            if link == BadLink::Slow {
+                self.check_progress(&all, load, second)?;
             }
             self.step_until(end, false)?;
             peaks.extend((second % 20 == 0).then(|| self.most_held(&all)));
@@ -173,12 +172,19 @@ impl Run<'_> {
     }
 
     /// Every 20 s the second region, whose links are fast, makes a write that all must have 5 s later.
-    fn check_progress(&mut self, all: &[NodeId], second: usize) -> Result<(), Violation> {
-        let round = second / 20 + 1;
-        if second % 20 == 10 {
+    fn check_progress(
+        &mut self,
+        all: &[NodeId],
+        load: Load,
+        second: usize,
+    ) -> Result<(), Violation> {
+        // It may wait behind a forwarded backlog of hashes, of which a tiny packet holds one.
+        let seconds_max = if load == Load::SameHashes && all.len() > 2 { 19 } else { 5 };
+        let (round, age) = ((second + 10) / 20, (second + 10) % 20);
+        if age == 0 {
             self.redis(all[1], &format!("SET probe {}", "v".repeat(round)))?;
         }
-        for region in all.iter().filter(|_| second % 20 == 15) {
+        for region in all.iter().filter(|_| age == seconds_max) {
             let seen = self.redis(*region, "STRLEN probe")?[0];
             if usize::try_from(seen) != Ok(round) {
                 let detail = format!("after {second} s, {region} has write {seen} of {round}");
