@@ -3,7 +3,7 @@
 name: kontiki
 
 x-node: &node
-  image: kontiki:0.1.0
+  image: kontiki:0.2.0
   restart: unless-stopped
   stop_grace_period: 30s
   read_only: true

@@ -30,7 +30,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: bind
-          image: kontiki:0.1.0
+          image: kontiki:0.2.0
           args: [--version]
           env:
             - name: NAMESPACE
@@ -74,7 +74,7 @@ spec:
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: backup
-              image: kontiki:0.1.0
+              image: kontiki:0.2.0
               args: [backup, "/data", --keep=7]
               env:
                 - name: NAMESPACE

@@ -8,4 +8,4 @@ replicas:
   - { name: kontiki, count: 3 }
 images:
   # Set newName to the registry that you pushed the image to.
-  - { name: kontiki, newName: kontiki, newTag: 0.1.0 }
+  - { name: kontiki, newName: kontiki, newTag: 0.2.0 }

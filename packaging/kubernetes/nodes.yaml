@@ -52,7 +52,7 @@ spec:
                 labelSelector: { matchLabels: *labels }
       containers:
         - name: kontiki
-          image: kontiki:0.1.0
+          image: kontiki:0.2.0
           args: [serve]
           env:
             - name: POD

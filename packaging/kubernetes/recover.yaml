@@ -25,7 +25,7 @@ spec:
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: recover
-              image: kontiki:0.1.0
+              image: kontiki:0.2.0
               args: [recover, /data/node, --in-place, --move-aside, "--lost="]
               securityContext:
                 allowPrivilegeEscalation: false

@@ -24,7 +24,7 @@ spec:
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: restore
-              image: kontiki:0.1.0
+              image: kontiki:0.2.0
               args: [restore, "/data", "--to=latest"]
               env:
                 - name: NAMESPACE
