@@ -21,6 +21,7 @@ import tempfile
 import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator
+from decimal import Decimal
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, NamedTuple
 
@@ -190,6 +191,29 @@ def _parse(texts: Any, target: pa.DataType) -> Any:
     return texts if target == pa.string() else pc.ascii_trim_whitespace(texts).cast(target)
 
 
+def _doubles(values: Any) -> Any:
+    """Numbers, or their texts, as doubles. Refuses to round an integer or a decimal."""
+    import pyarrow.compute as pc
+
+    if pa.types.is_floating(values.type):
+        return values.cast(pa.float64())
+    texts = values.cast(pa.string())
+    doubles = _parse(texts, pa.float64())
+    is_decimal = pa.types.is_decimal(values.type)
+    if is_decimal:
+        suspects = pc.greater(pc.binary_length(texts), sys.float_info.dig)
+    else:
+        suspects = pc.greater_equal(pc.abs(doubles), 2.0**53)
+    for text in texts.filter(suspects).to_pylist():
+        if is_decimal:
+            is_rounded = Decimal(repr(float(text))) != Decimal(text)
+        else:
+            is_rounded = text.strip().lstrip("-").isdigit() and float(text) != int(text)
+        if is_rounded:
+            raise ValueError(f"a double would round {text}")
+    return doubles
+
+
 def _is_native_json(kind: pa.DataType) -> bool:
     """Whether JSON itself has the type, so that Arrow's reader needs none of our spellings."""
     if pa.types.is_struct(kind):
@@ -264,7 +288,7 @@ def _may_widen(texts: Any, target: pa.DataType) -> bool:
     if texts is None or target != pa.int64():
         return bool(pa.types.is_nested(target))
     try:
-        _parse(texts, pa.float64())
+        _doubles(texts)
     except (ValueError, pa.ArrowNotImplementedError):
         return False
     return True
@@ -522,7 +546,9 @@ class Source:
             text = pa.array([self.partitions.get(field.name)], pa.string())
             return _parse(text, field.type).take(np.zeros(rows, np.int8))
         planned, stored = self.planned[field.name], self.stored.get(field.name)
-        is_guess = planned["type"]["name"] in ("inferred", "number")
+        if planned["type"]["name"] == "number":
+            return _doubles(values)
+        is_guess = planned["type"]["name"] == "inferred"
         if stored and (stored == planned or (is_guess and stored["kind"] == planned["kind"])):
             return values
         return _parse(values, field.type) if values.type == pa.string() else values.cast(field.type)

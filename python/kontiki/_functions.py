@@ -209,7 +209,7 @@ def fingerprint(value: Any) -> Fingerprint:
     """A digest of functions, the values that they capture and the modules that they import.
 
     The user's modules count by their contents, with all that they import in turn, and installed
-    ones by the time of their installation.
+    ones by the time of their installation. The environment variables that they name count too.
     """
     mentions = _Mentions(set(), set())
     own: dict[str, str] = {}
@@ -236,12 +236,16 @@ def fingerprint(value: Any) -> Fingerprint:
     described.update(repr(sorted((own | installed).items())).encode())
     for variable in _globals_of(own):
         mentions.add(variable)
-    return Fingerprint(described.hexdigest(), own, _prefixes(mentions.texts, own))
+    # A shell sets `_` to its latest command, and as a string that is only a separator.
+    names = sorted(mentions.texts & os.environ.keys() - {"_"})
+    environment = {name: os.environ[name] for name in names}
+    described.update(ascii(environment).encode())
+    texts = mentions.texts | set(environment.values())
+    return Fingerprint(described.hexdigest(), own, _prefixes(texts, own))
 
 
 def _prefixes(texts: set[str], modules: Iterable[str]) -> list[str]:
     """The starts of the absolute paths that functions can build from these strings."""
-    texts |= {os.environ[it] for it in texts if it.isidentifier() and it in os.environ}
     texts |= {found for it in texts for found in _QUOTED_PATH.findall(it)}
     starts = {_VARIABLE.split(it)[0] for it in texts} - {"", "/"}
     absolute = {it for it in map(os.path.expanduser, starts) if it.startswith("/")}

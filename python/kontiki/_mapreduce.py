@@ -322,6 +322,7 @@ def mapreduce(
         "chained": is_chained,
         "typed": is_table if typed is None else typed,
         "whole_files": whole_files,
+        "keeps_bytes": "--encoding=bytes" in "=".join(options),
         "with_path": with_path,
         "links": {path: f"kontiki_file_{number}" for number, path in enumerate(inner)},
     }

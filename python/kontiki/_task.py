@@ -11,6 +11,7 @@ import contextlib
 import datetime
 import gc
 import importlib
+import importlib.util
 import io
 import itertools
 import json
@@ -65,6 +66,10 @@ _END = b"\x01"
 # A lone surrogate, which no valid text has, and a name.
 _DECIMAL_MARK = "\udfffdecimal:"
 _MARKED = re.compile(f'"{_DECIMAL_MARK}([-+.0-9E]+)"')
+_ENCODING_HINT = (
+    'name its encoding, as in options=["--encoding=windows-1252"], keep its bytes with'
+    " --encoding=bytes, or leave it out with --skip-bad-records=N"
+)
 _NINE = ord("9")
 _EXACT = Context(prec=MAX_PREC)
 # The types of pandas' missing values.
@@ -221,10 +226,25 @@ def hashable(key: Any) -> Any:
 Convert = Callable[[Any], Any]
 
 
+def _has_nanoseconds(text: str) -> bool:
+    return bool(text.partition(".")[2][6:9].strip("0"))
+
+
 def _timestamp(text: str) -> datetime.datetime:
-    # Python has no nanoseconds.
-    moment = datetime.datetime.fromisoformat(text[:26].removesuffix(" +0"))
-    return moment.replace(tzinfo=datetime.timezone.utc) if text.endswith("+00:00") else moment
+    zone = datetime.timezone.utc if text.endswith("+00:00") else None
+    text = text.removesuffix(" +00:00")
+    if not _has_nanoseconds(text):
+        return datetime.datetime.fromisoformat(text[:26]).replace(tzinfo=zone)
+    if not importlib.util.find_spec("pandas"):
+        raise ValueError(f"{text} has nanoseconds: install pandas, or declare its column as text")
+    moment: datetime.datetime = importlib.import_module("pandas").Timestamp(text, tz=zone)
+    return moment
+
+
+def _time(text: str) -> datetime.time:
+    if _has_nanoseconds(text):
+        raise ValueError(f"{text} has nanoseconds: use batches, or declare its column as text")
+    return datetime.time.fromisoformat(text[:15])
 
 
 # For the types that JSON lacks, how a value is restored from its text.
@@ -233,7 +253,7 @@ _CONVERTERS: dict[str, Convert] = {
     "date": datetime.date.fromisoformat,
     "double": float,
     "float": float,
-    "time": lambda text: datetime.time.fromisoformat(text[:15]),
+    "time": _time,
     "timestamp": _timestamp,
 }
 
@@ -262,17 +282,6 @@ def _exact_number(text: str) -> float | Decimal:
     number = float(text)
     is_exact = len(text) <= sys.float_info.dig or repr(number) == text
     return number if is_exact or Decimal(repr(number)) == Decimal(text) else Decimal(text)
-
-
-def _lines(batch: bytes) -> list[str]:
-    try:
-        return batch.decode().split("\n")[:-1]
-    except UnicodeDecodeError:
-        lines = batch.decode(errors="replace").split("\n")[:-1]
-    count = sum("\ufffd" in line for line in lines)
-    note = b"lines whose invalid bytes became U+FFFD (see --encoding)"
-    os.write(2, b"reporter:counter:table,%b,%d\n" % (note, count))
-    return lines
 
 
 def row_decoder(
@@ -326,6 +335,7 @@ class Task:
         self.is_chained: bool = job.get("chained", False)
         self.is_typed: bool = job.get("typed", False)
         self.has_files: bool = job["whole_files"]
+        self.errors = "surrogateescape" if job.get("keeps_bytes") else "strict"
         self.out, self.rejections = out, rejections
         # The records or keys that were read, and those among them that have not been started.
         self.read: tuple[int, Iterator[Any]] = (0, iter(()))
@@ -358,7 +368,7 @@ class Task:
                     if "key" in row and "value" in row:
                         row["key"] = hashable(row["key"])
             else:
-                records = _lines(batch)
+                records = self.lines(batch)
             if self.reducer is None:
                 for record in self.track(records):
                     _write_rows(_yielded(mapper(record), "mapper"), self.out)
@@ -375,6 +385,21 @@ class Task:
                 self.shrink()
         self.combine(2)
         self.flush()
+
+    def lines(self, batch: bytes) -> list[str]:
+        """A line that is not UTF-8 is a bad record: a replaced byte could merge two keys."""
+        with contextlib.suppress(UnicodeDecodeError):
+            return batch.decode(errors=self.errors).split("\n")[:-1]
+        lines = []
+        for line in batch.split(b"\n")[:-1]:
+            try:
+                lines.append(line.decode())
+            except UnicodeDecodeError:
+                error = ValueError(f"the line {line!r:.200} is not UTF-8: {_ENCODING_HINT}")
+                if not self.rejections.allowed:
+                    raise error from None
+                self.rejections.add(line, error)
+        return lines
 
     def or_rejected(self, mapper: Callable[[Any], Any], record: Any) -> list[Any]:
         """All results for a record, or none if the mapper fails on it twice."""

@@ -237,6 +237,55 @@ class Results(Job):
         listed = Path(result.location, "_kontiki/skipped.jsonl").read_text().splitlines()
         self.assertEqual([json.loads(it)["record"] for it in listed], ["{'n': 0}"] * 2)
 
+    def test_a_line_that_is_not_utf_8_is_refused_decoded_kept_or_skipped(self) -> None:
+        path = self.dir / "menu.txt"
+        path.write_bytes(b"tea\ncaf\xe9\ncaf\xe8\n")
+
+        def keys(*options: str) -> list[str]:
+            result = kontiki.mapreduce(
+                lambda line: [(line, 1)],
+                lambda key, ones: [(key, sum(ones))],
+                input=path,
+                workers=1,
+                options=[*ONCE, *options],
+            )
+            return sorted(key for key, _ in result.items())
+
+        with self.assertRaisesRegex(kontiki.KontikiError, r"caf\\xe9' is not UTF-8.*--encoding"):
+            keys()
+        self.assertEqual(keys("--encoding=windows-1252"), ["caf\xe8", "caf\xe9", "tea"])
+        self.assertEqual(keys("--encoding", "bytes"), ["caf\udce8", "caf\udce9", "tea"])
+        self.assertEqual(keys("--skip-bad-records=2"), ["tea"])
+
+    def test_a_batch_rounds_no_integer_or_decimal_beside_fractions(self) -> None:
+        self.parquet("a", n=[0.5])
+        for exact in (3, Decimal("3.000000000000000000"), 2**60):
+            self.parquet("b", n=[exact])
+            self.assertEqual(self.job(None), pa.table({"n": [0.5, float(exact)]}))
+        for long in (2**53 + 1, Decimal("0.12345678901234567891")):
+            self.parquet("b", n=[long])
+            with self.assertRaisesRegex(kontiki.KontikiError, f"a double would round {long}"):
+                self.job(None)
+        path = self.jsonl([{"n": 0.5}, {"n": 2**53 + 1}])
+        with self.assertRaisesRegex(kontiki.KontikiError, "would round 9007199254740993"):
+            self.job(None, input=path)
+        self.assertEqual(self.job(None, input=path, schema={"n": "double"})["n"][1].as_py(), 2**53)
+
+    def test_a_row_keeps_its_nanoseconds(self) -> None:
+        times = pd.to_datetime([1, 2, 3_000], utc=True)
+        frame = pd.DataFrame({"utc": times, "local": times.tz_localize(None)})
+        result = kontiki.mapreduce(
+            lambda row: [((row["utc"], row["local"]), 1)],
+            lambda key, _: [{"utc": key[0], "local": key[1]}],
+            input=frame,
+            workers=1,
+            output_schema={"utc": "timestamptz(9)", "local": "timestamp(9)"},
+        )
+        self.assertEqual(list(result.rows()), frame.to_dict("records"))
+        self.parquet("a", at=pa.array([1], pa.time64("ns")))
+        with self.assertRaisesRegex(kontiki.KontikiError, "has nanoseconds"):
+            self.job(lambda row: [row], batches=False, rows=True, typed=True)
+
     def test_a_record_may_be_a_whole_file(self) -> None:
         files = {"a.wav": b"RIFF\0\n\xff", "b.gz": gzip.compress(b"x"), "c.csv": b""}
         (self.dir / "in").mkdir()
@@ -377,6 +426,19 @@ class KeptWork(Job):
             self.assertEqual(job.run(scale, overwrite=True), ("012", None))
             write(10)
             self.assertEqual(job.run(scale, overwrite=True), ("01234", [0, 10, 20, 30, 40]))
+
+    def test_a_changed_environment_variable_is_noticed(self) -> None:
+        job = Letters(self)
+
+        def scale(it: pa.Table) -> Any:
+            return {"n": [it["n"][0].as_py() * int(os.environ["FACTOR"])]}
+
+        with mock.patch.dict("os.environ", FACTOR="1"):
+            self.assertEqual(job.run(scale), ("012", None))
+        with mock.patch.dict("os.environ", FACTOR="10"):
+            self.assertEqual(job.run(scale, keep_tasks=True), ("01234", [0, 10, 20, 30, 40]))
+        with mock.patch.dict("os.environ", FACTOR="10", UNRELATED="1"):
+            self.assertEqual(job.run(scale, overwrite=True), ("", [0, 10, 20, 30, 40]))
 
     def test_a_corrected_file_whose_path_comes_from_the_data_is_noticed(self) -> None:
         file = self.dir / "far away/n.parquet"

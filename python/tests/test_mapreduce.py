@@ -93,11 +93,6 @@ class Tasks(unittest.TestCase):
             expected = sorted(itertools.chain(*lines), key=lambda pair: order(pair[0]))
             self.assertEqual(repr(found), repr(expected))
 
-    def test_lines_with_invalid_bytes_are_counted(self) -> None:
-        with mock.patch("os.write") as write:
-            self.assertEqual(_task._lines(b"a\ncaf\xe9\n"), ["a", "caf\ufffd"])
-        self.assertRegex(write.call_args.args[1], rb"^reporter:counter:table,.*--encoding\),1\n")
-
     def test_a_dict_is_not_taken_for_a_pair(self) -> None:
         functions = pickle.dumps((pairs_of, total, None, None))
         job = {"functions": functions, "with_path": False, "rows": False, "whole_files": False}

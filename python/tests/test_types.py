@@ -76,12 +76,12 @@ class Types(unittest.TestCase):
         def chosen(row: dict[str, Any]) -> list[tuple[str, str]]:
             return [(name, repr(row[name])) for name in ("utc", "floats", "cents", "nested")]
 
-        at = datetime.datetime(2024, 3, 5, 10, 0, 0, 123456)
+        at = pd.Timestamp("2024-03-05 10:00:00.123456789")
         expected = {
             "utc": at.replace(tzinfo=datetime.timezone.utc),
             "floats": [float("nan"), float("inf"), float("-inf")],
             "cents": Decimal("-0.50"),
             "nested": {"at": [at], "by": {"k": at}},
         }
-        result = kontiki.mapreduce(chosen, input=Frame(), workers=1)
+        result = kontiki.mapreduce(chosen, input=Frame(), schema={"clock": "text"}, workers=1)
         self.assertEqual(list(result.items()), chosen(expected))

@@ -111,6 +111,7 @@ impl Type {
                 Self::Number
             }
             (_, Self::Number) if self.kind() == Some(Kind::Number) => Self::Number,
+            (Self::Float | Self::Double, _) if other.exceeds_double() => Self::Number,
             (Self::Float | Self::Double, _) if is_number => Self::Double,
             (Self::Integer { bits, is_signed }, Self::Integer { bits: more, is_signed: same })
                 if is_signed == same =>
@@ -128,6 +129,11 @@ impl Type {
                 }
             }
         })
+    }
+
+    /// Whether this is a type of exact numbers, some of which a double would round.
+    fn exceeds_double(&self) -> bool {
+        self.digits().is_some_and(|(whole, scale)| whole.saturating_add(scale) > f64::DIGITS)
     }
 
     /// The most digits before and after the point of an exact number.
@@ -353,7 +359,10 @@ mod tests {
         for (a, b, expected) in [
             ("int32", "integer", "int64"),
             ("int32", "decimal(5,2)", "decimal(12,2)"),
-            ("float32", "integer", "double"),
+            ("float32", "int32", "double"),
+            ("double", "decimal(15,2)", "double"),
+            ("float32", "integer", "number"),
+            ("double", "decimal(16,2)", "number"),
             ("date", "timestamp(3)", "timestamp(3)"),
             ("timestamptz(3)", "timestamp(9)", "timestamptz(9)"),
             ("text", "date", "date"),

@@ -177,6 +177,23 @@ fn equal_numbers_in_files_of_different_types_are_one_distinct_row() {
     assert_eq!(sorted(&found), [r#"{"x":0.5}"#, r#"{"x":1.0}"#, r#"{"x":2.0}"#]);
 }
 
+#[test]
+fn doubles_in_one_file_do_not_round_the_integers_of_another() {
+    let world = World::new();
+    let file = |name, values| write(&world, name, vec![("x", values)], WriterVersion::PARQUET_1_0);
+    let whole = file("a.parquet", Arc::new(Int64Array::from(vec![(1 << 53) + 1])) as ArrayRef);
+    for (double, expected) in [
+        (0.5, [r#"{"x":0.5}"#, r#"{"x":9007199254740993.0}"#]),
+        (f64::INFINITY, [r#"{"x":"9007199254740993"}"#, r#"{"x":"Infinity"}"#]),
+    ] {
+        let inputs = [whole.clone(), file("b.parquet", Arc::new(Float64Array::from(vec![double])))];
+        let by = [("by", "x")];
+        for (job, args) in [("convert", &by[..0]), ("distinct", &[]), ("sort", &by), ("top", &by)] {
+            assert_eq!(sorted(&stored(&world, job, args, &inputs)), expected, "{job}");
+        }
+    }
+}
+
 /// The first pass reads the key in larger batches than the second reads the wide rows.
 #[test]
 fn top_finds_its_rows_among_wide_ones() {

@@ -89,6 +89,8 @@ struct Observed {
     scale_min: usize,
     /// Whether a `DOUBLE` would change the digits of a value.
     is_too_precise: bool,
+    /// Whether one such value is an integer, and so may be an identifier.
+    has_long_integer: bool,
     /// Whether a value has an exponent, or is not finite.
     is_float: bool,
 }
@@ -101,6 +103,7 @@ impl Observed {
         padded_scale: 0,
         scale_min: usize::MAX,
         is_too_precise: false,
+        has_long_integer: false,
         is_float: false,
     };
 
@@ -111,13 +114,15 @@ impl Observed {
         }
         let [whole, fraction] = split_point(text.strip_prefix(b"-").unwrap_or(text));
         let is_float = !whole.iter().chain(fraction).all(u8::is_ascii_digit);
+        let is_too_precise = !is_float && !fits_double(text);
         Self {
             kind,
             whole: whole.len(),
             scale: fraction.len(),
             padded_scale: if fraction.ends_with(b"0") { fraction.len() } else { 0 },
             scale_min: if fraction.is_empty() { usize::MAX } else { fraction.len() },
-            is_too_precise: !is_float && !fits_double(text),
+            is_too_precise,
+            has_long_integer: is_too_precise && fraction.is_empty(),
             is_float,
         }
     }
@@ -149,6 +154,7 @@ impl Observed {
         self.padded_scale = self.padded_scale.max(other.padded_scale);
         self.scale_min = self.scale_min.min(other.scale_min);
         self.is_too_precise |= other.is_too_precise;
+        self.has_long_integer |= other.has_long_integer;
         self.is_float |= other.is_float;
     }
 
@@ -172,8 +178,8 @@ impl Observed {
             _ => match kind {
                 ColumnType::Boolean => Type::Boolean,
                 ColumnType::Int64 => Type::INT64,
-                ColumnType::Double => Type::Double,
-                ColumnType::Null | ColumnType::BigInteger | ColumnType::String => Type::Text,
+                ColumnType::Double if !self.has_long_integer => Type::Double,
+                _ => Type::Text,
             },
         }
     }
