@@ -12,10 +12,10 @@ use crate::report::{self, Row, Table, number};
 use crate::summary;
 
 const PAGES: &str = "docs/benchmarks";
-const HEADLINES: &str = "docs/benchmarks.md";
+const HEADLINES: &str = "README.md";
 const HEADER: &str = "| Measurement | Kontiki | Peer | Ratio |";
 
-/// Updates the table's excerpt and its headline ratios, where the manual has them.
+/// Updates the table's excerpt in the manual, and its headline ratios in the README.
 pub(super) fn save(table: &Table) -> Result<()> {
     let origin = format!("{} ({})", report::commit(), report::cpu_model());
     for (path, old) in report::pages(PAGES)? {
@@ -117,6 +117,18 @@ mod tests {
                       | `kv` | SET | Valkey | 7 |\n| `kv` | GET | Valkey | 8 |";
         let after = update_headlines(before.to_owned(), &rows()).unwrap();
         assert_eq!(after, before.replace('7', "1.50"));
+    }
+
+    #[test]
+    fn every_headline_is_the_ratio_of_a_row_in_the_manual() {
+        let pages = report::pages(PAGES).unwrap();
+        let readme = fs::read_to_string(sh::root().join(HEADLINES)).unwrap();
+        for headline in summary::parse(&readme, "").unwrap() {
+            let mut lines = pages.iter().flat_map(|(_, text)| text.lines());
+            let row = lines.find(|it| names(it) == Some((&headline.what, &headline.peer)));
+            let ratio = format!("{:.2}", headline.ratio);
+            assert_eq!(row.map(|it| summary::cells(it)[3]), Some(&*ratio), "{}", headline.what);
+        }
     }
 
     #[test]

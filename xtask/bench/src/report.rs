@@ -266,8 +266,7 @@ fn output(program: &str, args: &[&str]) -> Option<String> {
 pub(super) fn commit() -> String {
     let mut commit = output("git", &["describe", "--always"]).unwrap_or_default();
     // Earlier benchmarks have written their results, which does not affect this one.
-    let changed =
-        output("git", &["diff", "--name-only", "HEAD", "--", ":!docs", ":!bench/results"]);
+    let changed = output("git", &["diff", "--name-only", "HEAD", "--", ":!*.md", ":!docs"]);
     if changed.is_some_and(|files| !files.is_empty()) {
         commit.push_str("-dirty");
     }
