@@ -2,17 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
+use std::iter::repeat;
 
 use mapreduce_core::{Digest as CoreDigest, Receipt, ReduceDone, Tally, Verdict, check_receipt};
 use mapreduce_data::storage::{self, Storage};
 use mapreduce_data::{
-    Contents, Digest, InputError, Split, StreamDigest, find_inputs, input_digest, len_now,
-    read_columns_like,
+    Contents, Digest, InputError, Split, StreamDigest, find_inputs, input_digest, input_mark,
+    len_now, read_columns_like,
 };
 use stdx::error::describe;
 
 use crate::coordinator::publish::{self, Input, Inputs, Manifest, OutputFile};
 use crate::error::{Context as _, Error};
+use crate::spec::MapInput;
 use crate::{concatenation, file_lists, formats};
 
 /// The result of verifying an output.
@@ -100,10 +102,13 @@ impl InputsNow {
         let splits = input.split.splits();
         let marks = input.marks.iter().copied().map(Some);
         let mut digests = Vec::with_capacity(splits.len());
-        for (split, mark) in splits.iter().zip(marks.chain(std::iter::repeat(None))) {
+        for (at, (split, mark)) in splits.iter().zip(marks.chain(repeat(None))).enumerate() {
             let found = compare_file(split, mark, columns);
             digests.extend(found.as_ref().ok().and_then(|(_, digest)| *digest));
-            self.note(found.map(|(found, _)| found));
+            self.note(found.and_then(|(found, _)| match found {
+                Found::Same => compare_header(&input.split, at),
+                other => Ok(other),
+            }));
         }
         let is_other = CoreDigest(input_digest(&digests).to_u128()) != input.read.digest;
         if digests.len() == splits.len() && is_other {
@@ -129,6 +134,17 @@ fn compare_len(split: &Split) -> Result<Found, InputError> {
             Found::Changed(format!("{location} has {len} bytes, and had {before}"))
         }
         Some(_) => Found::Same,
+    })
+}
+
+/// Compares the start of a map's file, if it may have a header.
+fn compare_header(input: &MapInput, at: usize) -> Result<Found, InputError> {
+    let Split { location, file_len, .. } = &input.splits()[at];
+    Ok(match input.marks().get(at) {
+        Some(mark @ Some(_)) if input_mark(location, *file_len)? != *mark => {
+            Found::Changed(format!("{location} has the same records, but another header or form"))
+        }
+        _ => Found::Same,
     })
 }
 
@@ -177,7 +193,7 @@ fn compare_parts(maps: &[Input], columns: Option<&[String]>) -> Result<Found, In
             }
         }
     }
-    Ok(Found::Same)
+    compare_header(&maps[0].split, 0)
 }
 
 /// Reads the receipt in an output: a directory, or the URL of a prefix in an object store.

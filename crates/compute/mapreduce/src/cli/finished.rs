@@ -13,7 +13,7 @@ use crate::error::{Context as _, Error};
 use crate::{transfer, verify};
 
 const FILE: &str = "_kontiki/finished.json";
-/// How much of the start of each input is compared here. A receipt does not cover headers.
+/// How much of the start of each input is compared here. A receipt lacks objects' headers.
 const HEAD_BYTES: u64 = 64 << 10;
 
 /// A chain of steps, as it was before it ran.

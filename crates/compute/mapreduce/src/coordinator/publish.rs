@@ -506,7 +506,7 @@ fn inputs_of(job: &str, planned: &Planned, receipt: &mut Receipt) -> Inputs {
     let columns = planned.columns.clone().filter(|_| files.any(|it| it.format == Format::Parquet));
     let maps = planned.splits.iter().cloned().zip(&mut receipt.maps);
     let input = |(split, map): (MapInput, &mut TaskReceipt<MapDone>)| Input {
-        split: split.with_marks(Vec::new()),
+        split: split.with_marks_of_headers(),
         read: map.done.input,
         marks: std::mem::take(&mut map.done.marks),
     };

@@ -84,6 +84,28 @@ fn inputs_that_changed_since_are_told_from_output_that_was_altered() {
 }
 
 #[test]
+fn a_changed_header_is_a_changed_input() {
+    // One file has several maps, and many files share one.
+    for (files, rows) in [(1, 400), (300, 1)] {
+        let lab = Lab::new(0);
+        let write = |number: usize, header: &str| {
+            let text = format!("{header}\n{}", "1,2\n".repeat(rows));
+            fs::write(lab.input().join(format!("{number}.csv")), text).unwrap();
+        };
+        (0..files).for_each(|number| write(number, "a,b"));
+        succeeded(&lab.run("groupby", &["--arg", "by=a", "--workers", "1", "--split-size", "500"]));
+        let verify = || Command::new(program()).arg("verify").arg(lab.output()).output().unwrap();
+        write(files / 2, "a,b");
+        succeeded(&verify());
+        write(files / 2, "b,a");
+        let found = verify();
+        let text = String::from_utf8([found.stdout, found.stderr].concat()).unwrap();
+        assert_eq!(found.status.code(), Some(1), "{text}");
+        assert!(text.contains(&format!("/{}.csv has the same records", files / 2)), "{text}");
+    }
+}
+
+#[test]
 fn a_job_that_is_not_deterministic_is_reported() {
     let lab = Lab::new(2);
     let text = failed(&lab.run("random", &["--workers", "2", "--audit", "1"]));
