@@ -120,7 +120,7 @@ fn private_directory(parent: &Path) -> std::io::Result<TempDir> {
 /// Creates the directory with all its files at once, so that concurrent processes agree on one CA.
 fn issue_into(directory: &Path) -> std::io::Result<()> {
     let parent = directory.parent().expect("it is within the state directory");
-    files::make_dir(parent)?;
+    files::make_private_dir(parent)?;
     let mut staged = private_directory(parent)?;
     for (name, text) in issue("kontiki system user").map_err(std::io::Error::other)? {
         files::replace_private(&staged.path().join(name), text.as_bytes())?;

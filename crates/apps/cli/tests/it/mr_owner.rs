@@ -3,6 +3,7 @@
 //! Another user is a process with another state directory: it cannot read the owner's certificate.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::process::Command;
 
 use crate::cluster::{Process, wait_until};
@@ -33,6 +34,14 @@ fn is_refused(work: &Workdir, line: &str, words: &str) {
 fn anonymous(work: &Workdir, certificates: &str) -> &'static str {
     work.write("anonymous/ca.crt", &work.read(&format!("{certificates}/ca.crt")));
     "--tls-dir anonymous"
+}
+
+/// The game keeps its secret there too, and warns if others can enter.
+#[test]
+fn the_state_directory_is_private() {
+    let work = Workdir::new();
+    let _coordinator = serve(&work, "ann", "mr coordinator --listen 127.0.0.1:0");
+    assert_eq!(fs::metadata(work.path("ann/kontiki")).unwrap().mode() & 0o777, 0o700);
 }
 
 #[test]
