@@ -21,6 +21,7 @@ use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum as _};
 use cli_base::note;
 use cli_base::process::{Signals, runtime};
+use rustix::process::Signal;
 
 use crate::parts::{Part, Tour};
 use crate::report::{Detail, Report};
@@ -67,6 +68,7 @@ async fn run_parts(args: &DemoArgs) -> Result<ExitCode> {
                 None
             }
             signal = signals.next() => Some(signal),
+            () = cli_base::output::closed() => Some(Signal::PIPE),
         };
         shell.close()?;
         if let Some(signal) = interruption {

@@ -84,3 +84,13 @@ fn an_interrupted_part_leaves_nothing_behind() {
         assert_nothing_is_left(directory.path());
     }
 }
+
+#[test]
+fn a_tour_ends_when_its_reader_has_gone() {
+    let directory = TempDir::new().unwrap();
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let status = demo(directory.path(), &[]).stdout(writer).stderr(Stdio::null()).status();
+    assert_eq!(status.unwrap().code(), Some(141));
+    assert_nothing_is_left(directory.path());
+}
