@@ -21,7 +21,7 @@ import tempfile
 import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator
-from decimal import Decimal
+from decimal import MAX_PREC, Context, Decimal
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, NamedTuple
 
@@ -59,6 +59,9 @@ FILE_FRAME = 1 << 63
 HELD_TABLES_MAX = 1_024
 # The rows that are decoded to learn the size of a file's strings and lists.
 PROBED_ROWS = 64
+# From here on, a double has too few digits for cents, and soon for integers.
+LARGE_NUMBER = 1e13
+_EXACT = Context(prec=MAX_PREC)
 # A reduce task holds a frame of each map task while it merges them, so many tasks write smaller
 # frames, down to a size that is still worth its overhead.
 MERGED_BYTES, FRAME_BYTES_MIN = 64 << 20, 512 << 10
@@ -173,10 +176,13 @@ def _parse(texts: Any, target: pa.DataType) -> Any:
     import pyarrow.compute as pc
 
     if pa.types.is_nested(target):
-        # Arrow refuses what it would have to convert, and only the slow reader names a misfit.
+        # Arrow refuses what it would have to convert, and only the slow reader names a misfit or
+        # notices a number that is rounded.
         if len(texts) and _is_native_json(target):
             with contextlib.suppress(pa.ArrowInvalid):
-                return _read_json(texts, target)
+                array = _read_json(texts, target)
+                if not _has_large_double(array):
+                    return array
         exact = json.JSONDecoder(
             parse_float=_Number, parse_int=_Number, parse_constant=_Number
         ).decode
@@ -191,26 +197,43 @@ def _parse(texts: Any, target: pa.DataType) -> Any:
     return texts if target == pa.string() else pc.ascii_trim_whitespace(texts).cast(target)
 
 
+class _RoundingError(ValueError):
+    """A number does not fit a column of doubles that the user has not declared."""
+
+
+def _is_large(numbers: Any) -> Any:
+    import pyarrow.compute as pc
+
+    return pc.greater_equal(pc.abs(numbers), LARGE_NUMBER)
+
+
+def _has_large_double(array: pa.Array) -> bool:
+    if pa.types.is_struct(array.type):
+        return any(map(_has_large_double, array.flatten()))
+    if pa.types.is_list(array.type):
+        return _has_large_double(array.flatten())
+    return bool(array.type == pa.float64() and _is_large(array).true_count)
+
+
 def _doubles(values: Any) -> Any:
-    """Numbers, or their texts, as doubles. Refuses to round an integer or a decimal."""
+    """Numbers, or their texts, as doubles. Refuses to round a large number or a stored decimal."""
     import pyarrow.compute as pc
 
     if pa.types.is_floating(values.type):
         return values.cast(pa.float64())
     texts = values.cast(pa.string())
     doubles = _parse(texts, pa.float64())
-    is_decimal = pa.types.is_decimal(values.type)
-    if is_decimal:
+    if pa.types.is_decimal(values.type):
         suspects = pc.greater(pc.binary_length(texts), sys.float_info.dig)
     else:
-        suspects = pc.greater_equal(pc.abs(doubles), 2.0**53)
+        suspects = pc.and_(_is_large(doubles), pc.is_finite(doubles))
     for text in texts.filter(suspects).to_pylist():
-        if is_decimal:
-            is_rounded = Decimal(repr(float(text))) != Decimal(text)
-        else:
-            is_rounded = text.strip().lstrip("-").isdigit() and float(text) != int(text)
-        if is_rounded:
-            raise ValueError(f"a double would round {text}")
+        exact, double = Decimal(text), float(text)
+        # A double is printed in its shortest form, or with a given number of digits.
+        if exact != Decimal(repr(double)) and exact != Decimal(double).quantize(
+            exact, None, _EXACT
+        ):
+            raise _RoundingError(f"a double would round {text}")
     return doubles
 
 
@@ -268,7 +291,8 @@ def _from_json(values: list[Any], target: pa.DataType) -> pa.Array:
         if value is not None and not _fits(value, target):
             raise ValueError(f"found {value!r:.80}")
     if not pa.types.is_nested(target):
-        return _parse(pa.array(values).cast(pa.string()), target)
+        texts = pa.array(values).cast(pa.string())
+        return _doubles(texts) if target == pa.float64() else _parse(texts, target)
     mask = pa.array([value is None for value in values], pa.bool_())
     values = [value or {} for value in values]
     if pa.types.is_struct(target):
@@ -288,7 +312,7 @@ def _may_widen(texts: Any, target: pa.DataType) -> bool:
     if texts is None or target != pa.int64():
         return bool(pa.types.is_nested(target))
     try:
-        _doubles(texts)
+        _parse(texts, pa.float64())
     except (ValueError, pa.ArrowNotImplementedError):
         return False
     return True
@@ -530,6 +554,11 @@ class Source:
         for field in self.schema:
             try:
                 arrays.append(self.column(field, columns.get(field.name), rows))
+            except _RoundingError as error:
+                raise ValueError(
+                    f"{self.location}: the column {field.name!r} has fractions, and {error}:"
+                    " declare it with schema= as text or a decimal, or as double to allow that"
+                ) from None
             except (ValueError, pa.ArrowNotImplementedError, pa.ArrowTypeError) as error:
                 is_late = not self.is_parquet and _may_widen(columns.get(field.name), field.type)
                 late = f", and {LATE_SURPRISE}" if is_late else ""

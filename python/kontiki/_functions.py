@@ -36,6 +36,8 @@ _RANDOM = ("random", "numpy.random")
 # A path within SQL or a command line, and what ends the fixed part of a pattern or template.
 _QUOTED_PATH = re.compile(r"""(?<=['"])[/~][^'"]*|(?<=[ =])/[^\s'"]+""")
 _VARIABLE = re.compile(r"[*?\[{%\n\0]")
+# An environment variable in a command line, or for `os.path.expandvars`.
+_EXPANDED = re.compile(r"\$\{?(\w+)")
 # Longer strings are data, and so are more strings than this that are no absolute paths.
 _NAME_LENGTH_MAX, _NAMES_MAX = 4_096, 10_000
 
@@ -236,8 +238,9 @@ def fingerprint(value: Any) -> Fingerprint:
     described.update(repr(sorted((own | installed).items())).encode())
     for variable in _globals_of(own):
         mentions.add(variable)
+    expanded = {name for it in mentions.texts for name in _EXPANDED.findall(it)}
     # A shell sets `_` to its latest command, and as a string that is only a separator.
-    names = sorted(mentions.texts & os.environ.keys() - {"_"})
+    names = sorted((mentions.texts | expanded) & os.environ.keys() - {"_"})
     environment = {name: os.environ[name] for name in names}
     described.update(ascii(environment).encode())
     texts = mentions.texts | set(environment.values())

@@ -15,6 +15,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from decimal import Decimal
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Literal, NoReturn, Protocol
@@ -110,7 +111,12 @@ class Result:
 
         if self._parquet_files():
             return self.to_arrow().to_pandas()
-        return pandas.DataFrame(self._columns())
+        columns: dict[str, Any] = self._columns()
+        for name, values in columns.items():
+            # pandas would turn integers with nulls into floats.
+            if _has_long_integer(values) and None in values:
+                columns[name] = pandas.Series(values, dtype=object)
+        return pandas.DataFrame(columns)
 
     def to_polars(self) -> Any:
         """Returns the rows as a `polars.DataFrame`."""
@@ -138,7 +144,7 @@ class Result:
         rows = list(self.rows())
         names = [column["name"] for column in self._metadata("manifest.json").get("columns", [])]
         found = dict.fromkeys(itertools.chain(names, *rows))
-        return {name: [row.get(name) for row in rows] for name in found}
+        return {name: _unrounded([row.get(name) for row in rows]) for name in found}
 
     def _metadata(self, name: str) -> Any:
         if "://" in self.location:
@@ -148,6 +154,18 @@ class Result:
         if not Path(self.location, "_SUCCESS").exists():
             raise KontikiError(f"{self.location} has no _SUCCESS: it is not a finished output")
         return json.loads(Path(self.location, "_kontiki", name).read_bytes())
+
+
+def _has_long_integer(values: list[Any]) -> bool:
+    return any(type(it) is int and abs(it) > 2**53 for it in values)
+
+
+def _unrounded(values: list[Any]) -> list[Any]:
+    """A column's numbers as decimals, if its floats would make a frame round the others."""
+    kinds = set(map(type, values))
+    if float not in kinds or not (Decimal in kinds or _has_long_integer(values)):
+        return values
+    return [Decimal(repr(it)) if type(it) in (int, float) else it for it in values]
 
 
 Input = Location | Result | Frame

@@ -266,10 +266,31 @@ class Results(Job):
             self.parquet("b", n=[long])
             with self.assertRaisesRegex(kontiki.KontikiError, f"a double would round {long}"):
                 self.job(None)
-        path = self.jsonl([{"n": 0.5}, {"n": 2**53 + 1}])
-        with self.assertRaisesRegex(kontiki.KontikiError, "would round 9007199254740993"):
+        long, path = 2**53 + 1, self.dir / "n.csv"
+        for rows in (
+            [0.5, long],
+            [long, *[7] * 1_100, 0.5],
+            [[long, 0.5]],
+            [{"a": long}, {"a": 0.5}],
+        ):
+            with self.assertRaisesRegex(kontiki.KontikiError, f"would round {long}"):
+                self.job(None, input=self.jsonl([{"n": it} for it in rows]))
+        path.write_text("n\n0.5\n1234567890123456.78\n")
+        with self.assertRaisesRegex(kontiki.KontikiError, "would round 1234567890123456.78"):
             self.job(None, input=path)
-        self.assertEqual(self.job(None, input=path, schema={"n": "double"})["n"][1].as_py(), 2**53)
+        self.assertEqual(len(self.job(None, input=path, schema={"n": "double"})), 2)
+        doubles = [0.1, 1.7e18 + 256, 1e23, 2.0**47 + 0.1]
+        for form in ("{!r}", "{:.17g}", "{:.18e}", "{:f}"):
+            path.write_text("\n".join(["n", *map(form.format, doubles), ""]))
+            self.assertEqual(self.job(None, input=path), pa.table({"n": doubles}), form)
+
+    def test_a_frame_of_rows_rounds_no_integer(self) -> None:
+        long = 2**53 + 1
+        path = self.jsonl([{"id": long, "n": long}, {"id": None, "n": 0.5}])
+        result = kontiki.mapreduce(lambda row: [row], input=path, rows=True, workers=1)
+        expected = {"id": [long, None], "n": [long, Decimal("0.5")]}
+        self.assertEqual(result.to_pandas().to_dict("list"), expected)
+        self.assertEqual(result.to_arrow().to_pydict(), expected)
 
     def test_a_row_keeps_its_nanoseconds(self) -> None:
         times = pd.to_datetime([1, 2, 3_000], utc=True)
@@ -428,17 +449,19 @@ class KeptWork(Job):
             self.assertEqual(job.run(scale, overwrite=True), ("01234", [0, 10, 20, 30, 40]))
 
     def test_a_changed_environment_variable_is_noticed(self) -> None:
-        job = Letters(self)
+        tens = [0, 10, 20, 30, 40]
+        for read in (lambda: os.environ["FACTOR"], lambda: os.path.expandvars("${FACTOR}")):
+            job = Letters(self)
 
-        def scale(it: pa.Table) -> Any:
-            return {"n": [it["n"][0].as_py() * int(os.environ["FACTOR"])]}
+            def scale(it: pa.Table, read: Any = read) -> Any:
+                return {"n": [it["n"][0].as_py() * int(read())]}
 
-        with mock.patch.dict("os.environ", FACTOR="1"):
-            self.assertEqual(job.run(scale), ("012", None))
-        with mock.patch.dict("os.environ", FACTOR="10"):
-            self.assertEqual(job.run(scale, keep_tasks=True), ("01234", [0, 10, 20, 30, 40]))
-        with mock.patch.dict("os.environ", FACTOR="10", UNRELATED="1"):
-            self.assertEqual(job.run(scale, overwrite=True), ("", [0, 10, 20, 30, 40]))
+            with mock.patch.dict("os.environ", FACTOR="1"):
+                self.assertEqual(job.run(scale, overwrite=True), ("012", None))
+            with mock.patch.dict("os.environ", FACTOR="10"):
+                self.assertEqual(job.run(scale, overwrite=True, keep_tasks=True), ("01234", tens))
+            with mock.patch.dict("os.environ", FACTOR="10", UNRELATED="1"):
+                self.assertEqual(job.run(scale, overwrite=True), ("", tens))
 
     def test_a_corrected_file_whose_path_comes_from_the_data_is_noticed(self) -> None:
         file = self.dir / "far away/n.parquet"

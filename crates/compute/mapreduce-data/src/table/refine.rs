@@ -119,7 +119,11 @@ pub(crate) fn columns(
         samples.push(sample);
     }
     let field = |sample: Sample| {
-        let data_type = sample.shape.into_type().unwrap_or(Type::Text);
+        let data_type = match sample.shape {
+            // Only a type that the user has declared may round a value.
+            Shape::Double => Type::Number,
+            other => other.into_type().unwrap_or(Type::Text),
+        };
         let kind = data_type.kind()?;
         Some((sample.column, Field { kind, data_type, ..schema.field(sample.column) }))
     };

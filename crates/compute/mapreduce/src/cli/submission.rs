@@ -55,8 +55,9 @@ pub(super) async fn submit(
                 note!("note: {afresh}: its options or its table's columns were different");
             }
             (false, Some(Change::Mapper)) => note!(
-                "note: {afresh}: its mapper or side files were different. If its tasks are good, \
-                 stop this job and pass --trust-tasks (in Python, resume=\"keep\")"
+                "note: {afresh}: its mapper, or a side file or variable of that, was different. If \
+                 its tasks are good, stop this job and pass --trust-tasks (in Python, \
+                 resume=\"keep\")"
             ),
             (false, Some(Change::Reducer)) => note!("note: {resuming}; its reducer was different"),
             (false, None) => note!("note: {resuming}"),
