@@ -214,7 +214,13 @@ fn by_blocks(
         count_notes(split, &reader, collector);
         while let Some(block) = reader.next_block()? {
             context.cancel.check()?;
-            guard::call(|| mapper.map_block(block.bytes, collector)).map_err(TaskError::user)?;
+            let mut map = |lines: &[u8]| guard::call(|| mapper.map_block(lines, collector));
+            if let Err(error) = map(block.bytes) {
+                // The line that also fails alone is the one to report, or to skip.
+                let bad = block.records().find(|(_, line)| map(line).is_err());
+                state.position = bad.map(|(at, _)| input::position_of(state.digests.len(), at));
+                return Err(TaskError::user(error));
+            }
             let records = block.count();
             state.after(records, block.bytes.len() as u64, progress);
         }

@@ -46,6 +46,7 @@ pub use batch::Batch;
 pub(crate) use batch::Texts;
 pub(crate) use batch::{Array, Dictionary, Entries, Vector};
 pub(crate) use cell::LONE_EMPTY_TEXTS;
+pub(crate) use cell::check_utf8;
 pub use cell::{Cell, Dialect, Row};
 pub use decoder::Decoder;
 #[cfg(feature = "parquet")]

@@ -35,6 +35,7 @@ impl Job for Index {
 
 impl Mapper for Index {
     fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
+        self.words.check(record.bytes)?;
         for word in self.words.of(record.bytes) {
             out.emit(&self.words.composed(word), record.location.as_bytes())?;
         }

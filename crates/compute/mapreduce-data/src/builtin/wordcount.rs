@@ -47,6 +47,7 @@ struct Map {
 impl Mapper for Map {
     fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
         let one = 1_u64.to_le_bytes();
+        self.words.check(record.bytes)?;
         for word in self.words.of(record.bytes) {
             out.emit(&self.words.composed(word), &one)?;
         }

@@ -15,6 +15,7 @@ use crate::builtin::Arguments;
 use crate::builtin::scan;
 use crate::error::{SpecError, Stopped, UserError};
 use crate::function::{BlockMapper, Emit};
+use crate::table::check_utf8;
 
 /// The UTF-8 lead bytes of the combining diacritical marks.
 const ACCENTS: [u8; 2] = [0xcc, 0xcd];
@@ -34,6 +35,14 @@ impl Words {
             None | Some("whitespace") => Ok(Self::Whitespace),
             Some("letters") => Ok(Self::Letters),
             Some(_) => Err(arguments.error("words", "must be `whitespace` or `letters`")),
+        }
+    }
+
+    /// Refuses a line whose letters are unknown. Dropping its other bytes would merge words.
+    pub(super) fn check(self, line: &[u8]) -> Result<(), UserError> {
+        match self {
+            Self::Whitespace => Ok(()),
+            Self::Letters => check_utf8(line).map_err(UserError::Input),
         }
     }
 
@@ -342,6 +351,7 @@ impl BlockMapper for WordTable {
                 if line.is_ascii() {
                     self.count(line);
                 } else {
+                    self.words.check(line)?;
                     for word in self.words.of(line) {
                         let word = self.words.composed(word);
                         self.count_word(&word, 0, word.len());
@@ -432,6 +442,11 @@ mod tests {
                 }
             }
             for words in [Words::Whitespace, Words::Letters] {
+                if words == Words::Letters && str::from_utf8(&text).is_err() {
+                    let refused = WordTable::new(words).map_block(&text, &mut Counts::default());
+                    assert!(matches!(refused, Err(UserError::Input(_))), "round {round}");
+                    continue;
+                }
                 let [table, plain] = both(words, &text);
                 assert_eq!(table, plain, "round {round}, {words:?}");
             }

@@ -223,7 +223,7 @@ fn is_nested(text: &[u8]) -> bool {
 /// With `--encoding bytes`, text may be invalid. Replacing its bytes with U+FFFD would make distinct
 /// values equal.
 #[inline]
-pub(super) fn check_utf8(text: &[u8]) -> Result<(), String> {
+pub(crate) fn check_utf8(text: &[u8]) -> Result<(), String> {
     if text.is_ascii() || str::from_utf8(text).is_ok() {
         return Ok(());
     }

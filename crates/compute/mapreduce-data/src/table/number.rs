@@ -87,6 +87,20 @@ impl<'a> Number<'a> {
         !is_code && Number::parse(text).is_some()
     }
 
+    /// The digits before and after the point in [`Self::write`], if the number is finite.
+    #[cfg(feature = "parquet")]
+    pub(crate) fn places(self) -> Option<[usize; 2]> {
+        let Self::Finite(decimal) = self else {
+            return None;
+        };
+        let places = decimal.point.unsigned_abs() as usize;
+        Some(match decimal.point {
+            _ if decimal.is_zero() => [1, 0],
+            ..=0 => [1, places + decimal.len()],
+            _ => [places, decimal.len().saturating_sub(places)],
+        })
+    }
+
     /// Writes the one spelling that equal numbers share: `1.50` and `15e-1` are `1.5`.
     pub(crate) fn write(self, out: &mut Vec<u8>) {
         match self {

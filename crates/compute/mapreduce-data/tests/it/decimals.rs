@@ -60,13 +60,24 @@ fn text_is_a_decimal_only_if_a_double_would_change_it() {
         (long, "DECIMAL(29,9)", long),
         ("0.30000000000000004 1.50000000000000000", "DOUBLE", "0.30000000000000004 1.5"),
         ("0.10000000000000001", "DOUBLE", "0.1"),
-        ("1234567890123456.71 1e-3", "DOUBLE", "1234567890123456.8 0.001"),
-        ("0.1234567890123456789012345678901234567891", "DOUBLE", "0.12345678901234568"),
+        ("1234567890123456.71 1e-3", "DECIMAL(19,3)", "1234567890123456.710 0.001"),
+        ("1.23456789012345671e15 25E+1", "DECIMAL(18,2)", "1234567890123456.71 250.00"),
+        // As `numpy.savetxt` writes these doubles.
+        ("1.000000000000000056e-01 1.000000000000000091e+25", "DOUBLE", "0.1 1e+25"),
     ];
     for (given, kind, values) in cases {
         let input = world.write("a.csv", format!("x\n{}\n", given.replace(' ', "\n")));
         check(&world, &[input], kind, values);
     }
+}
+
+#[test]
+fn an_exponent_in_one_file_does_not_round_the_decimals_of_another() {
+    let mut world = World::new();
+    world.partitions = 1;
+    let exact = write(&world, "a.parquet", "DECIMAL(18,2)", &[999_999_999_999_999_999]);
+    let inputs = [exact, world.write("b.csv", "x\n1e-3\n")];
+    check(&world, &inputs, "DECIMAL(19,3)", "9999999999999999.990 0.001");
 }
 
 #[test]

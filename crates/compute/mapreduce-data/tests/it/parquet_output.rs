@@ -194,6 +194,18 @@ fn doubles_in_one_file_do_not_round_the_integers_of_another() {
     }
 }
 
+#[test]
+fn numbers_that_no_type_holds_are_stored_as_text() {
+    let world = World::new();
+    let long = "0.12345678901234567891";
+    let forty = "0.1234567890123456789012345678901234567891";
+    for values in [[long, "1e-70"], [long, "NaN"], [forty, "0.5"], ["0.5", "1e-400"]] {
+        let input = [world.write("a.csv", format!("x,y\n{},1\n{},1\n", values[0], values[1]))];
+        let expected = values.map(|x| format!(r#"{{"x":"{x}","y":1}}"#));
+        assert_eq!(sorted(&stored(&world, "convert", &[], &input)), expected);
+    }
+}
+
 /// The first pass reads the key in larger batches than the second reads the wide rows.
 #[test]
 fn top_finds_its_rows_among_wide_ones() {

@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use mapreduce_data::{Encoding, InputError, TaskError};
+use mapreduce_data::{Encoding, InputError, TaskError, UserError};
 use stdx::Prng;
 
 use crate::world::{World, builtin, word_counts};
@@ -177,6 +177,19 @@ fn words_of_letters_keep_their_marks() {
         let input = [world.write(name, &text)];
         let found = world.lines(&builtin("wordcount", &[("words", "letters")]), &input);
         assert_eq!(found, ["caf\u{e9}\t2".to_owned(), format!("{hindi}\t2")]);
+    }
+}
+
+#[test]
+fn letters_of_an_unnamed_encoding_are_refused() {
+    let world = World::new();
+    let input = [world.write("a.txt", b"tea\ncaf\xe9 caf\xe8 caf\xe9\n")];
+    for job in ["wordcount", "inverted-index"] {
+        let error = world.try_run(&builtin(job, &[("words", "letters")]), &input).err().unwrap();
+        let TaskError::User { record: Some(4), source: UserError::Input(error) } = error else {
+            panic!("{job} does not name the second line: {error:?}");
+        };
+        assert!(error.contains("is not UTF-8") && error.contains("--encoding"), "{error}");
     }
 }
 

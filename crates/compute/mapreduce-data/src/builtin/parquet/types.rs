@@ -26,6 +26,8 @@ use crate::table::{
 const BATCH_RECORDS: usize = 256;
 /// The most digits of a declared decimal, as in Arrow.
 const DECIMAL256_DIGITS_MAX: u32 = 76;
+/// The places of a number that no decimal holds, such as NaN.
+const BEYOND_DECIMALS: [usize; 2] = [DECIMAL_DIGITS_MAX as usize + 1, 0];
 
 /// The type of a column. Each numeric type can hold the values of those before it.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -89,10 +91,6 @@ struct Observed {
     scale_min: usize,
     /// Whether a `DOUBLE` would change the digits of a value.
     is_too_precise: bool,
-    /// Whether one such value is an integer, and so may be an identifier.
-    has_long_integer: bool,
-    /// Whether a value has an exponent, or is not finite.
-    is_float: bool,
 }
 
 impl Observed {
@@ -103,8 +101,6 @@ impl Observed {
         padded_scale: 0,
         scale_min: usize::MAX,
         is_too_precise: false,
-        has_long_integer: false,
-        is_float: false,
     };
 
     fn of(cell: &Cell<'_>, column: Kind) -> Self {
@@ -113,17 +109,18 @@ impl Observed {
             return Self { kind, ..Self::NOTHING };
         }
         let [whole, fraction] = split_point(text.strip_prefix(b"-").unwrap_or(text));
-        let is_float = !whole.iter().chain(fraction).all(u8::is_ascii_digit);
-        let is_too_precise = !is_float && !fits_double(text);
+        let is_plain = whole.iter().chain(fraction).all(u8::is_ascii_digit);
+        let [digits, scale] = match is_plain {
+            true => [whole.len(), fraction.len()],
+            false => Number::parse(text).and_then(Number::places).unwrap_or(BEYOND_DECIMALS),
+        };
         Self {
             kind,
-            whole: whole.len(),
-            scale: fraction.len(),
+            whole: digits,
+            scale,
             padded_scale: if fraction.ends_with(b"0") { fraction.len() } else { 0 },
             scale_min: if fraction.is_empty() { usize::MAX } else { fraction.len() },
-            is_too_precise,
-            has_long_integer: is_too_precise && fraction.is_empty(),
-            is_float,
+            is_too_precise: !fits_double(text),
         }
     }
 
@@ -154,8 +151,6 @@ impl Observed {
         self.padded_scale = self.padded_scale.max(other.padded_scale);
         self.scale_min = self.scale_min.min(other.scale_min);
         self.is_too_precise |= other.is_too_precise;
-        self.has_long_integer |= other.has_long_integer;
-        self.is_float |= other.is_float;
     }
 
     /// The type of a column with these values. It is no narrower than what the schema says.
@@ -168,19 +163,17 @@ impl Observed {
             (Kind::Number, _) => ColumnType::Double,
             (Kind::Text | Kind::Nested, _) => ColumnType::String,
         };
-        let kind = self.kind.unify(least);
-        let needs_decimal = kind == ColumnType::Double && self.is_too_precise && !self.is_float;
-        match [self.whole + self.scale, self.scale].map(u32::try_from) {
-            [Ok(precision @ ..=DECIMAL_DIGITS_MAX), Ok(scale)] if needs_decimal => {
-                Type::Decimal { precision, scale }
-            }
-            _ if needs_decimal && matches!(field.data_type, Type::Decimal { .. }) => Type::Text,
-            _ => match kind {
-                ColumnType::Boolean => Type::Boolean,
-                ColumnType::Int64 => Type::INT64,
-                ColumnType::Double if !self.has_long_integer => Type::Double,
+        match self.kind.unify(least) {
+            ColumnType::Boolean => Type::Boolean,
+            ColumnType::Int64 => Type::INT64,
+            ColumnType::Double if !self.is_too_precise => Type::Double,
+            ColumnType::Double => match [self.whole + self.scale, self.scale].map(u32::try_from) {
+                [Ok(precision @ ..=DECIMAL_DIGITS_MAX), Ok(scale)] => {
+                    Type::Decimal { precision, scale }
+                }
                 _ => Type::Text,
             },
+            _ => Type::Text,
         }
     }
 }
@@ -211,9 +204,12 @@ impl LateKeys {
 }
 
 /// Whether the nearest double is written as this number, in its shortest form or with as many
-/// decimals (as `%.17g` does). The text is in plain notation.
+/// digits (as `%.17g` and `%.18e` do).
 fn fits_double(text: &[u8]) -> bool {
-    if text.len() <= f64::DIGITS as usize {
+    let exponent = text.iter().position(|byte| matches!(byte, b'e' | b'E'));
+    let mantissa = &text[..exponent.unwrap_or(text.len())];
+    let is_in_range = || exponent.is_none() || parse(text).is_some_and(f64::is_normal);
+    if mantissa.len() <= f64::DIGITS as usize && is_in_range() {
         return true;
     }
     let canonical = |text: &[u8]| {
@@ -225,8 +221,14 @@ fn fits_double(text: &[u8]) -> bool {
         return false;
     };
     let is_own = |written: String| canonical(written.as_bytes()).as_ref() == Some(&own);
-    let decimals = split_point(&own)[1].len();
-    serde_json::to_string(&double).is_ok_and(is_own) || is_own(format!("{double:.decimals$}"))
+    let with_as_many_digits = || {
+        if exponent.is_none() {
+            return format!("{double:.*}", split_point(&own)[1].len());
+        }
+        let digits = mantissa.iter().filter(|it| it.is_ascii_digit()).skip_while(|it| **it == b'0');
+        format!("{double:.*e}", digits.count().saturating_sub(1))
+    };
+    serde_json::to_string(&double).is_ok_and(is_own) || is_own(with_as_many_digits())
 }
 
 /// The text before and after the decimal point.
