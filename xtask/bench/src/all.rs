@@ -9,7 +9,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 use xtask::sh;
 
-use crate::report::{Row, STEAL_AT_START, cpu_model, number};
+use crate::report::{Row, STEAL_AT_START, number};
 use crate::summary::{self, Headline};
 use crate::{
     Bench, BenchArgs, actors, applications, cores, geo_store, kmeans, kv, lsp, mapreduce, market,
@@ -42,8 +42,7 @@ pub(super) fn run(args: &BenchArgs) -> Result<()> {
     let path = sh::root().join(summary::PATH);
     let shown = || path.display().to_string();
     let read = || fs::read_to_string(&path).with_context(shown);
-    let mut headlines = summary::parse(&read()?, &cpu_model()).with_context(shown)?;
-    headlines.retain(|it| it.bench != Bench::Kmeans || kmeans::is_for_this_cpu(&it.what));
+    let headlines = summary::parse(&read()?).with_context(shown)?;
     let benches = select(&headlines, &args.benches)?;
     let rounds = Rounds {
         first: if args.quick { QUICK_ROUNDS.min(args.rounds) } else { args.rounds },
@@ -205,7 +204,7 @@ mod tests {
     const ROUNDS: Rounds = Rounds { first: 2, confirmation: Some(5) };
 
     fn failures(runs: &[(f64, Option<f64>)]) -> Vec<String> {
-        let (headlines, mut runs) = (summary::parse(DOCUMENT, "").unwrap(), runs.iter());
+        let (headlines, mut runs) = (summary::parse(DOCUMENT).unwrap(), runs.iter());
         let checks = check_all(headlines.iter(), ROUNDS, |_, _| {
             let (ours, theirs) = runs.next().ok_or_else(|| anyhow!("no etcdctl"))?;
             Ok(vec![Row::at_least("SET", (Some(*ours), *theirs), "Redis", 1.0)])
@@ -227,7 +226,7 @@ mod tests {
     #[test]
     fn only_a_dropped_ratio_is_measured_again_and_in_more_rounds() {
         let document = format!("{DOCUMENT}\n| `kv` | GET | Redis | 1 |");
-        let (headlines, mut runs) = (summary::parse(&document, "").unwrap(), Vec::new());
+        let (headlines, mut runs) = (summary::parse(&document).unwrap(), Vec::new());
         check_all(headlines.iter(), ROUNDS, |needed, rounds| {
             runs.push((needed, rounds));
             let row = |what| Row::at_least(what, (Some(1.0), Some(1.0)), "Redis", 1.0);
@@ -245,14 +244,10 @@ mod tests {
     #[test]
     fn every_committed_ratio_has_a_benchmark_and_a_row_in_its_section() {
         let document = fs::read_to_string(sh::root().join(summary::PATH)).unwrap();
-        let headlines = summary::parse(&document, &cpu_model()).unwrap();
+        let headlines = summary::parse(&document).unwrap();
         assert!(select(&headlines, &[]).unwrap().len() > 1);
         assert_eq!(select(&headlines, &[Bench::Kmeans]).unwrap().len(), 1);
         assert!(select(&headlines, &[Bench::Mud]).is_err());
-        let of_kmeans = headlines.iter().filter(|it| it.bench == Bench::Kmeans);
-        let (here, elsewhere): (Vec<_>, Vec<_>) =
-            of_kmeans.partition(|it| kmeans::is_for_this_cpu(&it.what));
-        assert_eq!(here.len(), elsewhere.len(), "both kinds of CPU are covered");
         let pages = crate::report::pages(crate::report::RESULTS).unwrap();
         for Headline { what, peer, .. } in headlines {
             let (start, peer) = (format!("| {what} |"), format!("| {peer} |"));

@@ -15,7 +15,7 @@ const PAGES: &str = "docs/benchmarks";
 const HEADLINES: &str = "README.md";
 const HEADER: &str = "| Measurement | Kontiki | Peer | Ratio |";
 
-/// Updates the table's excerpt in the manual, and its headline ratios in the README.
+/// Updates the table's excerpt in the manual, and its headline ratios.
 pub(super) fn save(table: &Table) -> Result<()> {
     let origin = format!("{} ({})", report::commit(), report::cpu_model());
     for (path, old) in report::pages(PAGES)? {
@@ -25,10 +25,12 @@ pub(super) fn save(table: &Table) -> Result<()> {
             println!("written: {}", path.display());
         }
     }
-    let path = sh::root().join(HEADLINES);
-    let old = fs::read_to_string(&path).context(HEADLINES)?;
-    let new = update_headlines(old, &table.rows).context(HEADLINES)?;
-    fs::write(&path, new).context(HEADLINES)
+    for page in [HEADLINES, summary::PATH] {
+        let path = sh::root().join(page);
+        let old = fs::read_to_string(&path).context(page)?;
+        fs::write(&path, update_headlines(old, &table.rows).context(page)?).context(page)?;
+    }
+    Ok(())
 }
 
 /// The page with new figures in the table's section. A row that was not measured is removed,
@@ -57,7 +59,7 @@ fn update(page: &str, table: &Table, origin: &str) -> String {
 }
 
 fn update_headlines(mut document: String, rows: &[Row]) -> Result<String> {
-    for headline in summary::parse(&document, "")? {
+    for headline in summary::parse(&document)? {
         let row = rows.iter().find(|it| it.what == headline.what && it.peer_name == headline.peer);
         if let Some(ratio) = row.and_then(|it| it.ratio) {
             document = headline.update(&document, ratio);
@@ -123,7 +125,7 @@ mod tests {
     fn every_headline_is_the_ratio_of_a_row_in_the_manual() {
         let pages = report::pages(PAGES).unwrap();
         let readme = fs::read_to_string(sh::root().join(HEADLINES)).unwrap();
-        for headline in summary::parse(&readme, "").unwrap() {
+        for headline in summary::parse(&readme).unwrap() {
             let mut lines = pages.iter().flat_map(|(_, text)| text.lines());
             let row = lines.find(|it| names(it) == Some((&headline.what, &headline.peer)));
             let ratio = format!("{:.2}", headline.ratio);

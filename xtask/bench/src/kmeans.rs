@@ -36,9 +36,6 @@ const FITS: [Fit; 4] = [
     ("50,000 x 200,000", "sparse", 50_000, 50, 1.0),
 ];
 
-/// Ends the name of every row on a CPU without AVX-512 VNNI, which runs other kernels.
-const WITHOUT_VNNI: &str = ", without VNNI";
-
 const METHOD: &str = "\
     All systems use the same `f32` points and initial centroids, tolerance 0, and\n\
     two threads (two mapper processes for Kontiki). Inertia is compared in every\n\
@@ -57,11 +54,7 @@ const METHOD: &str = "\
     The embeddings are synthetic: unit vectors around 5,000 overlapping topics,\n\
     with a power-law spectrum. On them and on uniform points the bounds prune almost\n\
     nothing, and [screening](../internals/kmeans.md#why-it-is-fast) sets the speed. It needs\n\
-    AVX-512 VNNI, which this CPU has.";
-
-const METHOD_WITHOUT_VNNI: &str = "\
-    The method is that of [k-means](#k-means), on a CPU that has AVX2 but cannot screen with 8-bit\n\
-    integers. Scores then come from 16-bit integers, or from `f32` for small shapes.";
+    AVX-512 VNNI; with AVX2, scores come from 16-bit integers, or from `f32` for small shapes.";
 
 /// Points to cluster.
 struct Shape {
@@ -159,19 +152,7 @@ pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
             bench.shape(at, shape, args, &mut rows)?;
         }
     }
-    Ok(name_cpu(rows))
-}
-
-/// Whether a row of this name was measured with the kernels that this CPU runs.
-pub(crate) fn is_for_this_cpu(what: &str) -> bool {
-    what.ends_with(WITHOUT_VNNI) != has_vnni()
-}
-
-fn name_cpu(mut rows: Vec<Row>) -> Vec<Row> {
-    for row in rows.iter_mut().filter(|_| !has_vnni()) {
-        row.what.push_str(WITHOUT_VNNI);
-    }
-    rows
+    Ok(rows)
 }
 
 fn has_vnni() -> bool {
@@ -200,15 +181,12 @@ fn speeds(bench: &Bench, args: &BenchArgs) -> Result<Table> {
             rows.extend(bench.fit(&what, fit, args)?);
         }
     }
-    let (title, method) = match has_vnni() {
-        true => ("k-means", METHOD),
-        false => ("k-means without VNNI", METHOD_WITHOUT_VNNI),
-    };
+    let vnni = if has_vnni() { "has" } else { "lacks" };
     Ok(Table {
         name: "kmeans",
-        title,
-        method: format!("{method}\n\nPeers: {}.", bench.versions()),
-        rows: name_cpu(rows),
+        title: "k-means",
+        method: format!("{METHOD}\nThis CPU {vnni} VNNI.\n\nPeers: {}.", bench.versions()),
+        rows,
         command: match args.shapes.join(",").as_str() {
             "" => format!("cargo xtask bench kmeans --rounds {}", args.rounds),
             some => {

@@ -1,19 +1,18 @@
 //! The database beside Valkey, etcd and Kvrocks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use xtask::sh;
 
+use crate::BenchArgs;
 use crate::measure::{Sample, Tools};
 use crate::process::{wait_until, wait_until_idle, wait_until_idle_for};
 use crate::report::{Row, Table};
 use crate::rows::Rows;
 use crate::systems::{Programs, Running, System};
-use crate::{Bench, BenchArgs, summary};
 
 mod archive;
 mod collections;
@@ -144,14 +143,9 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
     systems.retain(|system| chosen(system) && system.is_available());
     let is_complete =
         |rows: &[Rows]| systems.len() == needed && rows.iter().all(|it| args.wants(*it));
-    ensure!(
-        !args.update || is_complete(&[Rows::Copies, Rows::Puts]),
-        "--update needs the rows `copies` and `puts` of all systems"
-    );
     let programs = Programs::build()?;
     let copies = copies::run(&programs, &systems, args)?;
     let results = rounds(&programs, &systems, args)?;
-    let headlines = results.headlines(args, &copies);
     let mut tables = vec![
         (copies, &[Rows::Copies][..]),
         (resp::table(args, &results), &[Rows::Resp]),
@@ -171,11 +165,6 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
     }
     if args.wants(Rows::Large) {
         tables.push((large::run(&programs, args)?, &[Rows::Large]));
-    }
-    if args.update {
-        let path = sh::root().join(summary::PATH);
-        let old = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-        fs::write(&path, summary::replace(&old, Bench::Kv, &headlines)?)?;
     }
     let keep = |(table, rows): (Table, _)| table.if_complete(is_complete(rows));
     Ok(tables.into_iter().filter_map(keep).collect())

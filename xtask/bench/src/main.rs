@@ -114,8 +114,7 @@ pub(crate) struct BenchArgs {
     /// For `all`: only these benchmarks.
     #[arg(long, value_enum, value_delimiter = ',')]
     benches: Vec<Bench>,
-    /// For `all`: write the measured ratios into the summary instead of failing on a drop. For `kv`
-    /// with the rows `copies` and `puts`: write its ratios there too.
+    /// For `all`: write the measured ratios into the summary instead of failing on a drop.
     #[arg(long, conflicts_with = "dry")]
     update: bool,
     /// For `kv`: also measure this other `kontiki` binary in every round, and compare the two.

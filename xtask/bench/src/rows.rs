@@ -158,7 +158,7 @@ mod tests {
         assert!(args.needs("groupby") && args.needs_peer("Spark"));
         let summary = "| Benchmark | Measurement | Peer | Ratio |\n|-|\n\
                        | `mapreduce` | join, CSV | DuckDB | 2 |";
-        args.headlines = crate::summary::parse(summary, "").unwrap();
+        args.headlines = crate::summary::parse(summary).unwrap();
         assert!(args.needs("join") && args.needs("join, CSV") && args.needs_peer("DuckDB"));
         assert!(!args.needs("groupby") && !args.needs("join, Parquet"));
         assert!(!args.needs_peer("Spark"));
