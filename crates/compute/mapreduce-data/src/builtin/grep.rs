@@ -3,24 +3,75 @@
 
 use std::sync::Arc;
 
-use regex::bytes::Regex;
+use regex::bytes::{Regex, RegexBuilder};
+use regex_syntax::ParserBuilder;
+use regex_syntax::hir::{Class, ClassBytes, ClassBytesRange, Dot, Hir, HirKind, Repetition};
 
 use crate::builtin::Arguments;
 use crate::error::{SpecError, UserError};
 use crate::function::{Emit, Job, Mapper, Output, Record, Reducer, TaskContext, Values};
+use crate::table::check_utf8;
 
 pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
     let pattern = arguments.value("pattern");
     let pattern =
         pattern.ok_or_else(|| arguments.error("pattern", "it is missing: add --arg pattern=.."))?;
-    let regex = Regex::new(pattern);
-    let regex = regex.map_err(|error| arguments.error("pattern", &error.to_string()))?;
-    Ok(Arc::new(Grep { regex }))
+    let grep = Grep::new(pattern).map_err(|error| arguments.error("pattern", &error))?;
+    Ok(Arc::new(grep))
 }
 
 #[derive(Clone, Debug)]
 struct Grep {
     regex: Regex,
+    /// Also matches the lines that `regex` could match if they were read in another encoding.
+    possible: Regex,
+}
+
+impl Grep {
+    fn new(pattern: &str) -> Result<Self, String> {
+        let regex = Regex::new(pattern).map_err(|error| error.to_string())?;
+        let parsed = ParserBuilder::new().utf8(false).build().parse(pattern);
+        let possible = in_any_encoding(&parsed.map_err(|error| error.to_string())?).to_string();
+        // The user's pattern has passed the limits, and this one is only a few times larger.
+        let possible =
+            RegexBuilder::new(&possible).size_limit(usize::MAX).nest_limit(u32::MAX).build();
+        Ok(Self { regex, possible: possible.map_err(|error| error.to_string())? })
+    }
+}
+
+/// Widens a pattern, so that each character outside ASCII may be in an unknown encoding.
+fn in_any_encoding(hir: &Hir) -> Hir {
+    match hir.kind() {
+        HirKind::Literal(literal) => {
+            let Ok(text) = str::from_utf8(&literal.0) else {
+                return hir.clone();
+            };
+            let characters = text.chars().map(|character| {
+                let exact = Hir::literal(character.to_string().into_bytes());
+                if character.is_ascii() { exact } else { or_unknown(exact) }
+            });
+            Hir::concat(characters.collect())
+        }
+        HirKind::Class(Class::Unicode(class)) if !class.is_ascii() => or_unknown(hir.clone()),
+        HirKind::Look(_) if hir.properties().look_set().contains_word_unicode() => Hir::empty(),
+        HirKind::Empty | HirKind::Class(_) | HirKind::Look(_) => hir.clone(),
+        HirKind::Repetition(repeated) => {
+            Hir::repetition(repeated.with(in_any_encoding(&repeated.sub)))
+        }
+        HirKind::Capture(group) => in_any_encoding(&group.sub),
+        HirKind::Concat(parts) => Hir::concat(parts.iter().map(in_any_encoding).collect()),
+        HirKind::Alternation(parts) => {
+            Hir::alternation(parts.iter().map(in_any_encoding).collect())
+        }
+    }
+}
+
+/// Matches `exact`, or a character of one or two bytes whose first is outside ASCII.
+fn or_unknown(exact: Hir) -> Hir {
+    let first = Hir::class(Class::Bytes(ClassBytes::new([ClassBytesRange::new(0x80, 0xff)])));
+    let sub = Box::new(Hir::dot(Dot::AnyByte));
+    let second = Hir::repetition(Repetition { min: 0, max: Some(1), greedy: true, sub });
+    Hir::alternation(vec![exact, Hir::concat(vec![first, second])])
 }
 
 impl Job for Grep {
@@ -40,6 +91,11 @@ impl Mapper for Grep {
             key.push(0);
             key.extend_from_slice(&record.position.to_be_bytes());
             out.emit(&key, record.bytes)?;
+        } else if let Err(reason) = check_utf8(record.bytes)
+            && self.possible.is_match(record.bytes)
+        {
+            let advice = "or start the pattern with (?-u) to match bytes";
+            return Err(UserError::Input(format!("{reason}, {advice}")));
         }
         Ok(())
     }

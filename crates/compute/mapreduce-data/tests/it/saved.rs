@@ -194,6 +194,44 @@ fn letters_of_an_unnamed_encoding_are_refused() {
 }
 
 #[test]
+fn grep_refuses_a_line_that_could_match_in_another_encoding() {
+    let world = World::new();
+    let cases: [(&[u8], &[&str]); 3] = [
+        (b"un caf\xe9 noir", &["caf\u{e9}", "caf. n", "(?i)CAF\u{c9}", r"\b\w{4} n", "^[^x]+r$"]),
+        (b"\xb6\xab\xbe\xa9 1", &["\u{4e1c}\u{4eac} 1", "^.. 1"]),
+        (b"\x83\x65\x83\x58 1", &["\u{30c6}\u{30b9} 1|x"]),
+    ];
+    for (line, patterns) in cases {
+        let input = [world.write("a.txt", [b"tea\n", line, b"\n"].concat())];
+        for pattern in patterns {
+            let error = world.try_run(&builtin("grep", &[("pattern", pattern)]), &input).err();
+            let Some(TaskError::User { record: Some(4), source: UserError::Input(error) }) = error
+            else {
+                panic!("{pattern} does not name the second line: {error:?}");
+            };
+            assert!(error.contains("is not UTF-8") && error.contains("--encoding"), "{error}");
+        }
+    }
+}
+
+#[test]
+fn grep_reads_other_bytes_if_their_encoding_does_not_matter() {
+    let mut world = World::new();
+    let input = [world.write("a.txt", b"ERROR 1 timeout\ncaf\xe9\nERROR 2 timeout \xff\n")];
+    let count = |world: &World, pattern| {
+        let output = world.run(&builtin("grep", &[("pattern", pattern)]), &input).concat();
+        output.split_inclusive(|byte| *byte == b'\n').count()
+    };
+    for (pattern, lines) in
+        [("ERROR.*timeout", 2), (r"\bERROR \d", 2), ("th\u{e9}", 0), ("(?-u)caf.$", 1)]
+    {
+        assert_eq!(count(&world, pattern), lines, "{pattern}");
+    }
+    world.input.encoding = "windows-1252".parse().unwrap();
+    assert_eq!(count(&world, "caf\u{e9}"), 1);
+}
+
+#[test]
 fn a_quote_that_never_closes_takes_no_lines_with_it() {
     let mut world = World::new();
     let text = "1,a\n2,\"b\n3,c\n4,d\n";
