@@ -1,10 +1,8 @@
 //! Load generator for the text game: many players, each with a telnet connection and one command a
 //! second.
 //!
-//! Each player logs in and walks to its assigned room; then reply latency is measured. A reply is
+//! Each player signs up and walks to its assigned room; then reply latency is measured. A reply is
 //! recognized by text that only it contains, so other players' output is not mistaken for it.
-
-mod accounts;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -54,11 +52,6 @@ enum Command {
         players: u64,
         #[arg(long, default_value_t = 20)]
         seconds: u64,
-        /// The RESP listener of the database with the game's accounts. If given, only the first
-        /// player signs up, and the others get copies of that account: each sign-up costs 20 ms of
-        /// CPU time for password hashing.
-        #[arg(long)]
-        accounts: Option<String>,
         /// The game's processes, to measure their CPU time per command.
         #[arg(long, value_delimiter = ',')]
         pids: Vec<u32>,
@@ -76,9 +69,8 @@ async fn main() -> Result<()> {
             at,
             players,
             seconds,
-            accounts,
             pids,
-        } => play(at, players, seconds, accounts, &pids).await,
+        } => play(at, players, seconds, &pids).await,
     }
 }
 
@@ -130,13 +122,7 @@ fn cpu_time(pids: &[u32]) -> Result<[f64; 2]> {
     Ok(sum)
 }
 
-async fn play(
-    at: String,
-    players: u64,
-    seconds: u64,
-    accounts: Option<String>,
-    pids: &[u32],
-) -> Result<()> {
+async fn play(at: String, players: u64, seconds: u64, pids: &[u32]) -> Result<()> {
     // Each connection needs a file descriptor.
     let limit = getrlimit(Resource::Nofile);
     let all = Rlimit {
@@ -152,12 +138,6 @@ async fn play(
     let (go, span) = watch::channel(None);
     let mut all = JoinSet::new();
     let begun = Instant::now();
-    if let Some(accounts) = accounts {
-        // An extra player, who signs up and leaves.
-        let first = name(players);
-        Player::come(&at, &first, players).await?;
-        accounts::copy(&accounts, &first, (0..players).map(name)).await?;
-    }
     for number in 0..players {
         let (at, logins, inside, span) = (
             at.clone(),
@@ -258,18 +238,11 @@ impl Player {
             (name, "new here?"),
             ("yes", "Password:"),
             (PASSWORD, "again:"),
+            (PASSWORD, "reader?"),
+            ("no", "Exits:"),
         ] {
             player.ask(line, answer).await?;
         }
-        // An existing account gets a password prompt instead.
-        let is_new = player
-            .ask_either(PASSWORD, ["reader?", "Password:"])
-            .await?
-            == 0;
-        if !is_new {
-            player.ask(PASSWORD, "reader?").await?;
-        }
-        player.ask("no", "Exits:").await?;
         Ok(player)
     }
 
@@ -332,42 +305,25 @@ impl Player {
         Ok((self, latencies))
     }
 
+    /// Sends a line, and waits for its answer.
     async fn ask(&mut self, line: &str, answer: &str) -> Result<()> {
-        self.ask_either(line, [answer]).await.map(drop)
-    }
-
-    /// Sends a line, and returns the index of the first of `answers` to arrive.
-    async fn ask_either<const N: usize>(
-        &mut self,
-        line: &str,
-        answers: [&str; N],
-    ) -> Result<usize> {
         self.stream
             .write_all(format!("{line}\r\n").as_bytes())
             .await?;
-        self.until_either(answers)
+        self.until(answer)
             .await
             .with_context(|| format!("{line} has no answer"))
     }
 
+    /// Reads until `text` arrives, and discards the input up to its end.
     async fn until(&mut self, text: &str) -> Result<()> {
-        self.until_either([text]).await.map(drop)
-    }
-
-    /// Reads until one of `texts` arrives, and discards the input up to its end.
-    async fn until_either<const N: usize>(&mut self, texts: [&str; N]) -> Result<usize> {
-        let longest = texts.iter().map(|text| text.len()).max().unwrap_or(0);
         let mut from = 0;
         loop {
-            let rest = &self.seen[from..];
-            let find = |text: &str| memmem::find(rest, text.as_bytes());
-            let found = texts.iter().enumerate();
-            let found = found.filter_map(|(which, text)| Some((find(text)? + text.len(), which)));
-            if let Some((end, which)) = found.min() {
-                self.seen.drain(..from + end);
-                return Ok(which);
+            if let Some(start) = memmem::find(&self.seen[from..], text.as_bytes()) {
+                self.seen.drain(..from + start + text.len());
+                return Ok(());
             }
-            from = self.seen.len().saturating_sub(longest);
+            from = self.seen.len().saturating_sub(text.len());
             let count = timeout(DEADLINE, self.stream.read_buf(&mut self.seen)).await??;
             ensure!(count > 0, "the connection was closed");
         }

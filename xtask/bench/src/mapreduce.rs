@@ -258,8 +258,9 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
             method: method.join("\n"),
             rows,
             command: format!(
-                "cargo xtask bench mapreduce --parts {parts} --rounds {}",
-                args.rounds
+                "cargo xtask bench mapreduce --parts {parts} --rounds {}{}",
+                args.rounds,
+                if args.alone { " --alone" } else { "" }
             ),
         };
         if wanted.len() == section.parts.len() {

@@ -84,7 +84,11 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
             Row::at_most("CPU time of the game per command", (cpu, None), "", "us").reported(),
             Row::at_most("memory of the game", (memory, None), "", "MB").reported(),
         ],
-        command: format!("cargo xtask bench mud --rounds {}", args.rounds),
+        command: format!(
+            "cargo xtask bench mud --rounds {}{}",
+            args.rounds,
+            if args.alone { " --alone" } else { "" }
+        ),
     })
 }
 
@@ -132,7 +136,6 @@ fn kontiki(
     let mut play = Command::new(load);
     play.args(["play", "--at", &address, "--players", &players.to_string()]);
     play.args(["--seconds", &seconds.to_string()]);
-    play.args(["--accounts", &format!("127.0.0.1:{resp}")]);
     let pids: Vec<String> = server.pids().iter().map(u32::to_string).collect();
     play.args(["--pids", &pids.join(",")]);
     play.stderr(Stdio::inherit());
