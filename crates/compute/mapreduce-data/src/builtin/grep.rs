@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use regex::bytes::{Regex, RegexBuilder};
+use regex::bytes::{Match, Regex, RegexBuilder};
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Class, ClassBytes, ClassBytesRange, Dot, Hir, HirKind, Repetition};
 
@@ -25,17 +25,39 @@ struct Grep {
     regex: Regex,
     /// Also matches the lines that `regex` could match if they were read in another encoding.
     possible: Regex,
+    has_word_boundary: bool,
+    /// Whether the user has asked to match bytes, whatever they mean.
+    is_bytes: bool,
 }
 
 impl Grep {
     fn new(pattern: &str) -> Result<Self, String> {
         let regex = Regex::new(pattern).map_err(|error| error.to_string())?;
         let parsed = ParserBuilder::new().utf8(false).build().parse(pattern);
-        let possible = in_any_encoding(&parsed.map_err(|error| error.to_string())?).to_string();
+        let parsed = parsed.map_err(|error| error.to_string())?;
+        let possible = in_any_encoding(&parsed).to_string();
         // The user's pattern has passed the limits, and this one is only a few times larger.
         let possible =
             RegexBuilder::new(&possible).size_limit(usize::MAX).nest_limit(u32::MAX).build();
-        Ok(Self { regex, possible: possible.map_err(|error| error.to_string())? })
+        Ok(Self {
+            regex,
+            possible: possible.map_err(|error| error.to_string())?,
+            has_word_boundary: parsed.properties().look_set().contains_word_unicode(),
+            is_bytes: pattern.starts_with("(?-u)"),
+        })
+    }
+
+    /// Whether the encoding of a line that is not UTF-8 could decide if it matches.
+    fn is_ambiguous(&self, line: &[u8]) -> bool {
+        // An invalid byte may begin a character that ends inside the match, or may be a letter.
+        let is_doubtful = |found: Match<'_>| {
+            let before = &line[found.start().saturating_sub(4)..found.start()];
+            let after = &line[found.end()..line.len().min(found.end() + 4)];
+            before.utf8_chunks().last().is_some_and(|chunk| !chunk.invalid().is_empty())
+                || self.has_word_boundary
+                    && after.utf8_chunks().next().is_some_and(|chunk| chunk.valid().is_empty())
+        };
+        self.possible.is_match(line) && self.regex.find_iter(line).all(is_doubtful)
     }
 }
 
@@ -86,16 +108,18 @@ impl Job for Grep {
 
 impl Mapper for Grep {
     fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
+        if !self.is_bytes
+            && let Err(reason) = check_utf8(record.bytes)
+            && self.is_ambiguous(record.bytes)
+        {
+            let advice = "or start the pattern with (?-u) to match bytes";
+            return Err(UserError::Input(format!("{reason}, {advice}")));
+        }
         if self.regex.is_match(record.bytes) {
             let mut key = record.location.as_bytes().to_vec();
             key.push(0);
             key.extend_from_slice(&record.position.to_be_bytes());
             out.emit(&key, record.bytes)?;
-        } else if let Err(reason) = check_utf8(record.bytes)
-            && self.possible.is_match(record.bytes)
-        {
-            let advice = "or start the pattern with (?-u) to match bytes";
-            return Err(UserError::Input(format!("{reason}, {advice}")));
         }
         Ok(())
     }

@@ -194,12 +194,13 @@ fn letters_of_an_unnamed_encoding_are_refused() {
 }
 
 #[test]
-fn grep_refuses_a_line_that_could_match_in_another_encoding() {
+fn grep_refuses_a_line_whose_encoding_could_decide_the_match() {
     let world = World::new();
-    let cases: [(&[u8], &[&str]); 3] = [
+    let cases: [(&[u8], &[&str]); 4] = [
+        (b"caf\xe9 \xe9cole", &[r"\bcaf\b", r"\bcole"]),
         (b"un caf\xe9 noir", &["caf\u{e9}", "caf. n", "(?i)CAF\u{c9}", r"\b\w{4} n", "^[^x]+r$"]),
         (b"\xb6\xab\xbe\xa9 1", &["\u{4e1c}\u{4eac} 1", "^.. 1"]),
-        (b"\x83\x65\x83\x58 1", &["\u{30c6}\u{30b9} 1|x"]),
+        (b"\x83\x65\x83\x58 1", &["\u{30c6}\u{30b9} 1|x", "X"]),
     ];
     for (line, patterns) in cases {
         let input = [world.write("a.txt", [b"tea\n", line, b"\n"].concat())];
@@ -222,9 +223,14 @@ fn grep_reads_other_bytes_if_their_encoding_does_not_matter() {
         let output = world.run(&builtin("grep", &[("pattern", pattern)]), &input).concat();
         output.split_inclusive(|byte| *byte == b'\n').count()
     };
-    for (pattern, lines) in
-        [("ERROR.*timeout", 2), (r"\bERROR \d", 2), ("th\u{e9}", 0), ("(?-u)caf.$", 1)]
-    {
+    for (pattern, lines) in [
+        ("ERROR.*timeout", 2),
+        (r"\bERROR \d", 2),
+        ("th\u{e9}", 0),
+        ("(?-u)caf.$", 1),
+        ("caf", 1),
+        (r"(?-u)\bcaf\b", 1),
+    ] {
         assert_eq!(count(&world, pattern), lines, "{pattern}");
     }
     world.input.encoding = "windows-1252".parse().unwrap();
