@@ -137,7 +137,7 @@ impl Runner {
         }
         self.handle.node().transport().close();
         join(worker);
-        self.shared().replicas.clear();
+        self.shared().replicas.close();
     }
 }
 
@@ -148,8 +148,28 @@ fn join(thread: JoinHandle<()>) {
 
 #[cfg(test)]
 mod tests {
+    use core::time::Duration;
+
+    use stdx::GroupId;
+    use tokio::time::timeout;
+
     use crate::config::{Cluster, Config, OnFatal};
     use crate::node::Node;
+    use crate::shards::controller::Controller;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_replica_that_is_created_after_a_halt_does_not_keep_the_node_alive() {
+        let dir = tempfile::tempdir().unwrap();
+        let (data_dir, cluster) = (dir.path().join("data"), Cluster::Embedded);
+        let config = Config { data_dir, cluster, on_fatal: OnFatal::Stop, ..Config::default() };
+        let node = Node::start(config.validate().unwrap()).await.unwrap();
+        let controller = Controller::new(node.handle().node());
+        let mut alive = controller.node().shared().alive.subscribe();
+        drop(node);
+        controller.host(GroupId::new(2), Vec::new()).await.unwrap();
+        drop(controller);
+        timeout(Duration::from_secs(60), alive.changed()).await.unwrap().unwrap_err();
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_panic_in_a_lasting_task_stops_the_node() {

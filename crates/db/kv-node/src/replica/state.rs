@@ -169,29 +169,40 @@ impl core::fmt::Debug for Replica {
 
 /// The groups of a node.
 #[derive(Debug, Default)]
-pub(crate) struct Replicas(RwLock<BTreeMap<GroupId, Arc<Replica>>>);
+pub(crate) struct Replicas {
+    all: RwLock<BTreeMap<GroupId, Arc<Replica>>>,
+    /// Accessed under the lock of `all`.
+    is_closed: AtomicBool,
+}
 
 impl Replicas {
     pub(crate) fn add(&self, replica: Arc<Replica>) {
-        self.0.write().insert(replica.group, replica);
+        self.all.write().insert(replica.group, replica);
     }
 
     /// Adds a replica to a running node. No caller finds it before `announce` has told the Raft
     /// thread of its group, because that thread drops the reads of an unknown group.
+    ///
+    /// A task may finish creating a replica after the node has stopped. That replica is dropped:
+    /// nothing would break its reference cycle, so its engine would stay locked.
     pub(crate) fn add_announced(&self, replica: Arc<Replica>, announce: impl FnOnce()) {
-        let mut replicas = self.0.write();
+        let mut replicas = self.all.write();
+        if self.is_closed.load(Ordering::Relaxed) {
+            tracing::debug!("the node has stopped, and drops its new replica of {}", replica.group);
+            return;
+        }
         replicas.insert(replica.group, replica);
         announce();
     }
 
     pub(crate) fn get(&self, group: GroupId) -> Option<Arc<Replica>> {
-        let replica = self.0.read().get(&group).cloned();
+        let replica = self.all.read().get(&group).cloned();
         replica.filter(|it| !it.is_retired())
     }
 
     /// Sets whether a replica is retired. Returns false if there is none.
     pub(crate) fn retire(&self, group: GroupId, is_retired: bool) -> bool {
-        let replicas = self.0.read();
+        let replicas = self.all.read();
         let replica = replicas.get(&group);
         replica.inspect(|it| it.is_retired.store(is_retired, Ordering::Release));
         replica.is_some()
@@ -199,17 +210,20 @@ impl Replicas {
 
     /// Removes a group that the node has left.
     pub(crate) fn remove(&self, group: GroupId) -> Option<Arc<Replica>> {
-        self.0.write().remove(&group)
+        self.all.write().remove(&group)
     }
 
     /// All replicas, including retired ones.
     pub(crate) fn all(&self) -> Vec<Arc<Replica>> {
-        self.0.read().values().cloned().collect()
+        self.all.read().values().cloned().collect()
     }
 
     /// Drops all replicas when the node stops, which breaks their reference cycle with it.
-    pub(crate) fn clear(&self) {
-        let replicas = core::mem::take(&mut *self.0.write());
+    pub(crate) fn close(&self) {
+        let mut all = self.all.write();
+        self.is_closed.store(true, Ordering::Relaxed);
+        let replicas = core::mem::take(&mut *all);
+        drop(all);
         // Outside the lock: this may close an engine.
         drop(replicas);
     }
