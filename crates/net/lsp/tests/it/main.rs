@@ -41,8 +41,12 @@ fn original() -> Config {
     config
 }
 
+/// A free port. On Linux each process has its own loopback address, because the peer of a closed
+/// socket goes on sending to its port, which another test may get.
 fn any_port() -> SocketAddr {
-    "127.0.0.1:0".parse().unwrap()
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    let own = [127, 128 | high, middle, low];
+    (if cfg!(target_os = "linux") { own } else { [127, 0, 0, 1] }, 0).into()
 }
 
 async fn pair(config: Config) -> (Server, Client) {
