@@ -21,10 +21,6 @@ use super::send::{Header, Receipt, print_rate, progress};
 use super::shutdown::{self, Delivery};
 use super::{ListenArgs, ProtocolArgs, counted};
 
-/// The limit on a client's bytes that are still printed after Ctrl-C, twice the receive window. They
-/// were acknowledged, so it considers them delivered.
-const LEFT_BYTES_MAX: usize = 8 << 20;
-
 const NOT_A_FILE: &str = "the peer is not `kontiki lsp send` with a file";
 
 const UNCONFIRMED: &str = "the file is stored, but its sender may not know it";
@@ -105,8 +101,10 @@ async fn lines(server: &Server, signals: &mut Signals) -> Result<ExitCode> {
         ended = print_lines(server, &mut printed) => ended?,
         () = signals.asked() => {}
     }
+    // A sender takes an acknowledgement as delivery.
+    server.refuse_messages();
     let is_complete = tokio::select! {
-        ended = print_backlog(server, &mut printed) => ended?,
+        ended = print_backlog(server, &mut printed) => ended.map(|()| true)?,
         () = signals.insisted() => false,
     };
     let delivery = shutdown::close_server(server, printed.clients.into_keys(), signals).await?;
@@ -125,20 +123,12 @@ async fn print_lines(server: &Server, printed: &mut Printed) -> Result<()> {
     }
 }
 
-/// Returns false if it has disconnected a client at the limit.
-async fn print_backlog(server: &Server, printed: &mut Printed) -> Result<bool> {
-    let mut taken = BTreeMap::<ConnId, usize>::new();
+async fn print_backlog(server: &Server, printed: &mut Printed) -> Result<()> {
     while let Some((id, message)) = server.try_read()? {
-        let bytes = taken.entry(id).or_default();
-        *bytes += 1 + message.as_ref().map_or(0, Bytes::len);
-        if *bytes > LEFT_BYTES_MAX {
-            // It may be closed already.
-            let _closed = server.close_conn(id);
-        }
         printed.take(server, id, message).await?;
         consume_budget().await;
     }
-    Ok(taken.values().all(|bytes| *bytes <= LEFT_BYTES_MAX))
+    Ok(())
 }
 
 /// Counts of the printed messages.

@@ -395,6 +395,11 @@ impl Connection {
         self.send.len()
     }
 
+    /// Messages written from the first unacknowledged one on.
+    pub(crate) fn pending(&self) -> usize {
+        self.send.span().1 + self.send.len() - self.send.unacked()
+    }
+
     /// Messages sent and not acknowledged.
     #[must_use]
     pub const fn unacked(&self) -> usize {

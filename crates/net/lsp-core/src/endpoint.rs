@@ -78,7 +78,7 @@ pub struct EndpointStats {
     pub unrouted: u64,
     /// Connects refused for one of the limits.
     pub refused: u64,
-    /// Data messages dropped at the endpoint's memory limit.
+    /// Data messages dropped at the endpoint's memory limit, or after [`Endpoint::refuse_data`].
     pub overloaded: u64,
 }
 
@@ -151,6 +151,8 @@ pub struct Endpoint {
     config: ValidConfig,
     /// Whether it accepts incoming connections.
     accepts: bool,
+    /// See [`Self::refuse_data`].
+    refuses_data: bool,
     /// The state specific to version 2.
     binary: Binary,
     connections: BTreeMap<Handle, Entry>,
@@ -209,6 +211,7 @@ impl Endpoint {
             binary: Binary::new(&config, accepts, seed),
             config,
             accepts,
+            refuses_data: false,
             connections: BTreeMap::new(),
             routes: BTreeMap::new(),
             addresses: BTreeMap::new(),
@@ -261,10 +264,14 @@ impl Endpoint {
         }
     }
 
+    /// Whether arriving data is kept. Otherwise it is dropped without an acknowledgement.
+    fn takes_data(&self) -> bool {
+        !self.refuses_data && self.held_bytes < self.config.endpoint_bytes_max
+    }
+
     // spec: LSP-8.1
     fn deliver(&mut self, now: Instant, handle: Handle, message: Message) {
-        let full = self.held_bytes >= self.config.endpoint_bytes_max;
-        if full && matches!(message, Message::Data { .. }) {
+        if !self.takes_data() && matches!(message, Message::Data { .. }) {
             self.stats.overloaded += 1;
             return;
         }

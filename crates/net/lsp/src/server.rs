@@ -139,6 +139,12 @@ impl Server {
         Ok(())
     }
 
+    /// Acknowledges no further messages. Those that have arrived can still be read: call this before
+    /// the last reads, so that no client counts a message as delivered that was never read.
+    pub fn refuse_messages(&self) {
+        self.shared.lock().endpoint.refuse_data();
+    }
+
     /// Closes all connections and the socket. Returns when everything that was written is
     /// acknowledged.
     ///

@@ -33,7 +33,7 @@ pub struct Stats {
     pub endpoint: EndpointStats,
     /// The connection's counts of sent and received messages.
     pub connection: lsp_core::Stats,
-    /// Messages that were written and not acknowledged yet.
+    /// Messages that were written from the first unacknowledged one on.
     pub pending: usize,
     /// Round-trip and bandwidth estimates; `None` in version 1 unless recovery is adaptive.
     pub path: Option<Path>,

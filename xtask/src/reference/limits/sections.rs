@@ -193,8 +193,6 @@ pub(super) const SECTIONS: &[(&str, &[Source])] = &[
         ]),
         Named("lsp-core/limits.rs", "DATAGRAM_BYTES_MAX; PAYLOAD_BYTES_MAX",
             "A datagram of version 1, and its payload."),
-        Named("lsp-cli/receive.rs", "LEFT_BYTES_MAX",
-            "What `lsp recv` still prints for each client after Ctrl-C."),
     ]),
     ("Mining pool", &[
         Module("miner-core", &["CHECKS_MAX", "OUTSTANDING_MAX", "RECORD_BYTES_MAX"]),

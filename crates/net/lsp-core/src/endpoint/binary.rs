@@ -288,7 +288,7 @@ pub(super) fn on_datagram(
         // address.
         Packet::Reset { .. } => endpoint.routes.get(&from).copied(),
     };
-    let room = endpoint.held_bytes < endpoint.config.endpoint_bytes_max;
+    let room = endpoint.takes_data();
     let Some((handle, connection)) =
         handle.and_then(|handle| match &mut endpoint.connections.get_mut(&handle)?.link {
             Link::V2(connection) if !connection.state().is_over() => Some((handle, connection)),

@@ -129,6 +129,13 @@ impl Endpoint {
         self.remove(handle);
     }
 
+    /// Drops all further data without an acknowledgement, also while its connection closes. What has
+    /// arrived can still be read, so a reader that goes on until nothing is left has every message
+    /// that a peer counts as delivered.
+    pub const fn refuse_data(&mut self) {
+        self.refuses_data = true;
+    }
+
     /// Stops accepting connections and closes all existing ones. The endpoint is done when
     /// [`is_empty`](Self::is_empty).
     pub fn shut_down(&mut self, now: Instant) {

@@ -78,11 +78,12 @@ impl Endpoint {
         }
     }
 
-    /// How many messages were written to a connection and not yet acknowledged.
+    /// How many messages were written to a connection from the first unacknowledged one on. The peer
+    /// cannot read past that one, even if it has acknowledged later ones.
     #[must_use]
     pub fn pending(&self, handle: Handle) -> Option<usize> {
         Some(match self.link(handle)? {
-            Link::V1(connection) => connection.unsent_or_unacked(),
+            Link::V1(connection) => connection.pending(),
             Link::V2(connection) => connection.pending(),
         })
     }

@@ -361,7 +361,7 @@ impl Connection {
         self.receive.bytes()
     }
 
-    /// Messages written and not acknowledged.
+    /// Messages written from the first unacknowledged one on.
     pub(crate) fn pending(&self) -> usize {
         self.send.messages()
     }

@@ -291,6 +291,40 @@ fn all_connections_together_hold_no_more_than_the_endpoint_may() {
     assert!(server.endpoint.stats().overloaded > 500);
 }
 
+#[test]
+fn refused_data_is_not_acknowledged_even_while_its_connection_closes() {
+    let mut server = Server::new(Config::default());
+    server.give(1, &connect(7));
+    let (handle, _) = server.endpoint.poll_event().unwrap();
+    server.give(1, &data(1, 8, b"taken"));
+    server.endpoint.write(handle, Bytes::from_static(b"pending")).unwrap();
+    server.sends();
+    server.endpoint.refuse_data();
+    server.give(1, &data(1, 9, b"refused"));
+    assert_eq!(server.endpoint.read(handle).unwrap().unwrap(), "taken");
+    assert_eq!(server.endpoint.read(handle), Ok(None));
+    server.endpoint.shut_down(server.now);
+    server.give(1, &data(1, 9, b"refused"));
+    assert_eq!(server.endpoint.phase(handle), Some(Phase::Draining));
+    assert_eq!(server.sends(), []);
+}
+
+#[test]
+fn an_acknowledged_message_behind_a_missing_one_is_still_pending() {
+    let mut server = Server::new(params(5, 500, 4, 0, 4));
+    server.give(1, &connect(7));
+    let (handle, _) = server.endpoint.poll_event().unwrap();
+    server.give(1, &heartbeat(1));
+    for _ in 0..6 {
+        server.endpoint.write(handle, Bytes::from_static(b"x")).unwrap();
+    }
+    server.sends();
+    for (seq, pending) in [(9, 6), (10, 6), (8, 3)] {
+        server.give(1, &datagram(&Message::Ack { id: ConnId::new(1), seq: SeqNum::new(seq) }));
+        assert_eq!(server.endpoint.pending(handle), Some(pending));
+    }
+}
+
 // spec: LSP-8.1
 #[test]
 fn a_writer_is_told_when_the_queue_is_full_and_when_there_is_room() {

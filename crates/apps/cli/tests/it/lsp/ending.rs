@@ -312,6 +312,43 @@ fn an_interrupted_receiver_prints_the_backlog_of_every_sender() {
 }
 
 #[test]
+fn an_interrupted_receiver_prints_every_acknowledged_line_of_a_sender_that_goes_on() {
+    /// The sender stays this many lines ahead of the output, so that there is always a backlog.
+    const LEAD: usize = 500;
+    for protocol in ["v1", "auto"] {
+        let quick = ["--protocol", protocol, "--epoch", "500ms"];
+        let mut receiver = Running::listen("recv", &quick);
+        let mut out = std::io::BufReader::new(receiver.child.stdout.take().unwrap()).lines();
+        let line = |number: usize| format!("{number:0999}");
+        let (mut printed, mut delivered) = (0, 0);
+        with_runtime(async {
+            let mut config = config();
+            config.core.epoch = std::time::Duration::from_millis(500);
+            let client = Client::connect(receiver.address.parse().unwrap(), config).await.unwrap();
+            for number in 0..20_000 {
+                let Ok(()) = client.write(line(number).into()).await else { break };
+                // A closed connection forgets its pending messages.
+                let pending = client.stats().map_or(0, |it| it.pending);
+                if pending > 0 {
+                    delivered = number + 1 - pending;
+                }
+                if number == 2 * LEAD {
+                    receiver.interrupt();
+                }
+                if number >= LEAD {
+                    let Some(next) = out.next() else { break };
+                    assert_eq!(next.unwrap(), line(printed));
+                    printed += 1;
+                }
+            }
+        });
+        printed += out.count();
+        assert!(printed >= delivered.max(LEAD), "{printed} of {delivered}");
+        assert_eq!(receiver.ended(), (Some(0), format!("received {printed} messages")));
+    }
+}
+
+#[test]
 fn repeated_interrupts_end_a_receiver_whose_output_is_blocked() {
     let mut receiver = Running::listen("recv", &[]);
     let line = format!("{}\n", "y".repeat(999)).repeat(1_000);

@@ -29,7 +29,7 @@ pub(crate) struct Arrived<'a> {
     pub(crate) odd: bool,
     pub(crate) header: &'a [u8],
     pub(crate) sealed: &'a [u8],
-    /// Whether the endpoint's memory limit leaves room for its data.
+    /// Whether the endpoint takes its data.
     pub(crate) room: bool,
 }
 
