@@ -55,6 +55,26 @@ class Types(unittest.TestCase):
         self.assertFalse(found["size"].cat.ordered)
         self.assertEqual(found["n"].dtype, "Int64")
 
+    def test_a_named_index_that_pandas_stored_as_a_range_is_a_column(self) -> None:
+        for years in [pd.RangeIndex(1700, 2000, name="year"), pd.RangeIndex(5, -900, -3, name="id")]:
+            kinds = pd.Categorical(["a", "b", "c"][at % 3] for at in range(len(years)))
+            frame = pd.DataFrame({"kind": kinds, "n": range(len(years), 0, -1)}, years)
+            with tempfile.TemporaryDirectory() as directory:
+                path = Path(directory, "a.parquet")
+                frame.to_parquet(path, row_group_size=130)
+                words = "mr run sort --arg by=n --arg output=parquet -w 1 -i a.parquet -o sorted"
+                command = [str(kontiki.program()), *words.split(), "--split-size=100"]
+                subprocess.run(command, cwd=directory, check=True, capture_output=True)
+                found = pd.read_parquet(Path(directory, "sorted"))
+                self.assertEqual(found.index.name, years.name)
+                self.assertEqual(found.to_dict("split"), frame.sort_values("n").to_dict("split"))
+                self.assertEqual(found["kind"].dtype, "category")
+                expected = frame.reset_index().to_dict("records")
+                for mode in [{"rows": True}, {"batches": True}, {"batches": "duckdb"}]:
+                    mapper = (lambda row: [row]) if "rows" in mode else (lambda batch: batch)
+                    result = kontiki.mapreduce(mapper, input=path, workers=1, **mode)
+                    self.assertEqual(list(result.rows()), expected, mode)
+
     def test_declared_types_pass_through_a_job_to_a_frame(self) -> None:
         schema = {"a,b": "text", "price": "decimal(38,2)", "at": "timestamptz(3)"}
         with tempfile.TemporaryDirectory() as directory:

@@ -111,7 +111,7 @@ fn of_columns(mut metadata: BTreeMap<String, String>) -> BTreeMap<String, String
     kept
 }
 
-/// pandas stores an index of consecutive integers as a range, which would label other rows.
+/// A range without a name numbers the input's rows, and would label other ones.
 fn without_range_index(text: &str) -> Option<String> {
     let mut pandas: serde_json::Value = serde_json::from_str(text).ok()?;
     pandas.get_mut("index_columns")?.as_array_mut()?.retain(serde_json::Value::is_string);

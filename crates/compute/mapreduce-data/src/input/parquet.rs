@@ -26,6 +26,7 @@ mod leaves;
 mod lines;
 pub(super) mod numbers;
 mod pages;
+mod range_index;
 mod subdivide;
 mod types;
 
@@ -57,6 +58,9 @@ pub(super) fn row_group_starts(
     let starts = guarded(|| {
         let reader = TableFile::open(chunks, |_| true)?;
         let (mut starts, mut first) = (Vec::new(), 0_i64);
+        if matches!(reader.chunks(), Chunks::Extended { .. }) {
+            return Ok(starts);
+        }
         for (index, group) in reader.metadata().row_groups().iter().enumerate() {
             if chosen(split)(index) && group.num_rows() > 0 {
                 let columns = group.columns().iter();

@@ -120,7 +120,7 @@ pub fn parquet_metadata(location: &str, len: u64) -> Result<BTreeMap<String, Str
 }
 
 /// For each row group of a split that has rows, its first row and the stored bytes of these columns.
-/// Empty if the file is in an object store.
+/// Empty if the file is in an object store, or has a column that other readers would not find.
 #[cfg(feature = "parquet")]
 pub(crate) fn local_row_groups(
     split: &Split,

@@ -45,6 +45,15 @@ pub(crate) fn for_copy(text: &str, metadata: &BTreeMap<String, String>) -> Optio
     Some(parquet::arrow::encode_arrow_schema(&Schema::new_with_metadata(fields, metadata.clone())))
 }
 
+/// The schema with a last column of integers, and with pandas's metadata that makes it the index.
+pub(super) fn with_index(text: &str, name: &str, pandas: &str) -> Option<String> {
+    let Schema { fields, mut metadata } = decode(text)?;
+    let index = Arc::new(ArrowField::new(name, DataType::Int64, true));
+    let fields = Fields::from_iter(fields.iter().cloned().chain([index]));
+    metadata.insert("pandas".to_owned(), pandas.to_owned());
+    Some(parquet::arrow::encode_arrow_schema(&Schema::new_with_metadata(fields, metadata)))
+}
+
 fn unordered(field: &FieldRef) -> FieldRef {
     let data_type = match field.data_type() {
         DataType::List(inner) => DataType::List(unordered(inner)),

@@ -17,8 +17,12 @@ pub(crate) enum Chunks {
     File(File),
     #[cfg(feature = "objects")]
     Object(std::sync::Arc<crate::input::objects::Windows>),
-    /// For the fuzzer.
     Memory(Bytes),
+    /// A file of `len` bytes, followed by others. No read spans both.
+    Extended {
+        len: u64,
+        parts: Box<[Self; 2]>,
+    },
 }
 
 impl Chunks {
@@ -28,6 +32,11 @@ impl Chunks {
             return Self::open_object(location, len);
         }
         open_file(location, len).map(Self::File)
+    }
+
+    /// The file with these bytes behind it.
+    pub(super) fn extend(self, bytes: Vec<u8>) -> Self {
+        Self::Extended { len: self.len(), parts: Box::new([self, Self::Memory(bytes.into())]) }
     }
 
     /// Fills a buffer. Unlike `get_bytes`, it takes one system call and no allocation for a file.
@@ -57,6 +66,7 @@ impl Length for Chunks {
             #[cfg(feature = "objects")]
             Self::Object(object) => object.len(),
             Self::Memory(bytes) => bytes.len() as u64,
+            Self::Extended { len, parts } => len + parts[1].len(),
         }
     }
 }
@@ -72,6 +82,8 @@ impl ChunkReader for Chunks {
                 Chunk::Object { object: std::sync::Arc::clone(object), at: start }
             }
             Self::Memory(bytes) => Chunk::Memory(bytes.get_read(start)?),
+            Self::Extended { len, parts } if start < *len => parts[0].get_read(start)?,
+            Self::Extended { len, parts } => parts[1].get_read(start - len)?,
         })
     }
 
@@ -92,6 +104,8 @@ impl ChunkReader for Chunks {
                 }
                 bytes.get_bytes(start, length)
             }
+            Self::Extended { len, parts } if start < *len => parts[0].get_bytes(start, length),
+            Self::Extended { len, parts } => parts[1].get_bytes(start - len, length),
             #[cfg(feature = "objects")]
             Self::Object(object) => {
                 let first = object.at(start)?;

@@ -1,4 +1,4 @@
-//! A Parquet file reader that repairs known metadata defects first.
+//! A Parquet file reader that first repairs known metadata defects, and adds a [`RangeIndex`].
 
 use std::io::Write;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use parquet::schema::types::Type;
 
 use crate::input::parquet::chunks::Chunks;
 use crate::input::parquet::footer::without_extras;
+use crate::input::parquet::range_index::RangeIndex;
 
 pub(super) struct TableFile {
     chunks: Arc<Chunks>,
@@ -32,15 +33,30 @@ impl TableFile {
             Ok(metadata) => metadata,
             Err(error) => read_mended(&chunks).ok_or(error)?,
         };
+        let mut index = RangeIndex::of(metadata.file_metadata(), chunks.len());
         let mut metadata = metadata.into_builder();
-        for (index, group) in metadata.take_row_groups().into_iter().enumerate() {
-            if chosen(index) {
-                metadata = metadata.add_row_group(mend(group)?);
+        let (mut groups, mut before) = (Vec::new(), 0_i64);
+        for (number, group) in metadata.take_row_groups().into_iter().enumerate() {
+            let rows = group.num_rows();
+            if chosen(number) {
+                let group = mend(group)?;
+                groups.push(match &mut index {
+                    Some(index) => index.add_to(&group, before)?,
+                    None => group,
+                });
             }
+            before = before.saturating_add(rows);
         }
+        let (metadata, chunks) = match index {
+            Some(index) => (
+                ParquetMetaData::new(index.file.clone(), groups),
+                chunks.extend(index.into_pages()?),
+            ),
+            None => (metadata.set_row_groups(groups).build(), chunks),
+        };
         Ok(Self {
             chunks: Arc::new(chunks),
-            metadata: metadata.build(),
+            metadata,
             properties: Arc::new(ReaderProperties::builder().build()),
         })
     }
