@@ -6,4 +6,4 @@ pub(crate) const JOB: u32 = 6;
 /// An output's `manifest.json`.
 pub(crate) const MANIFEST: u32 = 1;
 /// An output's `inputs.json`.
-pub(crate) const INPUTS: u32 = 3;
+pub(crate) const INPUTS: u32 = 4;

@@ -75,6 +75,9 @@ pub(crate) struct JobSpec {
     pub(crate) plan: Plan,
     /// The submission time, in milliseconds since 1970.
     pub(crate) submitted_ms: u64,
+    /// The last change to an input file before the job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) inputs_changed: Option<(i64, i64)>,
     /// The damaged files that no map reads.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) skipped_files: Vec<Skipped>,

@@ -7,14 +7,13 @@ use std::iter::repeat;
 use mapreduce_core::{Digest as CoreDigest, Receipt, ReduceDone, Tally, Verdict, check_receipt};
 use mapreduce_data::storage::{self, Storage};
 use mapreduce_data::{
-    Contents, Digest, InputError, Split, StreamDigest, find_inputs, input_digest, input_mark,
-    len_now, read_columns_like,
+    Contents, Digest, InputError, Split, StreamDigest, find_inputs, input_digest, len_now,
+    read_columns_like,
 };
 use stdx::error::describe;
 
 use crate::coordinator::publish::{self, Input, Inputs, Manifest, OutputFile};
 use crate::error::{Context as _, Error};
-use crate::spec::MapInput;
 use crate::{concatenation, file_lists, formats};
 
 /// The result of verifying an output.
@@ -102,13 +101,10 @@ impl InputsNow {
         let splits = input.split.splits();
         let marks = input.marks.iter().copied().map(Some);
         let mut digests = Vec::with_capacity(splits.len());
-        for (at, (split, mark)) in splits.iter().zip(marks.chain(repeat(None))).enumerate() {
+        for (split, mark) in splits.iter().zip(marks.chain(repeat(None))) {
             let found = compare_file(split, mark, columns);
             digests.extend(found.as_ref().ok().and_then(|(_, digest)| *digest));
-            self.note(found.and_then(|(found, _)| match found {
-                Found::Same => compare_header(&input.split, at),
-                other => Ok(other),
-            }));
+            self.note(found.map(|(found, _)| found));
         }
         let is_other = CoreDigest(input_digest(&digests).to_u128()) != input.read.digest;
         if digests.len() == splits.len() && is_other {
@@ -137,17 +133,6 @@ fn compare_len(split: &Split) -> Result<Found, InputError> {
     })
 }
 
-/// Compares the start of a map's file, if it may have a header.
-fn compare_header(input: &MapInput, at: usize) -> Result<Found, InputError> {
-    let Split { location, file_len, .. } = &input.splits()[at];
-    Ok(match input.marks().get(at) {
-        Some(mark @ Some(_)) if input_mark(location, *file_len)? != *mark => {
-            Found::Changed(format!("{location} has the same records, but another header or form"))
-        }
-        _ => Found::Same,
-    })
-}
-
 /// Compares one of a map's several files. Also returns its digest if it is unchanged.
 fn compare_file(
     split: &Split,
@@ -161,7 +146,7 @@ fn compare_file(
     let is_expected = |contents: &Contents| mark == Some(contents.digest.mark());
     let digest = read_columns_like(split, columns, &is_expected)?.digest;
     if mark.is_some_and(|mark| mark != digest.mark()) {
-        let how = format!("{} has different records", split.location);
+        let how = format!("{} has different contents", split.location);
         return Ok((Found::Changed(how), None));
     }
     Ok((Found::Same, Some(digest)))
@@ -187,13 +172,14 @@ fn compare_parts(maps: &[Input], columns: Option<&[String]>) -> Result<Found, In
             let now = tally(&read_columns_like(split, columns, &|now| tally(now) == *read)?);
             if now != *read {
                 return Ok(Found::Changed(format!(
-                    "{} has different records: {} (digest {}) from {} on, and had {} (digest {})",
+                    "{} has different contents: {} records (digest {}) from {} on, and had {} \
+                     (digest {})",
                     split.location, now.records, now.digest, split.start, read.records, read.digest
                 )));
             }
         }
     }
-    compare_header(&maps[0].split, 0)
+    Ok(Found::Same)
 }
 
 /// Reads the receipt in an output: a directory, or the URL of a prefix in an object store.

@@ -126,6 +126,7 @@ pub struct Reader {
     header: bool,
     state: State,
     digest: StreamDigest,
+    header_digest: Digest,
     /// The encoding of what `source` yields.
     encoding: Encoding,
     /// The lines of the last block, if they were converted.
@@ -239,15 +240,20 @@ impl Reader {
             header: header && split.start == 0,
             state: if is_empty { State::Done } else { State::Reading },
             digest: StreamDigest::new(),
+            header_digest: Digest::EMPTY,
             encoding: split.encoding,
             converted: Vec::new(),
             found: Found { is_cuttable: !packed, is_plain: true, notes: Vec::new() },
         }
     }
 
-    /// The digest of the records returned so far.
+    /// The digest of the records returned so far, and of the header before them.
     #[must_use]
     pub fn digest(&self) -> Digest {
+        self.records_digest().plus(self.header_digest)
+    }
+
+    pub(super) fn records_digest(&self) -> Digest {
         self.digest.finish()
     }
 
@@ -338,11 +344,13 @@ impl Reader {
                     End::Missing | End::Open(_) => None,
                 },
             };
-            match end {
-                Some(at) => start += at + 1,
+            let end = match end {
+                Some(at) => start + at + 1,
                 None if more => return self.grow(start).map(|()| None),
-                None => start = self.filled,
-            }
+                None => self.filled,
+            };
+            self.header_digest = Digest::of(&filled[start..end], b"");
+            start = end;
             self.header = false;
         }
         if self.position + start as u64 >= self.end {

@@ -76,12 +76,8 @@ pub struct Contents {
     pub digest: Digest,
 }
 
-/// Reads a split as a map task does.
-///
-/// # Errors
-///
-/// When it can't be read.
-fn read_contents(split: &Split) -> Result<Contents, InputError> {
+/// Reads a split as a map task does. Also returns the digest without the header.
+fn read_contents(split: &Split) -> Result<(Contents, Digest), InputError> {
     let mut contents = Contents::default();
     let mut reader = Reader::open(split)?;
     while let Some(block) = reader.next_block()? {
@@ -89,7 +85,7 @@ fn read_contents(split: &Split) -> Result<Contents, InputError> {
         contents.bytes += block.bytes.len() as u64;
     }
     contents.digest = reader.digest();
-    Ok(contents)
+    Ok((contents, reader.records_digest()))
 }
 
 /// The numbers of the records in one of `count` equal ranges of a split. Text is read to count them.
@@ -99,13 +95,13 @@ pub(crate) fn record_range(
 ) -> Result<Range<u64>, InputError> {
     let records = match split.format {
         Format::Parquet => super::parquet_size(split)?.0,
-        _ => read_contents(split)?.records,
+        _ => read_contents(split)?.0.records,
     };
     let start = |index: u32| records.saturating_mul(index.into()) / u64::from(count);
     Ok(start(index)..start(index + 1))
 }
 
-/// The contents of a split, for a job that may have read only these columns of Parquet files. Their
+/// The contents of a split, for a job that may have read only these columns of Parquet files. The
 /// digest has several forms, of which the one that `is_expected` is returned.
 ///
 /// # Errors
@@ -126,8 +122,10 @@ pub fn read_columns_like(
             }
         }
     }
-    let _ = (columns, is_expected);
-    read_contents(split)
+    let _ = columns;
+    let (contents, digest) = read_contents(split)?;
+    // Stored receipts may have a digest without the header.
+    Ok(Some(Contents { digest, ..contents }).filter(is_expected).unwrap_or(contents))
 }
 
 /// The input digest of a task whose splits have these digests. For a single split it is that

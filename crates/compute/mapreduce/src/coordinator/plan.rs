@@ -96,6 +96,7 @@ pub(crate) fn plan(
         format,
         id,
         request,
+        inputs_changed: marks::last_change(&splits),
         splits,
         plan,
         submitted_ms: wall_ms(),

@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Context as _, Error};
 use crate::skipped::{self, Skipped};
 use crate::spec::MapInput;
-use crate::{checkpoint, concatenation, file_lists, formats, limits};
+use crate::{checkpoint, concatenation, file_lists, formats, limits, marks};
 
 /// The folder for everything that isn't output.
 pub(crate) const META: &str = "_kontiki";
@@ -112,6 +112,7 @@ pub(crate) struct Planned {
     /// See [`Inputs`].
     pub(crate) sources: Vec<String>,
     pub(crate) splits: Vec<MapInput>,
+    pub(crate) inputs_changed: Option<marks::ChangeTime>,
     pub(crate) columns: Option<Vec<String>>,
     pub(crate) table: Option<(Layout, Vec<Field>)>,
     pub(crate) skipped_files: Vec<Skipped>,
@@ -385,6 +386,15 @@ pub(crate) fn publish(
     planned: &Planned,
     mut receipt: Receipt,
 ) -> Result<(), Error> {
+    if let Some(since) = planned.inputs_changed {
+        let tasks = planned.splits.iter().zip(receipt.maps.iter().map(|map| &map.done));
+        // After the commit point, a successor only finishes the work.
+        if let Err(error) = marks::confirm(tasks, planned.columns.as_deref(), since)
+            && publisher(storage)?.as_deref() != Some(job)
+        {
+            return Err(error).context("cannot confirm the job's input");
+        }
+    }
     receipt.skipped_files = planned.skipped_files.len() as u64;
     let inputs = inputs_of(job, planned, &mut receipt);
     let receipt = &receipt;
@@ -506,7 +516,7 @@ fn inputs_of(job: &str, planned: &Planned, receipt: &mut Receipt) -> Inputs {
     let columns = planned.columns.clone().filter(|_| files.any(|it| it.format == Format::Parquet));
     let maps = planned.splits.iter().cloned().zip(&mut receipt.maps);
     let input = |(split, map): (MapInput, &mut TaskReceipt<MapDone>)| Input {
-        split: split.with_marks_of_headers(),
+        split: split.with_marks(Vec::new()),
         read: map.done.input,
         marks: std::mem::take(&mut map.done.marks),
     };

@@ -127,7 +127,8 @@ impl Running {
 
     pub(crate) fn publish(&self, inputs: mpsc::Sender<Input>, receipt: Receipt) {
         let job = self.spec.id.clone();
-        let JobSpec { request, splits, skipped_files, concatenates, .. } = &self.spec;
+        let JobSpec { request, splits, inputs_changed, skipped_files, concatenates, .. } =
+            &self.spec;
         // Only built-in jobs read by column, so a native job need not be resolved.
         let functions = self.spec.request.function.resolve(&mapreduce_data::Registry::new());
         let functions = functions.ok();
@@ -137,6 +138,7 @@ impl Running {
         let planned = publish::Planned {
             sources: request.inputs.clone(),
             splits: splits.clone(),
+            inputs_changed: *inputs_changed,
             columns,
             table,
             skipped_files: skipped_files.clone(),

@@ -1,7 +1,6 @@
 //! The splits of one map task, and their compact serialization.
 
-use mapreduce_data::storage::is_remote;
-use mapreduce_data::{Format, Split};
+use mapreduce_data::Split;
 use serde::{Deserialize, Serialize};
 
 /// One map's input: a part of a file, or several small files.
@@ -42,15 +41,6 @@ impl MapInput {
             marks.clear();
         }
         Self { marks, ..self }
-    }
-
-    /// Keeps only the marks of CSV files, whose headers no digest of records covers. An object's mark
-    /// is its version, which differs for an identical copy.
-    pub(crate) fn with_marks_of_headers(self) -> Self {
-        let is_kept = |it: &Split| matches!(it.format, Format::Csv(_)) && !is_remote(&it.location);
-        let marks = self.splits.iter().zip(&self.marks);
-        let marks = marks.map(|(split, mark)| mark.filter(|_| is_kept(split))).collect();
-        self.with_marks(marks)
     }
 }
 

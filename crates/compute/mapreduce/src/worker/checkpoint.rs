@@ -28,7 +28,8 @@ use crate::worker::attempt::Work;
 use crate::worker::result_files;
 use crate::{checkpoint, limits, transfer};
 
-/// How much of the start of a CSV file is compared, because its header is in no split's digest.
+/// How much of the start of a CSV file is compared, because only its first split's digest has the
+/// header.
 const HEADER_BYTES: u64 = 64 << 10;
 
 /// The stored result of a map task, or else that of `run`, which is then stored.

@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use crate::lab::{Lab, failed, program, succeeded};
+use crate::objects::stores::Store;
 
 #[test]
 fn a_receipt_is_checked_again_offline() {
@@ -101,8 +102,25 @@ fn a_changed_header_is_a_changed_input() {
         let found = verify();
         let text = String::from_utf8([found.stdout, found.stderr].concat()).unwrap();
         assert_eq!(found.status.code(), Some(1), "{text}");
-        assert!(text.contains(&format!("/{}.csv has the same records", files / 2)), "{text}");
+        assert!(text.contains(&format!("/{}.csv has different contents", files / 2)), "{text}");
     }
+}
+
+#[test]
+fn a_changed_header_in_an_object_store_is_noticed_and_an_identical_copy_is_not() {
+    let store = Store::start(|_| true);
+    let lab = Lab::new(0).on_store("s3://lab/out", store.environment());
+    let write = |header: &str| store.put("lab/in/a.csv", format!("{header}\n1,2\n3,4\n"));
+    write("a,b");
+    let job = "run groupby --arg by=a --workers 1 --input s3://lab/in --output s3://lab/out";
+    succeeded(&lab.program().args(job.split(' ')).output().unwrap());
+    let verify = || lab.program().args(["verify", "s3://lab/out"]).output().unwrap();
+    write("a,b");
+    succeeded(&verify());
+    write("b,a");
+    let found = verify();
+    assert_eq!(found.status.code(), Some(1), "{found:?}");
+    assert!(String::from_utf8_lossy(&found.stdout).contains("a.csv has different contents"));
 }
 
 #[test]

@@ -169,6 +169,33 @@ fn an_input_that_is_replaced_during_the_job_fails_it_and_one_that_grows_does_not
 }
 
 #[test]
+fn an_edit_that_moves_no_bytes_fails_the_job_and_a_touch_does_not() {
+    let (edit, append) = ("sed -i s/old/new/ $2", "echo more >>$2");
+    let both = format!("{edit}; {append}");
+    for (change, is_accepted) in [("touch $2", true), (append, true), (edit, false), (&both, false)]
+    {
+        let lab = Lab::new(0);
+        // The word is far from the samples of the file, and in the first task's split.
+        let (file, rows) = (lab.input().join("a.txt"), "filler\n".repeat(1_000));
+        fs::write(&file, format!("{rows}old\n{}", rows.repeat(5))).unwrap();
+        let script = format!("cat; mkdir $1/once 2>/dev/null || exit 0; {change}");
+        fs::write(lab.path("map.sh"), script).unwrap();
+        let paths = [lab.path("map.sh"), lab.path(""), file].map(|it| it.display().to_string());
+        let flags =
+            ["--workers=1", "--slots=1", "--reduces=0", "--split-size=16000", "--trust-tasks"];
+        let output = lab.run(&format!("--map=sh {}", paths.join(" ")), &flags);
+        if is_accepted {
+            succeeded(&output);
+            assert_eq!(lab.lines().len(), 6_001);
+        } else {
+            let said = failed(&output);
+            assert!(said.contains("a.txt: it was replaced or rewritten"), "{change}: {said}");
+            assert!(!lab.output().join("_SUCCESS").exists());
+        }
+    }
+}
+
+#[test]
 fn a_worker_fetches_side_files_of_any_size_once() {
     let reads = Arc::new(AtomicU32::new(0));
     let counted = Arc::clone(&reads);

@@ -52,7 +52,7 @@ fn they_share_tasks_and_a_receipt_that_fits_them() {
     let (code, text) = verify();
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains("997 input files are unchanged"), "{text}");
-    assert!(text.contains("0123.txt has different records"), "{text}");
+    assert!(text.contains("0123.txt has different contents"), "{text}");
     assert!(text.contains("0500.txt has 19 bytes, and had 12"), "{text}");
     assert!(text.contains("0900.txt no longer exists"), "{text}");
 }
