@@ -146,7 +146,7 @@ fn pick(shares: &[f64], total: f64, prng: &mut Prng) -> usize {
 
 /// The finalizer of `SplitMix64`.
 #[inline]
-const fn mix(mut z: u64) -> u64 {
+pub(crate) const fn mix(mut z: u64) -> u64 {
     z = z.wrapping_add(GAMMA);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -87,6 +87,12 @@ impl InputError {
     pub(crate) fn file(location: &str, what: impl Into<String>) -> Self {
         Self::File { path: location.to_owned(), what: what.into() }
     }
+
+    pub(crate) fn changed(location: &str) -> Self {
+        let what =
+            "it changed during the job, which may have mixed two versions: run the job again";
+        Self::file(location, what)
+    }
 }
 
 /// A file's format.

@@ -16,9 +16,11 @@ use crate::input::transform::Weighting;
 use crate::input::{Dataset, InputError};
 use crate::options::{Init, Options};
 use crate::part::{Answer, Facts, Question, Sample, Sums};
+use crate::rereading;
 
 mod checkpoint;
 mod empty;
+mod refining;
 mod seeding;
 
 pub use checkpoint::Checkpoint;
@@ -277,6 +279,17 @@ fn round(value: f64, error: f64) -> f64 {
     found
 }
 
+/// Fails if the cluster's points may be from two versions of the input.
+pub(crate) async fn confirm_input<C: Cluster>(
+    cluster: &mut C,
+    dataset: &Dataset,
+) -> Result<(), JobError> {
+    if dataset.grown()?.is_some() {
+        rereading::confirm(dataset, cluster.ask(Question::Digest, &[]).await?.total)?;
+    }
+    Ok(())
+}
+
 /// Loads the input, performs all runs, and keeps the best.
 pub(crate) async fn run<C: Cluster>(
     cluster: &mut C,
@@ -287,7 +300,7 @@ pub(crate) async fn run<C: Cluster>(
 ) -> Result<Outcome, JobError> {
     options.validate().map_err(JobError::Options)?;
     let facts = cluster.load().await?;
-    dataset.check_unchanged()?;
+    confirm_input(cluster, dataset).await?;
     let dimension = dataset.dimension();
     observer(Event::Loaded { rows: facts.rows, dimension });
     if facts.rows < options.k as u64 {
@@ -332,7 +345,7 @@ impl<C: Cluster> Job<'_, C> {
         let weights = weights.collect();
         let counts = match self.dataset.transform().weighting {
             Some(_) => self.cluster.ask(Question::Counts, &run.centers).await?.counts,
-            None => sums.counts,
+            None => sums.counts.clone(),
         };
         let stride = self.facts.rows.div_ceil(crate::limits::PLOT_POINTS);
         let sample = self.cluster.ask(Question::Stratified { stride }, &[]).await?;
@@ -341,10 +354,11 @@ impl<C: Cluster> Job<'_, C> {
         sample.rows.iter().for_each(|row| centred_sample.push(&row.values));
         let shown = if dimension <= 2 { centred_sample.values() } else { &[] };
         let shown: Vec<f64> = shown.iter().copied().map(f64::from).collect();
+        let (centers, steps) = self.refined(&run, &sums.counts, &centred_sample).await?;
         Ok(Outcome {
             rows: self.facts.rows,
             dimension,
-            centers: self.exact(&run.centers),
+            centers: self.exact(&centers, &steps),
             counts,
             weights,
             inertia: run.inertia,
@@ -546,11 +560,11 @@ impl<C: Cluster> Job<'_, C> {
     }
 
     /// Centroids without the digits that only come from rounding points to `f32`: 26, not 25.99997.
-    fn exact(&self, centers: &[f64]) -> Vec<f64> {
-        let step = self.scale.mean(1, 1);
-        let factors = self.dataset.transform().factors.iter().cycle();
-        let errors = centers.iter().zip(factors);
-        let errors = errors.map(|(center, factor)| (center.abs() * F32_ROUNDING + step) / factor);
+    /// Each column was summed in units of its step.
+    fn exact(&self, centers: &[f64], steps: &[f64]) -> Vec<f64> {
+        let columns = self.dataset.transform().factors.iter().zip(steps).cycle();
+        let errors = centers.iter().zip(columns);
+        let errors = errors.map(|(it, (factor, step))| (it.abs() * F32_ROUNDING + step) / factor);
         let pairs = self.uncentred(centers).into_iter().zip(errors);
         pairs.map(|(value, error)| round(value, error)).collect()
     }

@@ -34,6 +34,7 @@ pub mod output;
 mod part;
 mod predict;
 pub mod remote;
+mod rereading;
 #[doc(hidden)]
 pub mod sparse;
 mod threads;

@@ -9,7 +9,7 @@ use kmeans_kernels::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::chance::Draws;
+use crate::chance::{Draws, mix};
 use crate::input::transform::Transform;
 use crate::input::{self, InputError, Rows, Segment};
 use crate::{SKIPPED, threads};
@@ -85,12 +85,15 @@ pub(crate) enum Question {
     Farthest { count: usize },
     /// The sum of the squared distances from the assigned centres.
     Inertia { largest: f64, scale: i32 },
-    /// Every `stride`-th row.
-    Spread { stride: u64 },
     /// One pseudorandom row of every `stride`, so that periodic data is represented too.
     Stratified { stride: u64 },
     /// The first rows.
     First { count: u64 },
+    /// A checksum of all rows, their order and their masses.
+    Digest,
+    /// For each centre and column, what rounding its rows to `scale` drops, summed at the scale
+    /// `fine`.
+    Remainders { scale: i32, fine: i32 },
 }
 
 impl Question {
@@ -98,10 +101,7 @@ impl Question {
     pub(crate) const fn is_about_centers(self) -> bool {
         !matches!(
             self,
-            Self::Smallest { .. }
-                | Self::Spread { .. }
-                | Self::Stratified { .. }
-                | Self::First { .. }
+            Self::Smallest { .. } | Self::Stratified { .. } | Self::First { .. } | Self::Digest
         )
     }
 }
@@ -139,7 +139,9 @@ impl Answer {
         if self.counts.is_empty() {
             self.counts = other.counts;
         } else {
-            self.counts.iter_mut().zip(&other.counts).for_each(|(to, from)| *to += from);
+            // Remainders are signed.
+            let pairs = self.counts.iter_mut().zip(&other.counts);
+            pairs.for_each(|(to, from)| *to = to.wrapping_add(*from));
         }
         self.total += other.total;
         self.rows.extend(other.rows);
@@ -319,7 +321,11 @@ impl Part {
                 near.add_trial(isa, view, center, &mut total);
                 return Answer::total(total);
             }
-            if question.is_about_centers() && !matches!(question, Question::Inertia { .. }) {
+            if let Question::Inertia { scale, .. } | Question::Remainders { scale, .. } = question {
+                let centroids = Centroids::new(dimension, centers);
+                let centroids = centroids.with_distances_for(points.rows());
+                state.step(isa, points, &centroids, Scale::from_exponent(scale));
+            } else if question.is_about_centers() {
                 near.update(isa, points, centers, dimension);
             }
             match question {
@@ -338,13 +344,14 @@ impl Part {
                 }
                 Question::Counts => near.totals(centers.len() / dimension, |_| 1),
                 Question::Farthest { count } => near.farthest(view, count),
-                Question::Inertia { largest, scale } => {
-                    let centroids = Centroids::new(dimension, centers);
-                    let centroids = centroids.with_distances_for(points.rows());
-                    state.step(isa, points, &centroids, Scale::from_exponent(scale));
+                Question::Inertia { largest, .. } => {
                     view.inertia(isa, centers, state.assigned().chunks(BLOCK), largest)
                 }
-                Question::Spread { stride } => view.spread(stride),
+                Question::Remainders { scale, fine } => {
+                    let scales = [scale, fine].map(Scale::from_exponent);
+                    view.remainders(state.assigned(), centers.len(), scales)
+                }
+                Question::Digest => view.digest(),
                 Question::Stratified { stride } => view.stratified(stride),
                 Question::First { count } => view.first(count),
             }
@@ -393,15 +400,6 @@ impl View<'_> {
         Answer::of(sample.map(|(key, row)| self.row(row, key, 0)))
     }
 
-    /// The rows whose number is a multiple of `stride`.
-    fn spread(self, stride: u64) -> Answer {
-        let stride = stride.max(1);
-        let start = (stride - self.first % stride) % stride;
-        let clamp = |value| usize::try_from(value).unwrap_or(usize::MAX);
-        let rows = (clamp(start)..self.points.rows()).step_by(clamp(stride));
-        Answer::of(rows.map(|row| self.row(row, 0.0, 0)))
-    }
-
     /// Its rows among those that are drawn, one from each block of `stride`.
     fn stratified(self, stride: u64) -> Answer {
         let (stride, end) = (stride.max(1), self.first + self.points.rows() as u64);
@@ -416,6 +414,34 @@ impl View<'_> {
     fn first(self, count: u64) -> Answer {
         let rows = (0..self.points.rows()).take_while(|&row| self.first + (row as u64) < count);
         Answer::of(rows.map(|row| self.row(row, 0.0, 0)))
+    }
+
+    fn digest(self) -> Answer {
+        let (rows, columns) = (Draws::new(0, 0, self.first), Draws::new(0, 1, 0));
+        let factors = (0..self.points.dimension()).map(|at| columns.bits(at) >> 32 | 1);
+        let factors = Vec::from_iter(factors);
+        let of_row = |row| {
+            let terms = self.points.row(row).iter().zip(&factors);
+            let terms = terms.map(|(value, factor)| u64::from(value.to_bits()) * factor);
+            let sum = terms.fold(self.weights.mass(row), u64::wrapping_add);
+            u128::from(mix(sum ^ rows.bits(row)))
+        };
+        Answer { total: (0..self.points.rows()).map(of_row).sum(), ..Answer::default() }
+    }
+
+    fn remainders(self, assigned: &[u32], len: usize, [scale, fine]: [Scale; 2]) -> Answer {
+        let mut counts = vec![0_u64; len];
+        for (row, &center) in assigned.iter().enumerate() {
+            let share = self.weights.share(row);
+            let sums = &mut counts[center as usize * self.points.dimension()..];
+            for (sum, &value) in sums.iter_mut().zip(self.points.row(row)) {
+                let rest = f64::from(value) * share - scale.mean(scale.weighted(value, share), 1);
+                #[expect(clippy::cast_possible_truncation, reason = "a coordinate's precision")]
+                let rest = fine.fixed(rest as f32);
+                *sum = sum.wrapping_add_signed(rest);
+            }
+        }
+        Answer { counts, ..Answer::default() }
     }
 
     /// The weighted sum of squared distances from the assigned centres; none exceeds `largest`.

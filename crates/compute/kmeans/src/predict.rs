@@ -5,6 +5,7 @@ use kmeans_kernels::{Exact, Isa, Scale};
 use crate::input::Dataset;
 use crate::job::JobError;
 use crate::part::{Part, Question};
+use crate::rereading;
 
 /// The result of assigning new points.
 #[derive(Clone, Debug)]
@@ -35,7 +36,9 @@ pub fn predict(
     let transform = dataset.transform();
     let whole = dataset.split(1).concat();
     let mut part = Part::read(&whole, transform, threads, isa)?;
-    dataset.check_unchanged()?;
+    if dataset.grown()?.is_some() {
+        rereading::confirm(dataset, part.ask(Question::Digest, &[]).total)?;
+    }
     let facts = part.facts();
     let centred = transform.encode(centers);
     let scale = Scale::new(facts.magnitude, facts.rows);

@@ -238,7 +238,12 @@ impl Dataset {
 
     /// Fails if an input was replaced or rewritten since it was inspected.
     pub(crate) fn check_unchanged(&self) -> Result<(), InputError> {
-        self.versions.iter().try_for_each(Version::check)
+        self.grown().map(drop)
+    }
+
+    /// The same, and names a file that has grown, and so may hide an edit.
+    pub(crate) fn grown(&self) -> Result<Option<&str>, InputError> {
+        self.versions.iter().try_fold(None, |first, version| Ok(first.or(version.check()?)))
     }
 
     /// Finds the files and their columns.

@@ -54,21 +54,22 @@ impl Version {
     }
 
     /// Fails if the rows that the job reads may have changed. Reading reports an input that is gone.
-    pub(super) fn check(&self) -> Result<(), InputError> {
-        let Some(mark) = input_mark(&self.location, self.len)? else { return Ok(()) };
+    /// Returns the location of a file that has grown, and of which only samples were compared.
+    pub(super) fn check(&self) -> Result<Option<&str>, InputError> {
+        let Some(mark) = input_mark(&self.location, self.len)? else { return Ok(None) };
         let is_same = Some(mark) == self.mark
             && match (self.stamp.zip(Stamp::of(&self.location)), self.digest) {
                 (None, _) => true,
                 (Some((before, now)), _) if before == now => true,
                 (Some(_), Some(before)) => digest(&self.location, self.len)? == before,
-                (Some((before, now)), None) => now.inode == before.inode && now.len > before.len,
+                (Some((before, now)), None)
+                    if now.inode == before.inode && now.len > before.len =>
+                {
+                    return Ok(Some(&self.location));
+                }
+                (Some(_), None) => false,
             };
-        if is_same {
-            return Ok(());
-        }
-        let what =
-            "it changed during the job, which may have mixed two versions: run the job again";
-        Err(InputError::file(&self.location, what))
+        if is_same { Ok(None) } else { Err(InputError::changed(&self.location)) }
     }
 }
 

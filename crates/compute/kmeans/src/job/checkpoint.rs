@@ -12,12 +12,11 @@ use mapreduce_data::storage::{self, Storage};
 use serde::{Deserialize, Serialize};
 
 use super::{Cluster, Iteration, Job, JobError};
-use crate::limits::PLOT_POINTS;
 use crate::options::{Init, Options};
 use crate::part::Question;
 
 const FILE: &str = ".checkpoint.json";
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 /// Iterations that are faster than a save share one, so that saving takes about 5 % of the time.
 const PAUSE_PER_SAVE: u32 = 20;
 /// The time before the first save, and the most work that is ever left unsaved after an iteration.
@@ -181,17 +180,15 @@ impl<C: Cluster> Job<'_, C> {
             && saved.progress.best.iter().all(|(_, run)| fits(run))
     }
 
-    /// Identifies the job by contents, not by file names or the number of workers. Every point
-    /// enters through the exact sum of squares, and their order through a sample.
+    /// Identifies the job by contents, not by file names or the number of workers.
     async fn fingerprint(&mut self) -> Result<String, JobError> {
-        let stride = self.facts.rows.div_ceil(PLOT_POINTS / 16);
-        let sample = self.cluster.ask(Question::Spread { stride }, &[]).await?;
+        let points = self.cluster.ask(Question::Digest, &[]).await?.total;
         let start = match &self.options.init {
             Init::File(path) => self.seed_from_file(path)?,
             _ => Vec::new(),
         };
         let options = Options { mappers: 0, reducers: 0, ..self.options.clone() };
-        let all = (options, start, self.dataset.transform(), self.facts, self.squares, sample);
+        let all = (options, start, self.dataset.transform(), self.facts, points);
         Ok(Digest::of(format!("{all:?}").as_bytes(), b"").to_string())
     }
 }

@@ -108,7 +108,7 @@ pub async fn run_in(
     remote.assign(&outcome.centred, outcome.scale, sink).await?;
     // A mapper that takes over a part reads it again. Otherwise a later change does no harm.
     if remote.mappers.has_moved_work() {
-        dataset.check_unchanged()?;
+        job::confirm_input(&mut remote, dataset).await?;
     }
     remote.write_centroids(&outcome)?;
     journal.close()?;

@@ -4,7 +4,7 @@
 use kmeans::{Missing, Outcome};
 use stdx::Prng;
 
-use crate::world::World;
+use crate::world::{World, close};
 
 /// `rows` points, spread round-robin around `places`.
 fn around(places: &[[f64; 2]], radius: f64, rows: usize) -> Vec<[f64; 2]> {
@@ -64,4 +64,29 @@ fn groups_too_far_apart_for_f32_get_a_warning() {
     let places = [[0.0, 0.0], [3.0, 0.0], [6.0, 0.0], [1e8, 0.0], [1e8 + 3.0, 0.0]];
     let warning = fit(&around(&places, 1.0, 100), 5).0.precision_warning();
     assert!(warning.unwrap().contains("rounded by up to"));
+}
+
+#[test]
+fn a_small_column_keeps_its_means_beside_timestamps_in_nanoseconds() {
+    let row = |at: u32| {
+        let (group, noise) = (f64::from(at % 2), f64::from(at % 7));
+        [1.7e18 + group * 3e16 + noise * 1e12, 0.01 + group * 0.02 + noise * 1e-3, 1.0 + noise]
+    };
+    let rows: Vec<[f64; 3]> = (0..9_000).map(row).collect();
+    let text: String =
+        rows.iter().map(|[time, price, n]| format!("{time},{price},{n}\n")).collect();
+    for is_weighted in [false, true] {
+        let mut world = World::new(Missing::Refuse);
+        match is_weighted {
+            true => world.preprocessing.weight_column = Some("n".to_owned()),
+            false => world.reading.drop = vec!["n".to_owned()],
+        }
+        let (outcome, _) = world.fit(&format!("time,price,n\n{text}"), 2).unwrap();
+        for group in 0..2 {
+            let own = rows.iter().skip(group).step_by(2);
+            let own = own.map(|[_, price, n]| (price, if is_weighted { *n } else { 1.0 }));
+            let (sum, total) = own.fold((0.0, 0.0), |all, (it, n)| (all.0 + it * n, all.1 + n));
+            close(&outcome.centers[2 * group + 1..][..1], &[sum / total]);
+        }
+    }
 }
