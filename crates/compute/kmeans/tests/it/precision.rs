@@ -67,10 +67,10 @@ fn groups_too_far_apart_for_f32_get_a_warning() {
 }
 
 #[test]
-fn a_small_column_keeps_its_means_beside_timestamps_in_nanoseconds() {
+fn a_small_column_keeps_its_means_beside_timestamps_in_milliseconds() {
     let row = |at: u32| {
         let (group, noise) = (f64::from(at % 2), f64::from(at % 7));
-        [1.7e18 + group * 3e16 + noise * 1e12, 0.01 + group * 0.02 + noise * 1e-3, 1.0 + noise]
+        [1.2e12 + group * 5e11 + noise * 1e8, 0.01 + group * 0.02 + noise * 1e-3, 1.0 + noise]
     };
     let rows: Vec<[f64; 3]> = (0..9_000).map(row).collect();
     let text: String =

@@ -236,6 +236,24 @@ mod tests {
     }
 
     #[test]
+    fn a_digest_covers_the_header_unless_a_stored_one_does_not() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a.csv").display().to_string();
+        let csv = crate::split::CsvOptions { header: true, ..Default::default() };
+        let split = Split { format: Format::Csv(csv), ..split(&path, 0, 8, 8) };
+        let read = |header: &str, expected: Digest| {
+            std::fs::write(&path, format!("{header}\n1,2\n")).unwrap();
+            read_columns_like(&split, None, &|it| it.digest == expected).unwrap().digest
+        };
+        let whole = read("a,b", Digest::EMPTY);
+        assert_eq!(read("a,b", whole), whole);
+        assert_ne!(read("b,a", whole), whole);
+        let mut records = StreamDigest::new();
+        records.update(b"1,2\n");
+        assert_eq!(read("a,b", records.finish()), records.finish());
+    }
+
+    #[test]
     fn a_few_small_files_have_a_task_each() {
         let splits: Vec<Split> = (0..200).map(|n| split(&n.to_string(), 0, 9, 9)).collect();
         let groups = group_splits(splits, &InputOptions::default());

@@ -181,8 +181,7 @@ fn an_edit_that_moves_no_bytes_fails_the_job_and_a_touch_does_not() {
         let script = format!("cat; mkdir $1/once 2>/dev/null || exit 0; {change}");
         fs::write(lab.path("map.sh"), script).unwrap();
         let paths = [lab.path("map.sh"), lab.path(""), file].map(|it| it.display().to_string());
-        let flags =
-            ["--workers=1", "--slots=1", "--reduces=0", "--split-size=16000", "--trust-tasks"];
+        let flags = ["--workers=1", "--slots=1", "--reduces=0", "--split-size=16000"];
         let output = lab.run(&format!("--map=sh {}", paths.join(" ")), &flags);
         if is_accepted {
             succeeded(&output);
