@@ -46,7 +46,12 @@ impl Job {
         self.out.send(worker, ToWorker::Discard { attempt: id });
         self.out.remove_file(id, task);
         let print = report.print();
-        let same = self.tasks.get(task).print.as_ref().is_none_or(|(_, known)| *known == print);
+        if !self.tasks.get(task).is_checked_by(&print) {
+            self.out.emit(Event::Done { attempt: id, task, worker, how: How::Beaten });
+            self.tasks.get_mut(task).audit = Audit::Recording;
+            return self.queue.push(Record::AuditGivenUp { task });
+        }
+        let same = self.tasks.get(task).first().is_none_or(|(_, known)| !known.differs(&print));
         self.out.emit(Event::Done { attempt: id, task, worker, how: How::Audited { same } });
         self.tasks.get_mut(task).audit = Audit::Recording;
         self.queue.push(Record::Audited { task, attempt: id, worker, same });

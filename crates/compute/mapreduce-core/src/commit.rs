@@ -51,10 +51,12 @@ impl Job {
         took: Option<Duration>,
     ) {
         let print = report.print();
-        if !self.agrees(name, id, &print) {
+        let has_result = self.tasks.get(name).has_result();
+        // A result that replaces a lost one must agree in any case: reduces may have read that one.
+        let must_agree = !has_result || self.tasks.get(name).is_checked_by(&print);
+        if must_agree && !self.agrees(name, id, &print) {
             return;
         }
-        let has_result = self.tasks.get(name).has_result();
         if has_result && !planted!(self.config, DoubleCommit) {
             self.out.send(worker, ToWorker::Discard { attempt: id });
             if self.tasks.get(name).winner.is_some() {
@@ -79,9 +81,8 @@ impl Job {
         if planted!(self.config, MismatchIgnored) {
             return true;
         }
-        let task = self.tasks.get(name);
-        let known = task.print.as_ref().or(task.committing.as_ref());
-        let Some((first, expected)) = known.filter(|(_, known)| known != print) else {
+        let known = self.tasks.get(name).first();
+        let Some((first, expected)) = known.filter(|(_, known)| known.differs(print)) else {
             return true;
         };
         let error = JobError::NonDeterministic {
@@ -111,7 +112,8 @@ impl Job {
         }
         // The late result is not needed, but it allows a free determinism check.
         let comparable = matches!(self.phase, Phase::Running)
-            && self.tasks.check_report(&self.config, name, &report).is_ok();
+            && self.tasks.check_report(&self.config, name, &report).is_ok()
+            && self.tasks.get(name).is_checked_by(&report.print());
         if comparable {
             let _ended = self.agrees(name, id, &report.print());
         }

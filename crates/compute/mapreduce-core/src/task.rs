@@ -32,14 +32,27 @@ pub(crate) enum Audit {
 }
 
 /// The fingerprint on which all attempts of a task must agree.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Print(Vec<(u64, Digest)>);
+#[derive(Clone, Debug)]
+pub(crate) struct Print {
+    outputs: Vec<(u64, Digest)>,
+    input_bytes: u64,
+}
 
 impl Print {
+    /// Whether the attempts read the same amount. They may not if a file's last line was unfinished
+    /// at the start of the job, and its writer has gone on in between.
+    pub(crate) const fn is_comparable(&self, other: &Self) -> bool {
+        self.input_bytes == other.input_bytes
+    }
+
+    pub(crate) fn differs(&self, other: &Self) -> bool {
+        self.outputs != other.outputs
+    }
+
     /// The combined digest, for messages.
     pub(crate) fn digest(&self) -> Digest {
         let mut sum: u128 = 0;
-        for (at, (records, digest)) in self.0.iter().enumerate() {
+        for (at, (records, digest)) in self.outputs.iter().enumerate() {
             // Odd factors per position, so that swapping parts changes the sum.
             let factor = (at as u128) * 2 + 1;
             let part = digest.0.wrapping_add(u128::from(*records) << 64);
@@ -52,10 +65,11 @@ impl Print {
 impl Report {
     pub(crate) fn print(&self) -> Print {
         let one = |tally: &Tally| (tally.records, tally.digest);
-        Print(match self {
-            Self::Map(done) => done.extents.iter().map(one).collect(),
-            Self::Reduce(done) => vec![one(&done.output)],
-        })
+        let (outputs, input_bytes) = match self {
+            Self::Map(done) => (done.extents.iter().map(one).collect(), done.input.bytes),
+            Self::Reduce(done) => (vec![one(&done.output)], 0),
+        };
+        Print { outputs, input_bytes }
     }
 }
 
@@ -98,6 +112,16 @@ impl Task {
 
     pub(crate) fn is_held_by(&self, worker: WorkerId) -> bool {
         self.winner.as_ref().is_some_and(|winner| winner.worker == worker)
+    }
+
+    /// The attempt with which all later ones must agree.
+    pub(crate) fn first(&self) -> Option<&(AttemptId, Print)> {
+        self.print.as_ref().or(self.committing.as_ref())
+    }
+
+    /// Whether a result that is not needed can show if the task is deterministic.
+    pub(crate) fn is_checked_by(&self, print: &Print) -> bool {
+        self.first().is_none_or(|(_, known)| known.is_comparable(print))
     }
 
     /// Whether it has a result, or is about to.

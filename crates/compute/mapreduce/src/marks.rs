@@ -21,6 +21,8 @@ const THREADS_MAX: usize = 16;
 /// The fewest files that are worth a thread.
 const FILES_PER_THREAD_MIN: usize = 64;
 
+pub(crate) const REWRITTEN: &str = "it was replaced or rewritten during the job";
+
 /// The tasks with the present marks of their files.
 pub(crate) fn add(tasks: Vec<MapInput>) -> Vec<MapInput> {
     let mut readers: BTreeMap<&str, (u64, usize)> = BTreeMap::new();
@@ -113,8 +115,7 @@ fn state(split: &Split) -> Option<(ChangeTime, u64)> {
 }
 
 fn rewritten(split: &Split) -> InputError {
-    let reason = "it was replaced or rewritten during the job: run the job again";
-    InputError::Unsupported { location: split.location.clone(), reason: reason.to_owned() }
+    InputError::Unsupported { location: split.location.clone(), reason: REWRITTEN.to_owned() }
 }
 
 /// `filter_map` on several threads, each of which gets at least `share_min` items.

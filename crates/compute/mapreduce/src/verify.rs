@@ -172,9 +172,9 @@ fn compare_parts(maps: &[Input], columns: Option<&[String]>) -> Result<Found, In
             let now = tally(&read_columns_like(split, columns, &|now| tally(now) == *read)?);
             if now != *read {
                 return Ok(Found::Changed(format!(
-                    "{} has different contents: {} records (digest {}) from {} on, and had {} \
-                     (digest {})",
-                    split.location, now.records, now.digest, split.start, read.records, read.digest
+                    "{} has different contents: the split at {} has {} records (digest {}, with \
+                     any header), and had {} (digest {})",
+                    split.location, split.start, now.records, now.digest, read.records, read.digest
                 )));
             }
         }

@@ -94,6 +94,29 @@ fn an_audit_that_fails_three_times_is_given_up() {
 }
 
 #[test]
+fn an_audit_that_has_read_more_input_proves_nothing() {
+    let mut bench = audited(1_000);
+    bench.register(1, 1);
+    let mut seen = std::collections::BTreeSet::new();
+    let outcome = bench.run(&[1], |bench, worker, message| {
+        let ToWorker::Assign(order) = message else {
+            return;
+        };
+        let mut report = report(&order);
+        if let Report::Map(done) = &mut report
+            && !seen.insert(order.task)
+        {
+            done.input.bytes += 1;
+            done.extents[1].digest = Digest(99);
+        }
+        bench.finish_with(worker, order.attempt, report);
+    });
+    assert_eq!(outcome, Outcome::Succeeded);
+    let audits = bench.receipt.unwrap().audits;
+    assert_eq!(Vec::from_iter(audits.iter().map(|it| it.task.stage)), [Stage::Reduce; 2]);
+}
+
+#[test]
 fn an_audit_that_finds_something_else_ends_the_job() {
     let mut bench = audited(1_000);
     bench.register(1, 1);

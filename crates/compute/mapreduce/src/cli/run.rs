@@ -455,6 +455,9 @@ fn conclude(status: &Status, request: &JobRequest, took: Duration) -> Result<Exi
                 JobError::TooManyBadRecords { .. } => {
                     "inspect the record, or allow more with --skip-bad-records".to_owned()
                 }
+                _ if why.to_string().contains(crate::marks::REWRITTEN) => {
+                    "run the job again, and leave its input alone until it ends".to_owned()
+                }
                 JobError::TaskFailed {
                     last: Failure::User { certain: true, record, .. }, ..
                 } => match record {

@@ -195,6 +195,19 @@ fn an_edit_that_moves_no_bytes_fails_the_job_and_a_touch_does_not() {
 }
 
 #[test]
+fn a_last_line_that_is_completed_between_two_attempts_does_not_fail_the_job() {
+    let lab = Lab::new(0);
+    let file = lab.input().join("a.log");
+    fs::write(&file, "first\nsec").unwrap();
+    fs::write(lab.path("map.sh"), "cat; mkdir $1/once 2>/dev/null || exit 0; echo ond >>$2")
+        .unwrap();
+    let paths = [lab.path("map.sh"), lab.path(""), file].map(|it| it.display().to_string());
+    let flags = ["--reduce=cat", "--workers=1", "--reduces=1", "--audit=1"];
+    succeeded(&lab.run(&format!("--map=sh {}", paths.join(" ")), &flags));
+    assert_eq!(lab.lines(), ["first\t", "sec\t"]);
+}
+
+#[test]
 fn a_worker_fetches_side_files_of_any_size_once() {
     let reads = Arc::new(AtomicU32::new(0));
     let counted = Arc::clone(&reads);
