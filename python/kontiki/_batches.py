@@ -697,7 +697,7 @@ def _to_table(result: Any) -> pa.Table | None:
     elif hasattr(type(result), "lazy"):
         table = result.lazy().collect().to_arrow()
     elif hasattr(type(result), "__arrow_c_stream__"):
-        table = pa.RecordBatchReader.from_stream(result).read_all()
+        table = schemas.with_named_range(pa.RecordBatchReader.from_stream(result).read_all())
         if type(result).__name__ == "DuckDBPyRelation":
             for at, kind in enumerate(result.types):
                 if _LOSSY.search(str(kind)):

@@ -39,6 +39,17 @@ def described(table: pa.Table, metadata: dict[bytes, bytes] | None) -> pa.Table:
     return table.replace_schema_metadata(kept) if kept else table
 
 
+def with_named_range(table: pa.Table) -> pa.Table:
+    """The table with a column for a named index that pandas has put only into its metadata."""
+    pandas = json.loads((table.schema.metadata or {}).get(b"pandas", "{}"))
+    for index in pandas.get("index_columns", ()):
+        if isinstance(index, dict) and index["name"] is not None:
+            name, labels = str(index["name"]), range(index["start"], index["stop"], index["step"])
+            if len(labels) == table.num_rows and name not in table.schema.names:
+                return table.add_column(0, name, pa.array(labels, pa.int64()))
+    return table
+
+
 def _still_true(schema: pa.Schema, metadata: dict[bytes, bytes]) -> dict[bytes, bytes]:
     types = {field.name: str(field.type) for field in schema} if metadata else {}
     kept = {}

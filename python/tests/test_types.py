@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pandas as pd
+import pyarrow as pa
 
 import kontiki
 
@@ -56,7 +57,10 @@ class Types(unittest.TestCase):
         self.assertEqual(found["n"].dtype, "Int64")
 
     def test_a_named_index_that_pandas_stored_as_a_range_is_a_column(self) -> None:
-        for years in [pd.RangeIndex(1700, 2000, name="year"), pd.RangeIndex(5, -900, -3, name="id")]:
+        for years in [
+            pd.RangeIndex(1700, 2000, name="year"),
+            pd.RangeIndex(5, -900, -3, name="id"),
+        ]:
             kinds = pd.Categorical(["a", "b", "c"][at % 3] for at in range(len(years)))
             frame = pd.DataFrame({"kind": kinds, "n": range(len(years), 0, -1)}, years)
             with tempfile.TemporaryDirectory() as directory:
@@ -70,10 +74,33 @@ class Types(unittest.TestCase):
                 self.assertEqual(found.to_dict("split"), frame.sort_values("n").to_dict("split"))
                 self.assertEqual(found["kind"].dtype, "category")
                 expected = frame.reset_index().to_dict("records")
-                for mode in [{"rows": True}, {"batches": True}, {"batches": "duckdb"}]:
-                    mapper = (lambda row: [row]) if "rows" in mode else (lambda batch: batch)
-                    result = kontiki.mapreduce(mapper, input=path, workers=1, **mode)
-                    self.assertEqual(list(result.rows()), expected, mode)
+                for result in [
+                    kontiki.mapreduce(lambda row: [row], input=path, workers=1, rows=True),
+                    kontiki.mapreduce(lambda rows: rows, input=path, workers=1, batches=True),
+                    kontiki.mapreduce(lambda rows: rows, input=path, workers=1, batches="duckdb"),
+                ]:
+                    self.assertEqual(list(result.rows()), expected)
+
+    def test_a_range_index_is_kept_under_any_name_and_in_a_returned_table(self) -> None:
+        for name in ["v", 2024]:
+            frame = pd.DataFrame({"v": [0.5, 1.5, 3]}, pd.RangeIndex(5, 8, name=name))
+            with tempfile.TemporaryDirectory() as directory:
+                frame.to_parquet(Path(directory, "a.parquet"))
+                words = "mr run convert --arg output=parquet -w 1 -i a.parquet -o copy"
+                command = [str(kontiki.program()), *words.split()]
+                subprocess.run(command, cwd=directory, check=True, capture_output=True)
+                found = pd.read_parquet(Path(directory, "copy"))
+            self.assertEqual(found.to_dict("split"), frame.to_dict("split"))
+            self.assertEqual(found.index.name, str(name))
+        frame = pd.DataFrame({"v": [0.5, 1.5]})
+        index = pd.RangeIndex(5, 7, name="k")
+        result = kontiki.mapreduce(
+            lambda batch: pa.Table.from_pandas(batch.to_pandas().set_axis(index)),
+            input=frame,
+            batches=True,
+            workers=1,
+        )
+        self.assertEqual(list(result.rows()), [{"k": 5, "v": 0.5}, {"k": 6, "v": 1.5}])
 
     def test_declared_types_pass_through_a_job_to_a_frame(self) -> None:
         schema = {"a,b": "text", "price": "decimal(38,2)", "at": "timestamptz(3)"}

@@ -31,7 +31,7 @@ struct Indexes {
 
 #[derive(Deserialize)]
 struct Range {
-    name: String,
+    name: Value,
     start: i64,
     stop: i64,
     step: i64,
@@ -55,7 +55,7 @@ pub(super) struct RangeIndex {
 }
 
 impl RangeIndex {
-    /// The index of a file with `len` bytes. As in PyArrow, a range counts only if it has the
+    /// The index of a file with `len` bytes. As in `PyArrow`, a range counts only if it has the
     /// file's length: programs that filter rows pass the metadata on.
     pub(super) fn of(file: &FileMetaData, len: u64) -> Option<Self> {
         let pairs = file.key_value_metadata()?;
@@ -65,19 +65,25 @@ impl RangeIndex {
         };
         let range = Range::deserialize(index).ok()?;
         let mut fields = file.schema().get_fields().to_vec();
-        if range.len()? != i64::from(u32::try_from(file.num_rows()).ok()?)
-            || fields.iter().any(|field| field.name() == range.name)
-        {
+        let name = match &range.name {
+            Value::Null => return None,
+            Value::String(name) => name.clone(),
+            other => other.to_string(),
+        };
+        let is_free = |name: &&str| fields.iter().all(|field| field.name() != *name);
+        // As pandas names the column of an index whose name is taken.
+        let field = [&name, "__index_level_0__"].into_iter().find(is_free)?;
+        if range.len()? != i64::from(u32::try_from(file.num_rows()).ok()?) {
             return None;
         }
-        let column = Type::primitive_type_builder(&range.name, Physical::INT64);
+        let column = Type::primitive_type_builder(field, Physical::INT64);
         fields.push(Arc::new(column.with_repetition(Repetition::REQUIRED).build().ok()?));
         let root = Type::group_type_builder(file.schema().name()).with_fields(fields);
-        let pandas = as_column(text, &range.name)?;
+        let pandas = as_column(text, &name, field)?;
         let describe = |pair: &KeyValue| {
             let value = pair.value.as_deref().and_then(|value| match pair.key.as_str() {
                 PANDAS => Some(pandas.clone()),
-                arrow_schema::KEY => arrow_schema::with_index(value, &range.name, &pandas),
+                arrow_schema::KEY => arrow_schema::with_index(value, field, &pandas),
                 _ => Some(value.to_owned()),
             });
             KeyValue::new(pair.key.clone(), value)
@@ -138,11 +144,11 @@ impl RangeIndex {
 }
 
 /// pandas's metadata as it is written with `index=True`.
-fn as_column(text: &str, name: &str) -> Option<String> {
+fn as_column(text: &str, name: &str, field: &str) -> Option<String> {
     let mut pandas: Value = serde_json::from_str(text).ok()?;
-    *pandas.get_mut("index_columns")? = json!([name]);
+    *pandas.get_mut("index_columns")? = json!([field]);
     pandas.get_mut("columns")?.as_array_mut()?.push(json!({
-        "name": name, "field_name": name, "pandas_type": "int64", "numpy_type": "int64",
+        "name": name, "field_name": field, "pandas_type": "int64", "numpy_type": "int64",
         "metadata": null
     }));
     Some(pandas.to_string())
