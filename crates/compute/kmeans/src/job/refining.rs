@@ -1,7 +1,7 @@
 //! Restores the digits of small columns in the final centroids.
 //!
 //! Sums are integers in one unit, which follows from the largest coordinate. Beside timestamps in
-//! nanoseconds, that unit may exceed a column of prices. Such a column is too small to decide an
+//! milliseconds, that unit may exceed a column of prices. Such a column is too small to decide an
 //! assignment, but its means are results too.
 
 use kmeans_kernels::{Points, Scale};

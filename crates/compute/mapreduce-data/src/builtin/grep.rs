@@ -1,11 +1,11 @@
 //! `grep`: the lines that match a pattern, as `file:byte:line` in the order of files and bytes
 //! (within each output file).
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use regex::bytes::{Match, Regex, RegexBuilder};
 use regex_syntax::ParserBuilder;
-use regex_syntax::hir::{Class, ClassBytes, ClassBytesRange, Dot, Hir, HirKind, Repetition};
+use regex_syntax::hir::{Class, Hir, HirKind};
 
 use crate::builtin::Arguments;
 use crate::error::{SpecError, UserError};
@@ -88,12 +88,14 @@ fn in_any_encoding(hir: &Hir) -> Hir {
     }
 }
 
-/// Matches `exact`, or a character of one or two bytes whose first is outside ASCII.
+/// Matches `exact`, or a character outside ASCII. It has one or two bytes, three in EUC-JP, or four
+/// in GB 18030.
 fn or_unknown(exact: Hir) -> Hir {
-    let first = Hir::class(Class::Bytes(ClassBytes::new([ClassBytesRange::new(0x80, 0xff)])));
-    let sub = Box::new(Hir::dot(Dot::AnyByte));
-    let second = Hir::repetition(Repetition { min: 0, max: Some(1), greedy: true, sub });
-    Hir::alternation(vec![exact, Hir::concat(vec![first, second])])
+    static UNKNOWN: LazyLock<Hir> = LazyLock::new(|| {
+        let pattern = r"(?s-u)[\x80-\xff].?|\x8f..|(?:[\x81-\xfe][0-9]){2}";
+        ParserBuilder::new().utf8(false).build().parse(pattern).expect("the pattern is valid")
+    });
+    Hir::alternation(vec![exact, UNKNOWN.clone()])
 }
 
 impl Job for Grep {

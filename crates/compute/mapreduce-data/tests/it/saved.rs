@@ -196,7 +196,9 @@ fn letters_of_an_unnamed_encoding_are_refused() {
 #[test]
 fn grep_refuses_a_line_whose_encoding_could_decide_the_match() {
     let world = World::new();
-    let cases: [(&[u8], &[&str]); 4] = [
+    let cases: [(&[u8], &[&str]); 6] = [
+        (b"a\x95\x32\x82\x36b", &["a\u{20000}b", "^a.b$"]),
+        (b"a\x8f\xb0\xa1b", &["a\u{4e02}b"]),
         (b"caf\xe9 \xe9cole", &[r"\bcaf\b", r"\bcole"]),
         (b"un caf\xe9 noir", &["caf\u{e9}", "caf. n", "(?i)CAF\u{c9}", r"\b\w{4} n", "^[^x]+r$"]),
         (b"\xb6\xab\xbe\xa9 1", &["\u{4e1c}\u{4eac} 1", "^.. 1"]),
