@@ -40,7 +40,7 @@ use lsp::{Client, Config, ConnectError, KEY_BYTES, Protocol, PublicKey, Server, 
 ///   kontiki lsp send 127.0.0.1:7701 file.bin
 ///
 /// Ctrl-C shuts down gracefully: data already sent is delivered first, the last line reports
-/// the outcome, and the exit code is 0 only if everything arrived.
+/// the outcome, and the exit code is 0 only if everything that the command sent arrived.
 #[derive(Args, Clone, Debug)]
 #[command(verbatim_doc_comment)]
 pub struct LspArgs {

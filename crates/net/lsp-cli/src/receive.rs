@@ -124,7 +124,11 @@ async fn print_lines(server: &Server, printed: &mut Printed) -> Result<()> {
 }
 
 async fn print_backlog(server: &Server, printed: &mut Printed) -> Result<()> {
+    let mut started = Some(Instant::now());
     while let Some((id, message)) = server.try_read()? {
+        if started.take_if(|it| it.elapsed() > shutdown::SILENT).is_some() {
+            note!("printing the lines that have arrived; Ctrl-C exits now, and loses them");
+        }
         printed.take(server, id, message).await?;
         consume_budget().await;
     }

@@ -216,19 +216,27 @@ pub(super) fn print_rate(did: &str, bytes: u64, took: Duration) {
     note!("{did} {bytes} bytes in {seconds:.2} s: goodput {megabits:.2} Mbit/s");
 }
 
+/// The lines that were queued, and how many of the first ones are known to be acknowledged.
+#[derive(Clone, Copy, Debug, Default)]
+struct Counts {
+    sent: u64,
+    delivered: u64,
+}
+
 async fn lines(client: &Client, signals: &mut Signals) -> Result<ExitCode> {
-    let mut sent = 0;
+    let mut counts = Counts::default();
     let ended = tokio::select! {
-        ended = send_lines(client, read_lines(io::stdin()), &mut sent) => Some(ended),
+        ended = send_lines(client, read_lines(io::stdin()), &mut counts) => Some(ended),
         () = signals.asked() => None,
     };
+    let Counts { sent, delivered } = counts;
     let interrupted = ended.is_none();
     // Also after a bad line: those before it are still queued.
     let delivery = shutdown::close(client, signals).await;
     // A connection that was lost before the close no longer counts its unacknowledged messages.
     ended.transpose().with_context(|| match &delivery {
         Ok(whole @ Delivery::Whole) => format!("sent {}; {whole}", counted(sent)),
-        _ => format!("queued {}, any of which may not have arrived", counted(sent)),
+        _ => format!("queued {}; those after {delivered} may not have arrived", counted(sent)),
     })?;
     let delivery = delivery?;
     if interrupted || delivery != Delivery::Whole {
@@ -260,13 +268,17 @@ fn read_lines(input: impl Read + Send + 'static) -> mpsc::Receiver<io::Result<Ve
 async fn send_lines(
     client: &Client,
     mut queue: mpsc::Receiver<io::Result<Vec<u8>>>,
-    sent: &mut u64,
+    counts: &mut Counts,
 ) -> Result<()> {
     let writing = async {
         while let Some(line) = queue.recv().await {
             let line = line.context("cannot read standard input")?;
             client.write(Bytes::from(line)).await?;
-            *sent += 1;
+            counts.sent += 1;
+            // None is pending either once the connection is lost.
+            if let Some(pending @ 1..) = client.stats().map(|stats| stats.pending as u64) {
+                counts.delivered = counts.sent - pending;
+            }
         }
         Ok(())
     };
@@ -328,9 +340,11 @@ mod tests {
         assert_eq!(error.to_string(), "the peer is not `kontiki lsp recv`");
 
         let text = ("x".repeat(CHUNK_BYTES_V2) + "\n").repeat(100);
-        let (lines, mut sent) = (read_lines(io::Cursor::new(text)), 0);
-        send_lines(&echoed_client().await, lines, &mut sent).await.unwrap();
-        assert_eq!(sent, 100);
+        let (lines, mut counts) = (read_lines(io::Cursor::new(text)), Counts::default());
+        send_lines(&echoed_client().await, lines, &mut counts).await.unwrap();
+        assert_eq!(counts.sent, 100);
+        // The queue holds at most two lines.
+        assert!((98..100).contains(&counts.delivered), "{counts:?}");
     }
 
     #[test]

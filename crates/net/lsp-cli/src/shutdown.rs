@@ -16,7 +16,7 @@ use lsp::{Client, CloseError, ConnId, Server};
 use super::counted;
 
 /// The delay before a notice explains what the command is waiting for.
-const SILENT: Duration = Duration::from_millis(700);
+pub(super) const SILENT: Duration = Duration::from_millis(700);
 
 /// The time that a command has to report its outcome after a second Ctrl-C.
 const EXIT_GRACE: Duration = Duration::from_secs(5);

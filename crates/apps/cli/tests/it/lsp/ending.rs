@@ -344,7 +344,11 @@ fn an_interrupted_receiver_prints_every_acknowledged_line_of_a_sender_that_goes_
         });
         printed += out.count();
         assert!(printed >= delivered.max(LEAD), "{printed} of {delivered}");
-        assert_eq!(receiver.ended(), (Some(0), format!("received {printed} messages")));
+        let (code, last) = receiver.ended();
+        assert_eq!(
+            (code, last.replace(',', "")),
+            (Some(0), format!("received {printed} messages"))
+        );
     }
 }
 
