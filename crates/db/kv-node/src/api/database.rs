@@ -9,6 +9,7 @@ use group_core::{Freshness, ReadSet};
 use kv_core::timekeeper::ASTRAY_MS;
 use kv_core::{Batch, Command, ListQuery, Reply};
 use stdx::{GroupId, LogIndex};
+use tokio::task::coop::consume_budget;
 
 use super::pinned_replies::PinnedReplies;
 use super::staging::Staging;
@@ -67,8 +68,10 @@ impl Database {
         batch: Batch,
         order: Order,
     ) -> Result<Vec<Reply>, ExecuteError> {
-        let replies = self.execute_pinned(&self.router, batch, order).await?;
-        Ok(PinnedReplies::collect(self, replies).await)
+        let replies = self.execute_pinned(&self.router, batch, order).await;
+        // Reads under a lease never wait, so a loop of them would starve the node's own tasks.
+        consume_budget().await;
+        Ok(PinnedReplies::collect(self, replies?).await)
     }
 
     /// As [`Self::execute_ordered`], but a large reply may be a [`kv_core::pinned::Handle`].

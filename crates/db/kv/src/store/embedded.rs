@@ -11,6 +11,7 @@ use kv_core::{Batch, Command, Condition, Fence, ListQuery, Put, Reply, ReplyErro
 use parking_lot::Mutex;
 use stdx::{Backoff, ByteSize};
 use tokio::sync::watch;
+use tokio::task::coop::consume_budget;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
@@ -264,6 +265,8 @@ impl Embedded {
         reads: ReadSet<'_>,
         read: impl FnOnce(&ReadView<'_>) -> Result<T, EngineError>,
     ) -> Result<T, StoreError> {
+        // Reads under a lease never wait, so a loop of them would starve the node's own tasks.
+        consume_budget().await;
         let handle = self.handle()?;
         let damaged = |error: EngineError| StoreError::Failed { reason: error.to_string().into() };
         let view = handle.database().reads(Freshness::Linearizable).home_view(|| reads);

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use crate::cluster::{TestCluster, n, within};
 use crate::members::joining;
 use crate::shards::{change, get, group, place, set};
+use crate::store::lets_others_run;
 
 const KEYS: usize = 300;
 
@@ -60,6 +61,15 @@ async fn ask_on(handle: Handle, stop: Arc<AtomicBool>) {
         // A request may fail while a node dies.
         drop(handle.database().execute(batch.clone()).await);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_loop_of_leased_reads_does_not_starve_the_node() {
+    let cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    change(&handle, |it| it.join(group(2), vec![n(1)])).await;
+    set(&handle, "key", "value").await;
+    assert!(lets_others_run(async || drop(get(&handle, "key").await)).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -216,6 +216,30 @@ async fn writes_in_flight_while_a_store_closes_are_answered() {
     within("closing", store.close()).await.unwrap();
 }
 
+/// Whether a loop of requests ever lets the other tasks of its thread run.
+pub(crate) async fn lets_others_run(request: impl AsyncFn()) -> bool {
+    // The first request may wait for a lease.
+    request().await;
+    let requests = async {
+        for _ in 0..1_000 {
+            request().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = requests => false,
+        () = std::future::ready(()) => true,
+    }
+}
+
+#[tokio::test]
+async fn a_loop_of_reads_does_not_starve_the_embedded_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(&directory(&dir)).await;
+    store.put(b"key", b"value").await.unwrap();
+    assert!(lets_others_run(async || drop(store.get(b"key").await.unwrap())).await);
+}
+
 #[tokio::test]
 async fn a_directory_in_use_is_refused_and_can_become_a_node_later() {
     let mut cluster = TestCluster::new(1);
