@@ -173,7 +173,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     loop {
         tokio::select! {
             () = signals.asked() => break,
-            _ = restart.recv() => server.restart().await,
+            _ = restart.recv() => server.restart(),
         }
     }
     let notice = "The game is restarting. Reconnect in a moment: your progress is saved.";

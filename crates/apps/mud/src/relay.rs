@@ -268,8 +268,8 @@ struct Instance {
     outbox: Outbox,
     /// The task that distributes its output.
     hearing: JoinHandle<()>,
-    /// Closed if it exits before it is ready.
-    ready: oneshot::Receiver<()>,
+    /// Its address for other regions. Closed if it exits before it is ready.
+    ready: oneshot::Receiver<String>,
 }
 
 impl Relay {
@@ -313,10 +313,14 @@ impl Relay {
         }
     }
 
-    fn attach(&self, (stream, address, restart): Attachment) -> Instance {
+    /// Also returns the supervisor's channel for the instance's readiness.
+    fn attach(
+        &self,
+        (stream, supervisor, restart): Attachment,
+    ) -> (Instance, oneshot::Sender<String>) {
         let ((inbox, outbox), (is_ready, ready)) = (ends(stream), oneshot::channel());
-        let news = hear(inbox, Arc::clone(&self.table), (is_ready, address), restart);
-        Instance { outbox, hearing: tokio::spawn(news), ready }
+        let news = hear(inbox, Arc::clone(&self.table), is_ready, restart);
+        (Instance { outbox, hearing: tokio::spawn(news), ready }, supervisor)
     }
 
     /// Queues input until a game instance is ready. One that fails to start would lose it.
@@ -325,13 +329,13 @@ impl Relay {
         let (notice_at, mut is_said) = (Instant::now() + RESTART_NOTICE_DELAY, false);
         loop {
             tokio::select! {
-                // The supervisor may ask a ready instance to stop at once.
-                biased;
-                Some(ready) = async { Some((&mut starting.as_mut()?.ready).await) } => {
-                    if ready.is_ok() {
-                        return starting;
+                Some(ready) = async { Some((&mut starting.as_mut()?.0.ready).await) } => {
+                    if let (Some((instance, supervisor)), Ok(address)) = (starting.take(), ready) {
+                        // The supervisor learns of it only now, because this loop would ignore its
+                        // request to stop the instance. It may have given up.
+                        let _gone = supervisor.send(address).is_err();
+                        return Some(instance);
                     }
-                    starting = None;
                 }
                 order = self.orders.recv() => match order {
                     Some(Order::Meet(stream, ready, restart)) => {
@@ -456,7 +460,7 @@ async fn next_batch(
 async fn hear(
     mut inbox: Inbox,
     table: Arc<Mutex<Connections>>,
-    ready: (oneshot::Sender<()>, oneshot::Sender<String>),
+    ready: oneshot::Sender<String>,
     restart: mpsc::Sender<SessionId>,
 ) {
     let mut ready = Some(ready);
@@ -471,9 +475,9 @@ async fn hear(
             }
             Ok(Some(GameMessage::Show(id, turn))) => table.lock().show(id, turn),
             Ok(Some(GameMessage::Ready(address))) => {
-                if let Some((relay, supervisor)) = ready.take() {
-                    // They may have given up.
-                    let _gone = (relay.send(()), supervisor.send(address));
+                if let Some(relay) = ready.take() {
+                    // The relay may have stopped.
+                    let _gone = relay.send(address).is_err();
                 }
             }
             Ok(Some(GameMessage::Restart(by))) => {

@@ -13,13 +13,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use kv::store::Location;
 use listen::{Alpn, Arrivals, Boxed, ListenerPolicy, Reach, Socket, Tls};
 use mud_core::World;
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::monitoring::Pages;
 use crate::relay::{Relay, RelayHandle};
-use crate::supervisor::{Home, Order, StartError, Supervisor};
+use crate::supervisor::{Home, Orders, StartError, Supervisor};
 use crate::terminal::ServerInfo;
 use crate::tokens::Tokens;
 use crate::{terminal, web};
@@ -111,8 +111,10 @@ pub struct Server {
     geo: String,
     pages: Arc<Pages>,
     stop: watch::Sender<bool>,
-    orders: mpsc::Sender<Order>,
-    supervisor: JoinHandle<()>,
+    restart: watch::Sender<()>,
+    farewell: oneshot::Sender<String>,
+    /// One task, which is aborted on drop.
+    supervisor: JoinSet<()>,
     listeners: JoinSet<()>,
     /// The data directory, if none was configured.
     _temporary: Option<Temporary>,
@@ -231,7 +233,7 @@ impl Server {
             listeners.spawn(task.run());
             let supervisor = Supervisor::new(options.clone(), home, control);
             let (run, signals, geo) = supervisor.begin().await?;
-            let (orders, wanted) = mpsc::channel(4);
+            let ((restart, restarts), (farewell, stop)) = (watch::channel(()), oneshot::channel());
             let mut server = Self {
                 telnet: bound.telnet.as_ref().map(Socket::local_addr),
                 telnet_tls: bound.telnet_tls.as_ref().map(Socket::local_addr),
@@ -242,11 +244,14 @@ impl Server {
                     instances: supervisor.instances.subscribe(),
                 }),
                 stop: watch::Sender::new(false),
-                orders,
-                supervisor: tokio::spawn(supervisor.keep_running(run, signals, wanted)),
+                restart,
+                farewell,
+                supervisor: JoinSet::new(),
                 listeners,
                 _temporary: temporary,
             };
+            let orders = Orders { restart: restarts, stop };
+            server.supervisor.spawn(supervisor.keep_running(run, signals, orders));
             bound.open(options, &relay, tokens, &server.stop, &mut server.listeners)?;
             Ok(server)
         })
@@ -282,32 +287,21 @@ impl Server {
         Arc::<Pages>::clone(&self.pages)
     }
 
-    /// Restarts the game without closing connections.
-    pub async fn restart(&self) {
-        self.order(Order::Restart).await;
+    /// Asks for a restart of the game, which closes no connection. If the game is starting, it
+    /// restarts afterwards.
+    pub fn restart(&self) {
+        self.restart.send_replace(());
     }
 
     /// Announces `text`, saves all state, and stops.
     pub async fn stop(mut self, text: &str) {
-        let (done, is_done) = oneshot::channel();
-        self.order(Order::Stop(text.to_owned(), done)).await;
-        // An error also means that the supervisor has stopped.
-        let _ended = is_done.await.is_err();
+        if self.farewell.send(text.to_owned()).is_err() {
+            tracing::error!("the game's supervisor has stopped");
+        }
+        while self.supervisor.join_next().await.is_some() {}
         self.stop.send_replace(true);
         let ends = async { while self.listeners.join_next().await.is_some() {} };
         let _late = timeout(FLUSH_TIMEOUT, ends).await.is_err();
-    }
-
-    async fn order(&self, order: Order) {
-        if self.orders.send(order).await.is_err() {
-            tracing::error!("the game's supervisor has stopped");
-        }
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.supervisor.abort();
     }
 }
 

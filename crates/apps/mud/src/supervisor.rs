@@ -12,7 +12,7 @@ use stdx::error::describe;
 use thiserror::Error;
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::monitoring::Instances;
@@ -79,11 +79,14 @@ pub enum StartError {
     Unwanted(String),
 }
 
-/// A request from the server's owner.
+/// The requests from the server's owner.
 #[derive(Debug)]
-pub(crate) enum Order {
-    Restart,
-    Stop(String, oneshot::Sender<()>),
+pub(crate) struct Orders {
+    /// Marked as changed by a request to restart, until an instance begins to start. An instance
+    /// that is already starting may have read an outdated world file.
+    pub(crate) restart: watch::Receiver<()>,
+    /// The announcement with which to stop.
+    pub(crate) stop: oneshot::Receiver<String>,
 }
 
 #[derive(Debug)]
@@ -169,8 +172,9 @@ impl Supervisor {
     }
 
     /// Retries until an instance starts.
-    async fn begin_again(&self) -> (Run, Signals) {
+    async fn begin_again(&self, restart: &mut watch::Receiver<()>) -> (Run, Signals) {
         loop {
+            restart.mark_unchanged();
             match self.begin().await {
                 Ok((run, signals, _)) => return (run, signals),
                 Err(error) => {
@@ -183,12 +187,7 @@ impl Supervisor {
     }
 
     /// Supervises until it is told to stop.
-    pub(crate) async fn keep_running(
-        self,
-        mut run: Run,
-        mut signals: Signals,
-        mut orders: mpsc::Receiver<Order>,
-    ) {
+    pub(crate) async fn keep_running(self, mut run: Run, mut signals: Signals, mut orders: Orders) {
         loop {
             tokio::select! {
                 error = run.end() => {
@@ -202,26 +201,26 @@ impl Supervisor {
                     }
                     self.stop(&mut run, None).await;
                 }
-                order = orders.recv() => match order {
-                    Some(Order::Restart) => {
-                        if let Err(why) = self.may_restart() {
-                            tracing::error!("restart cancelled: {why}");
-                            continue;
-                        }
-                        self.stop(&mut run, None).await;
+                Ok(()) = orders.restart.changed() => {
+                    if let Err(why) = self.may_restart() {
+                        tracing::error!("restart cancelled: {why}");
+                        continue;
                     }
-                    Some(Order::Stop(text, done)) => {
+                    self.stop(&mut run, None).await;
+                }
+                text = &mut orders.stop => {
+                    // Otherwise the server was dropped, and the end of the link stops the game.
+                    if let Ok(text) = text {
                         self.stop(&mut run, Some(text)).await;
-                        // The caller may be gone.
-                        let _gone = done.send(()).is_err();
-                        return;
                     }
-                    None => return,
-                },
+                    return;
+                }
             }
             (run, signals) = tokio::select! {
-                begun = self.begin_again() => begun,
-                () = stopped_by(&mut orders) => return,
+                // An instance that is ready is stopped in order.
+                biased;
+                begun = self.begin_again(&mut orders.restart) => begun,
+                _ = &mut orders.stop => return,
             };
             tracing::info!("the game has restarted");
         }
@@ -242,16 +241,6 @@ impl Supervisor {
         match &self.home {
             Home::Here => Ok(()),
             Home::Program(make) => make().map(drop),
-        }
-    }
-}
-
-/// Waits for a stop request while no instance is running.
-async fn stopped_by(orders: &mut mpsc::Receiver<Order>) {
-    while let Some(order) = orders.recv().await {
-        if let Order::Stop(_, done) = order {
-            let _gone = done.send(()).is_err();
-            return;
         }
     }
 }

@@ -2,11 +2,14 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use mud::{Home, Options, Server};
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 use tokio::time::timeout;
 
 const LIMIT: Duration = Duration::from_secs(20);
@@ -42,7 +45,8 @@ impl Client {
             }
         };
         let read = timeout(LIMIT, read).await;
-        read.unwrap_or_else(|_| panic!("{text:?} doesn't come"))
+        let seen = String::from_utf8_lossy(&self.seen);
+        read.unwrap_or_else(|_| panic!("{text:?} doesn't come after {seen:?}"))
     }
 
     pub(crate) async fn say(&mut self, line: &str, answer: &str) -> String {
@@ -166,19 +170,25 @@ async fn a_restart_disconnects_no_player() {
     let mut bob = Client::connect(server.telnet()).await;
     bob.until("What is your name?").await;
     bob.say("Bob", "Are you new here?").await;
+    let mut cyd = Client::connect(server.telnet()).await;
+    cyd.until("What is your name?").await;
+    cyd.say("Cyd", "Are you new here?").await;
+    cyd.say("yes", "Password:").await;
     // Lines typed meanwhile are executed afterwards.
     for round in 0..3 {
-        server.restart().await;
+        server.restart();
         for number in 0..5 {
             let text = format!("{round} and {number}");
             ann.say(&format!("say {text}"), &format!("\"{text}\"")).await;
         }
+        // Only a repeated question shows that the restart has happened.
+        cyd.until("asks you once more").await;
     }
     let exits = ann.say("exits", "The Fence").await;
     assert!(!exits.contains("Welcome"), "{exits}");
     bob.say("yes", "Password:").await;
     bob.say("secret2", "again:").await;
-    server.restart().await;
+    server.restart();
     // An unconfirmed password is not kept across a restart.
     bob.until("Password:").await;
     bob.say("secret2", "again:").await;
@@ -186,4 +196,26 @@ async fn a_restart_disconnects_no_player() {
     bob.say("no", "Exits:").await;
     server.stop("Goodbye.").await;
     ann.until("Goodbye.").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restart_that_is_requested_while_the_game_starts_follows_that_start() {
+    static SERVER: Mutex<Option<Server>> = Mutex::new(None);
+    static STARTS: AtomicU8 = AtomicU8::new(0);
+    static THIRD_START: Notify = Notify::const_new();
+    let mut options = Options::new(mud_core::World::gates());
+    // Each start prints the code of an unregistered administrator before the game is ready.
+    options.admins = vec!["ann".to_owned()];
+    options.tell_operator = |_| match STARTS.fetch_add(1, Ordering::Relaxed) {
+        0 => {}
+        1 => SERVER.lock().as_ref().unwrap().restart(),
+        _ => THIRD_START.notify_one(),
+    };
+    let server = Server::start(options, Home::Here).await.unwrap();
+    SERVER.lock().insert(server).restart();
+    timeout(LIMIT, THIRD_START.notified()).await.expect("a request is lost");
+    let server = SERVER.lock().take().unwrap();
+    Client::connect(server.telnet()).await.until("What is your name?").await;
+    server.stop("").await;
+    assert_eq!(STARTS.load(Ordering::Relaxed), 3);
 }
