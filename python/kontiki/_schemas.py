@@ -45,7 +45,9 @@ def with_named_range(table: pa.Table) -> pa.Table:
     for index in pandas.get("index_columns", ()):
         if isinstance(index, dict) and index["name"] is not None:
             name, labels = str(index["name"]), range(index["start"], index["stop"], index["step"])
-            if len(labels) == table.num_rows and name not in table.schema.names:
+            if len(labels) == table.num_rows:
+                # As pandas names the column of an index whose name is taken.
+                name = "__index_level_0__" if name in table.schema.names else name
                 return table.add_column(0, name, pa.array(labels, pa.int64()))
     return table
 

@@ -93,14 +93,15 @@ class Types(unittest.TestCase):
             self.assertEqual(found.to_dict("split"), frame.to_dict("split"))
             self.assertEqual(found.index.name, str(name))
         frame = pd.DataFrame({"v": [0.5, 1.5]})
-        index = pd.RangeIndex(5, 7, name="k")
-        result = kontiki.mapreduce(
-            lambda batch: pa.Table.from_pandas(batch.to_pandas().set_axis(index)),
-            input=frame,
-            batches=True,
-            workers=1,
-        )
-        self.assertEqual(list(result.rows()), [{"k": 5, "v": 0.5}, {"k": 6, "v": 1.5}])
+        for given, column in [("k", "k"), ("v", "__index_level_0__")]:
+            index = pd.RangeIndex(5, 7, name=given)
+            result = kontiki.mapreduce(
+                lambda batch, to=index: pa.Table.from_pandas(batch.to_pandas().set_axis(to)),
+                input=frame,
+                batches=True,
+                workers=1,
+            )
+            self.assertEqual(list(result.rows()), [{column: 5, "v": 0.5}, {column: 6, "v": 1.5}])
 
     def test_declared_types_pass_through_a_job_to_a_frame(self) -> None:
         schema = {"a,b": "text", "price": "decimal(38,2)", "at": "timestamptz(3)"}
