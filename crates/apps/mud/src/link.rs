@@ -21,8 +21,7 @@ pub(crate) enum Call {
         /// The client's address.
         source: String,
         arrival: Arrival,
-        /// The client draws maps. Older parents omit this, and expect maps.
-        #[serde(default = "yes")]
+        /// The client draws maps.
         draws: bool,
     },
     /// A line of input.
@@ -30,10 +29,6 @@ pub(crate) enum Call {
     Gone(SessionId),
     /// Asks the game to save its state and stop, with an optional announcement.
     Rest(Option<String>),
-}
-
-const fn yes() -> bool {
-    true
 }
 
 /// The origin of a connection.
