@@ -13,7 +13,7 @@ use thiserror::Error;
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::sync::{oneshot, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::monitoring::Instances;
 use crate::relay::{RelayControl, Signals};
@@ -171,18 +171,23 @@ impl Supervisor {
         }
     }
 
-    /// Retries until an instance starts.
-    async fn begin_again(&self, restart: &mut watch::Receiver<()>) -> (Run, Signals) {
+    /// Retries until an instance starts, or it is told to stop. An attempt is never abandoned: its
+    /// instance would outlive the server, and compete with the next one for the data directory.
+    async fn begin_again(&self, orders: &mut Orders) -> Option<(Run, Signals)> {
+        let mut pause = Duration::ZERO;
         loop {
-            restart.mark_unchanged();
+            if timeout(pause, &mut orders.stop).await.is_ok() {
+                return None;
+            }
+            orders.restart.mark_unchanged();
             match self.begin().await {
-                Ok((run, signals, _)) => return (run, signals),
+                Ok((run, signals, _)) => return Some((run, signals)),
                 Err(error) => {
                     let why = describe(&error);
                     tracing::error!("cannot start the game; retrying: {why}");
                 }
             }
-            sleep(PAUSE).await;
+            pause = PAUSE;
         }
     }
 
@@ -216,12 +221,8 @@ impl Supervisor {
                     return;
                 }
             }
-            (run, signals) = tokio::select! {
-                // An instance that is ready is stopped in order.
-                biased;
-                begun = self.begin_again(&mut orders.restart) => begun,
-                _ = &mut orders.stop => return,
-            };
+            let Some(begun) = self.begin_again(&mut orders).await else { return };
+            (run, signals) = begun;
             tracing::info!("the game has restarted");
         }
     }

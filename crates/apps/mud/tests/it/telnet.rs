@@ -219,3 +219,19 @@ async fn a_restart_that_is_requested_while_the_game_starts_follows_that_start() 
     server.stop("").await;
     assert_eq!(STARTS.load(Ordering::Relaxed), 3);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_game_that_is_starting_is_stopped_in_order() {
+    static STARTING: Notify = Notify::const_new();
+    let mut options = Options::new(mud_core::World::gates());
+    options.admins = vec!["bob".to_owned()];
+    options.tell_operator = |_| STARTING.notify_one();
+    let server = Server::start(options, Home::Here).await.unwrap();
+    STARTING.notified().await;
+    let mut ann = Client::connect(server.telnet()).await;
+    ann.sign_up("Ann").await;
+    server.restart();
+    timeout(LIMIT, STARTING.notified()).await.unwrap();
+    server.stop("Goodbye.").await;
+    ann.until("Goodbye.").await;
+}
